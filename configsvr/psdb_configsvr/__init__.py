@@ -1,1 +1,1 @@
-"""Floor 7: the config server: the sharding catalog on a replica-set member."""
+"""The config server: a replica-set member that stores the sharding catalog and coordinates DDL."""

@@ -30,7 +30,7 @@ COORDINATED: Final = (
     RESHARD,
     shard_collection.SHARD_COLLECTION,
 )
-"""The changes of the catalog that the config server's primary drives."""
+"""The kinds of catalog change that the config server's primary coordinates."""
 
 
 class ConfigServer(ConfigMember):

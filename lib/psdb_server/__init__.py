@@ -1,1 +1,1 @@
-"""Floor 4: what routers and members share as servers: commands, sessions, cursors, replies."""
+"""The server framework that routers and members share: dispatch, commands, auth and sessions."""

@@ -1,4 +1,4 @@
-"""The server parameters: what `getParameter` shows, and what each takes."""
+"""The table of server parameters, with their types, defaults and bounds."""
 
 from __future__ import annotations
 
@@ -11,18 +11,16 @@ from psdb_server.diagnostics.verbosity import DEFAULTS as VERBOSITY
 
 
 class Parameter(Struct, frozen=True):
-    """A row.
+    """The definition of a server parameter.
 
     Attributes:
-        default: What it is until it is set.
-        kind: What it takes: a row of `psdb_server.parameters.KINDS`.
+        kind: The value's type, a key of `psdb_server.parameters.KINDS`.
         at_startup: `--setParameter` may set it.
-        at_runtime: `setParameter` may.
-        least: The smallest number that it takes.
-        above: What a number has to be greater than.
-        most: The largest number; of a text, of bytes.
-        idle: Why it is right that setting it has no effect; "" where it has one.
-
+        at_runtime: The `setParameter` command may set it.
+        least: The inclusive lower bound.
+        above: The exclusive lower bound.
+        most: The inclusive upper bound. For a string, the maximum length in bytes.
+        idle: The reason why the parameter can safely have no effect, or "" if it has one.
     """
 
     default: Any
@@ -35,13 +33,13 @@ class Parameter(Struct, frozen=True):
     idle: str = ""
 
 
-_DURABLE: Final = "what is acknowledged is synced already"
+_DURABLE: Final = "acknowledged writes are already synced"
 _NO_FTDC: Final = "no diagnostic data is collected"
 _NO_KEYS: Final = "cluster times are signed with the servers' key"
-_NO_LAG: Final = "the log waits for a majority, so none falls far behind"
-_ONE_SHARD: Final = "a transaction is on one shard, and holds no locks that others ask for"
-_ONE_COPY: Final = "reads go to one server: a second copy of them is optional"
-_SAFE_LOG: Final = "the log holds no documents, and errors tell where they arose"
+_NO_LAG: Final = "writes wait for a majority, which bounds replication lag"
+_ONE_SHARD: Final = "it only tunes MongoDB's implementation of transactions"
+_ONE_COPY: Final = "hedging is optional, and each read goes to one server"
+_SAFE_LOG: Final = "the log contains no documents, and errors record their origin"
 
 
 PARAMETERS: Final[dict[str, Parameter]] = {
@@ -67,7 +65,7 @@ PARAMETERS: Final[dict[str, Parameter]] = {
     "diagnosticDataCollectionEnabled": Parameter(False, "bool", idle=_NO_FTDC),
     "diagnosticDataCollectionFileSizeMB": Parameter(10, "int", least=1, idle=_NO_FTDC),
     "diagnosticDataCollectionPeriodMillis": Parameter(1000, "int", least=100, idle=_NO_FTDC),
-    "disableJavaScriptJIT": Parameter(True, "bool", idle="the engine has none"),
+    "disableJavaScriptJIT": Parameter(True, "bool", idle="the JavaScript engine has no JIT"),
     "enableFlowControl": Parameter(True, "bool", idle=_NO_LAG),
     "enableLocalhostAuthBypass": Parameter(True, "bool", at_runtime=False),
     "enableTestCommands": Parameter(False, "bool", at_runtime=False),
@@ -110,4 +108,4 @@ PARAMETERS: Final[dict[str, Parameter]] = {
     "userCacheInvalidationIntervalSecs": Parameter(30, "int", least=1, most=86_400),
     "writePeriodicNoops": Parameter(True, "bool"),
 }
-"""Sorted by name. Not here is what would matter, but is not honoured."""
+"""Sorted by name. A parameter that would change behavior but is not implemented is omitted."""

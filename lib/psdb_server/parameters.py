@@ -1,4 +1,4 @@
-"""Server parameters: how values are read, kept and honoured; the rows are a table beside."""
+"""Parsing, validation and storage of server parameters. `parameter_table` defines them."""
 
 from __future__ import annotations
 
@@ -104,7 +104,7 @@ _CLUSTER_AUTH_MODES: Final = ("undefined", "keyFile", "sendKeyFile", "sendX509",
 
 
 def _tls_mode(name: str, value: Any, old: Any) -> str:
-    """Let a cluster begin to encrypt server by server: each goes one step at a time."""
+    """Allow one step toward `requireTLS`, so that a cluster can enable TLS in a rolling upgrade."""
     if value not in _TLS_MODES:
         raise MongoError(
             Code.BAD_VALUE,
@@ -120,7 +120,7 @@ def _tls_mode(name: str, value: Any, old: Any) -> str:
 
 
 def _cluster_auth_mode(name: str, value: Any, old: Any) -> str:
-    """Let servers begin to know each other by certificates, one step at a time."""
+    """Allow one step toward `x509`, so that a cluster can switch in a rolling upgrade."""
     if value not in _CLUSTER_AUTH_MODES:
         raise MongoError(Code.BAD_VALUE, f"Invalid {name} '{text_of(value).strip(chr(34))}'")
     if (old, value) not in (("sendKeyFile", "sendX509"), ("sendX509", "x509")):
@@ -141,7 +141,7 @@ KINDS: Final[dict[str, Callable[[str, Any, Any], Any]]] = {
     "tls mode": _tls_mode,
     "verbosity": _verbosity,
 }
-"""Each takes the parameter's name, what was sent, and the value so far."""
+"""The parser for each kind. It receives the parameter's name, the new value and the old value."""
 
 _BOUNDED: Final = frozenset({"double", "int", "long"})
 _SCHEDULE: Final[dict[str, Callable[[Parameter], bool]]] = {
@@ -151,7 +151,7 @@ _SCHEDULE: Final[dict[str, Callable[[Parameter], bool]]] = {
 
 
 def settings_at_start(options: Document) -> Document:
-    """Return what the command line sets: `--setParameter`, and `-v` and `--quiet` before it."""
+    """Return the parameters set by the command line. `--setParameter` overrides `-v`, `--quiet`."""
     of_log = options.get("systemLog", {})
     return {
         LOG_LEVEL: of_log.get("verbosity", 0),
@@ -161,14 +161,10 @@ def settings_at_start(options: Document) -> Document:
 
 
 class Parameters:
-    """The parameters of one node.
+    """The parameter values of one node.
 
-    Args:
-        initial: Values of `--setParameter`, strings or parsed.
-
-    Raises:
-        MongoError: 2 BadValue for an unknown parameter or a bad value.
-
+    `initial` holds the values of `--setParameter`, as strings or already parsed. An unknown name
+    raises InvalidOptions (72), and an invalid value raises BadValue (2).
     """
 
     def __init__(self, initial: Document) -> None:
@@ -200,7 +196,7 @@ class Parameters:
         if row.kind in _BOUNDED:
             _check_bounds(name, row, checked)
         self.values[name] = checked
-        # Two views of one thing.
+        # `logLevel` and the root of `logComponentVerbosity` are the same setting.
         if name == LOG_LEVEL:
             self.values[COMPONENTS] = {**self.values[COMPONENTS], verbosity.FIELD: checked}
         elif name == COMPONENTS:
@@ -219,7 +215,7 @@ def _row(name: str) -> Parameter:
 
 
 def check_names(names: list[str]) -> None:
-    """Raise 72 for a name that there is no parameter of."""
+    """Raise InvalidOptions (72) for an unknown parameter name."""
     for name in names:
         _row(name)
 
@@ -239,7 +235,7 @@ def _check_bounds(name: str, row: Parameter, value: float) -> None:
 
 
 def _from_text(name: str, value: Any) -> Any:
-    """Read a command line's text as the parameter's kind."""
+    """Convert a command-line string to the parameter's type."""
     row = PARAMETERS.get(name)
     if row is None or type(value) is not str or row.kind in ("hedging", "string"):
         return value

@@ -1,7 +1,7 @@
-"""Encrypted connections: which certificates are shown and asked for, and who is let in.
+"""TLS configuration: certificate loading, peer verification and X.509 cluster membership.
 
-The certificates are read when a server starts and when `rotateCertificates` asks for it; open
-connections keep those that they began with.
+Certificates are loaded at startup and by `rotateCertificates`. Established connections keep the
+certificates they were opened with.
 """
 
 from __future__ import annotations
@@ -19,34 +19,33 @@ MODES: Final = ("disabled", "allowTLS", "preferTLS", "requireTLS")
 MEMBERSHIP: Final = ("keyFile", "sendKeyFile", "sendX509", "x509")
 PROTOCOLS: Final = {
     "TLS1_0": ssl.Options(0),
-    "TLS1_1": ssl.Options(0),  # never spoken: RFC 8996
+    "TLS1_1": ssl.Options(0),  # always disabled (RFC 8996)
     "TLS1_2": ssl.OP_NO_TLSv1_2,
     "TLS1_3": ssl.OP_NO_TLSv1_3,
 }
 
 
 class TlsError(Exception):
-    """Certificates cannot be used; the message says which file and why."""
+    """A certificate file is unusable. The message names the file and the reason."""
 
 
 class TlsOptions(Struct, frozen=True):
-    """What a server is told of TLS; the names are those of its flags.
+    """A server's TLS settings, named after its command-line flags.
 
     Attributes:
         mode: One of `MODES`.
-        certificate_key_file: The server's own certificate with its key.
-        password: Of that key, None where it has none.
-        ca_file: Who vouches for the others.
-        cluster_file: What is shown to other servers, None for the same.
-        cluster_password: Of that key.
-        cluster_ca_file: Who vouches for clients, None for the same.
-        crl_file: Certificates that are good no longer.
-        without_certificates: Clients need none.
-        invalid_certificates: Nobody's certificate is looked at.
-        invalid_hostnames: Other servers may have another name than the one they are reached by.
-        disabled_protocols: Names in `PROTOCOLS`.
-        membership: How servers know each other, one of `MEMBERSHIP`.
-
+        certificate_key_file: The PEM file with the server's certificate and private key.
+        password: The password of that key, or None if it is not encrypted.
+        ca_file: The certificate authorities that verify peers.
+        cluster_file: The certificate for outgoing connections. Defaults to `certificate_key_file`.
+        cluster_password: The password of the key in `cluster_file`.
+        cluster_ca_file: The authorities that verify incoming connections. Defaults to `ca_file`.
+        crl_file: The certificate revocation list.
+        without_certificates: Allow clients that present no certificate.
+        invalid_certificates: Skip certificate validation.
+        invalid_hostnames: Skip host name validation on outgoing connections.
+        disabled_protocols: Keys of `PROTOCOLS`.
+        membership: The cluster authentication mode, one of `MEMBERSHIP`.
     """
 
     mode: str
@@ -65,13 +64,11 @@ class TlsOptions(Struct, frozen=True):
 
 
 class Tls:
-    """The certificates of a server, read from its files.
+    """A server's loaded certificates and SSL contexts.
 
     Attributes:
-        options: As given.
-        certificate: The server's own.
-        incoming: For connections that others open.
-
+        certificate: The server's own certificate.
+        incoming: The context for accepted connections.
     """
 
     def __init__(self, options: TlsOptions) -> None:
@@ -82,7 +79,7 @@ class Tls:
         self.rotate()
 
     def rotate(self) -> None:
-        """Read the files; TlsError, and all stays as it is, where one cannot be used."""
+        """Reload the files. Raises TlsError, and changes nothing, if one is unusable."""
         options = self.options
         certificate = _certificate(options.certificate_key_file)
         incoming = _context(
@@ -94,49 +91,49 @@ class Tls:
         )
         if options.without_certificates and not options.invalid_certificates:
             incoming.verify_mode = ssl.CERT_OPTIONAL
-        shown, password = options.certificate_key_file, options.password
+        key_file, password = options.certificate_key_file, options.password
         if options.cluster_file is not None:
-            shown, password = options.cluster_file, options.cluster_password
-        outgoing = _context(options, ssl.PROTOCOL_TLS_CLIENT, shown, password, options.ca_file)
+            key_file, password = options.cluster_file, options.cluster_password
+        outgoing = _context(options, ssl.PROTOCOL_TLS_CLIENT, key_file, password, options.ca_file)
         self.certificate, self.incoming, self._outgoing = certificate, incoming, outgoing
 
     def change(self, **options: str) -> None:
-        """Go on with another mode or membership; connections from now on are of it."""
+        """Change the TLS mode or the cluster authentication mode for new connections."""
         self.options = replace(self.options, **options)
 
     @property
     def outgoing(self) -> ssl.SSLContext | None:
-        """For connections that this server opens to others, None where they are plain."""
+        """The context for outgoing connections, or None if they are unencrypted."""
         return self._outgoing if self.options.mode in ("preferTLS", "requireTLS") else None
 
     @property
     def takes_plain(self) -> bool:
-        """Whether a client may do without."""
+        """Whether clients may connect without TLS."""
         return self.options.mode != "requireTLS"
 
     @property
     def shows_membership(self) -> bool:
-        """Whether this server logs in to others by its certificate."""
+        """Whether this server authenticates to other servers with its certificate."""
         return self.options.membership in ("sendX509", "x509")
 
     @property
     def takes_keys(self) -> bool:
-        """Whether other servers may log in by the cluster's key."""
+        """Whether other servers may authenticate with the cluster's key file."""
         return self.options.membership != "x509"
 
     @property
     def takes_membership(self) -> bool:
-        """Whether other servers may log in by theirs."""
+        """Whether other servers may authenticate with their certificates."""
         return self.options.membership != "keyFile"
 
     def is_member(self, subject: Subject) -> bool:
-        """Tell whether a certificate is of a server of the same cluster."""
-        own = membership(self.certificate.subject)
-        return bool(own) and membership(subject) == own
+        """Return whether a certificate subject belongs to a server of this cluster."""
+        cluster = membership(self.certificate.subject)
+        return bool(cluster) and membership(subject) == cluster
 
 
 def peer_certificate(transport: Any) -> Certificate | None:
-    """Return the checked certificate of whoever is at the other end, None without one."""
+    """Return the peer's verified certificate, or None if it has none."""
     connection = transport.get_extra_info("ssl_object")
     if connection is None or connection.context.verify_mode is ssl.CERT_NONE:
         return None
@@ -161,14 +158,14 @@ def _certificate(path: str) -> Certificate:
 
 
 def _context(
-    options: TlsOptions, side: int, shown: str, password: str | None, authorities: str | None
+    options: TlsOptions, side: int, key_file: str, password: str | None, authorities: str | None
 ) -> ssl.SSLContext:
     context = ssl.SSLContext(side)
     for name in options.disabled_protocols:
         context.options |= PROTOCOLS[name]
     try:
-        # Without a password OpenSSL would ask for one on the terminal.
-        context.load_cert_chain(shown, password=lambda: password or "")
+        # Without a callback, OpenSSL would prompt for a password on the terminal.
+        context.load_cert_chain(key_file, password=lambda: password or "")
     except (OSError, ValueError) as error:
         raise TlsError(f"cannot use the certificate and key in {shown}: {error}") from None
     for path in (authorities, options.crl_file):

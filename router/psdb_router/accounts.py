@@ -1,7 +1,7 @@
-"""Users as a router knows them: the config server keeps them.
+"""The router's source of user accounts, which are stored on the config server.
 
-What a user may do is asked for anew when it was changed through this router, and now and then, as
-it may have been changed through another one (`userCacheInvalidationIntervalSecs`).
+A cached account is reloaded at once after a change made through this router. A change made through
+another router takes effect within `userCacheInvalidationIntervalSecs`.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ INTERVAL: Final = "userCacheInvalidationIntervalSecs"
 
 
 class RoutedAccounts:
-    """`psdb_server.auth.accounts.Accounts` for a router."""
+    """The router's implementation of `psdb_server.auth.accounts.Accounts`."""
 
     def __init__(self, config: Shard, clock: Clock, parameters: Parameters) -> None:
         self._config = config
@@ -28,7 +28,6 @@ class RoutedAccounts:
         self._changes = 0
 
     def changed(self) -> None:
-        """Ask again for all that is known."""
         self._changes += 1
 
     async def _info(self, name: Name, **shown: bool) -> Document | None:
@@ -37,11 +36,9 @@ class RoutedAccounts:
         return next(iter(reply["users"]), None)
 
     async def document(self, name: Name) -> Document | None:
-        """Return a user's document with the credentials."""
         return await self._info(name, showCredentials=True, showAuthenticationRestrictions=True)
 
     async def account(self, name: Name) -> Account | None:
-        """Return what a user may do now, None where there is no such user any more."""
         basis = (self._changes, self._clock.monotonic())
         found = await self._info(name, showPrivileges=True)
         if found is None:
@@ -54,14 +51,12 @@ class RoutedAccounts:
         return Account(name, names_in(found), effective, found.get("userId"), basis)
 
     def is_current(self, account: Account) -> bool:
-        """Tell whether nothing is known to have changed that an account rests on."""
         changes, at = account.basis
         seconds: int = self._parameters[INTERVAL]
         since = self._clock.monotonic() - at
         return bool(changes == self._changes and since < seconds)
 
     async def is_empty(self) -> bool:
-        """Tell whether there is no user at all."""
         command: Document = {"usersInfo": {"forAllDBs": True}}
         reply = await self._config.command("admin", command)
         return not reply["users"]

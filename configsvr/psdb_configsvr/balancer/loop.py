@@ -1,10 +1,11 @@
-"""The balancer: moves ranges so that shards hold about the same number of bytes.
+"""The balancer loop, which migrates ranges until shards hold similar amounts of data.
 
-A round looks at each collection: first what is on draining shards or outside its zone, then the
-difference between the fullest and the emptiest shard. Above three times the chunk size a range
-of at most one chunk's size moves; a chunk is cut only by moving a part of it. A shard takes part
-in at most one migration of a round. Neighbours on a shard are merged again, but not before
-`autoMergerIntervalSecs` (an hour) have passed: what somebody has cut stays cut for a while.
+Each round chooses at most one migration per collection (see `policy`), and a shard takes part in at
+most one migration per round. A migration moves at most one chunk size of data. The balancer splits
+a chunk only by moving part of it.
+
+A round with nothing to move merges adjacent chunks on the same shard, at most once per
+`autoMergerIntervalSecs` (an hour by default), so that manual splits are not undone at once.
 """
 
 from __future__ import annotations
@@ -31,11 +32,10 @@ class Balancer:
     """The balancer of one config server.
 
     Attributes:
-        rounds: How many rounds there were.
-        in_round: One is under way.
-        wake: Set to begin a round at once.
-        merged_at: When neighbours were last merged, by the monotonic clock.
-
+        rounds: The number of rounds so far.
+        in_round: A round is in progress.
+        wake: Set this event to start a round immediately.
+        merged_at: The monotonic time of the last automatic merge.
     """
 
     def __init__(self, cluster: ClusterContext, role: ReplicationRole) -> None:
@@ -45,10 +45,10 @@ class Balancer:
         self.in_round = False
         self.wake = asyncio.Event()
         self.merged_at = cluster.store.world.clock.monotonic()
-        self._placed: dict[str, Placement] = {}
+        self._placements: dict[str, Placement] = {}
 
     async def run(self) -> None:
-        """Balance for ever."""
+        """Run rounds until cancelled, whenever this member is primary and balancing is enabled."""
         while True:
             self.wake.clear()
             moved = 0
@@ -67,7 +67,7 @@ class Balancer:
                 pass
 
     async def round(self) -> int:
-        """Do one round; return how many ranges moved."""
+        """Run one round and return the number of ranges moved."""
         cluster = self.cluster
         shards = cluster.store.shards()
         collections = cluster.store.documents("collections")
@@ -77,21 +77,21 @@ class Balancer:
         sizes = await owned_sizes(cluster)
         planned: list[Move] = []
         busy: set[str] = set()
-        collections = [  # some may have changed meanwhile
+        collections = [  # read again: the catalog may have changed during the await
             row
             for row in cluster.store.documents("collections")
             if chunks.is_sharded(row) and cluster.store.find(COORDINATORS, row["_id"]) is None
         ]
-        self._placed = {
-            row["_id"]: self._placed[row["_id"]]
+        self._placements = {
+            row["_id"]: self._placements[row["_id"]]
             for row in collections
-            if row["_id"] in self._placed
+            if row["_id"] in self._placements
         }
         for row in collections:
             if row.get("noBalance") or not chunks.may_migrate(row):
                 continue
-            placed = self._place(row)
-            move = plan(placed, shards, sizes.get(row["_id"], {}), busy)
+            placement = self._placement_of(row)
+            move = plan(placement, shards, sizes.get(row["_id"], {}), busy)
             if move is not None:
                 busy |= {move[2], move[3]}
                 planned.append(move)
@@ -101,21 +101,26 @@ class Balancer:
         results = await asyncio.gather(*(self._move(*move) for move in planned))
         return sum(results)
 
-    def _place(self, row: Document) -> Placement:
-        """Return a collection's chunks; they are read again only when one has changed."""
+    def _placement_of(self, row: Document) -> Placement:
+        """Return a collection's placement, reusing the cached chunks if its version is unchanged."""
         ns = row["_id"]
-        found = chunks.Map(self.cluster.store, row)
-        placed = self._placed[ns] = Placement(self.cluster.store, found, self._placed.get(ns))
-        return placed
+        chunk_map = chunks.Map(self.cluster.store, row)
+        placement = self._placements[ns] = Placement(
+            self.cluster.store, chunk_map, self._placements.get(ns)
+        )
+        return placement
 
     async def _move(self, ns: str, chunk: Document, donor: str, recipient: str) -> int:
-        """Move a chunk, or as much of it as a chunk may hold; mark one that cannot move."""
+        """Move up to one chunk size of a chunk, and return 1 on success and 0 on failure.
+
+        A chunk that is too large to move is marked as jumbo.
+        """
         cluster = self.cluster
-        found = chunks.map_of(cluster.store, ns)
-        size = chunks.chunk_bytes(cluster.store, found.row)
+        chunk_map = chunks.map_of(cluster.store, ns)
+        size = chunks.chunk_bytes(cluster.store, chunk_map.row)
         try:
             high = await coordinator.cut_end(
-                cluster, found, donor, chunk["min"], chunk["max"], size
+                cluster, chunk_map, donor, chunk["min"], chunk["max"], size
             )
             await coordinator.move(
                 cluster, ns, {"min": chunk["min"], "max": high}, recipient, bytes_max=2 * size
@@ -135,7 +140,7 @@ class Balancer:
         return 1
 
     async def _merge(self, collections: list[Document]) -> None:
-        """Merge what lies together, where that is on."""
+        """Merge adjacent chunks, if the auto-merger is enabled and due."""
         cluster = self.cluster
         now = cluster.store.world.clock.monotonic()
         if now - self.merged_at < cluster.parameters["autoMergerIntervalSecs"]:
@@ -146,14 +151,14 @@ class Balancer:
             return
         for row in collections:
             ns = row["_id"]
-            is_there = cluster.store.find("collections", ns) == row
-            if row.get("enableAutoMerge") is False or not is_there:
+            is_unchanged = cluster.store.find("collections", ns) == row
+            if row.get("enableAutoMerge") is False or not is_unchanged:
                 continue
-            seen = self._place(row)
-            for shard in sorted({chunk["shard"] for chunk in seen.chunks}):
-                owned = [chunk for chunk in seen.chunks if chunk["shard"] == shard]
-                if not coordinator.runs_of(owned, seen.zones):
-                    continue  # as nearly always; what changes meanwhile the next round sees
+            placement = self._placement_of(row)
+            for shard in sorted({chunk["shard"] for chunk in placement.chunks}):
+                owned = [chunk for chunk in placement.chunks if chunk["shard"] == shard]
+                if not coordinator.runs_of(owned, placement.zones):
+                    continue  # the common case, which needs no lock
                 async with cluster.coordinators.lock(ns):
                     await cluster.store.ready("chunks")
                     if cluster.store.find("collections", ns) is None:
@@ -184,7 +189,7 @@ async def _mark_jumbo(cluster: ClusterContext, ns: str, chunk: Document) -> None
 
 
 async def owned_sizes(cluster: ClusterContext) -> dict[str, dict[str, int]]:
-    """Return by collection and shard how many bytes of documents it owns."""
+    """Return the bytes that each shard owns, excluding orphans, by namespace and shard."""
     sizes: dict[str, dict[str, int]] = {}
     for row in cluster.store.shards():
         reply = await cluster.peers.peer(row["host"]).command("admin", {"_shardsvrOrphans": 1})
@@ -194,7 +199,7 @@ async def owned_sizes(cluster: ClusterContext) -> dict[str, dict[str, int]]:
 
 
 def is_on(store: CatalogStore) -> bool:
-    """Tell whether the balancer may work now: switched on, and within its window."""
+    """Return whether the balancer is enabled and within its active window."""
     setting = store.find("settings", "balancer") or {}
     if setting.get("stopped") or setting.get("mode", "full") == "off":
         return False

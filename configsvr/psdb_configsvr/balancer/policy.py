@@ -1,4 +1,8 @@
-"""Which range the balancer moves next: rules over a collection's chunks, in order of urgency."""
+"""The balancer's policy, which chooses the next migration of a collection.
+
+In order of priority, it empties draining shards, fixes zone violations, and evens out shards whose
+data sizes differ by at least three times the chunk size.
+"""
 
 from __future__ import annotations
 
@@ -9,30 +13,29 @@ from psdb_base.values import Document
 from psdb_configsvr.catalog import chunks, zones
 from psdb_configsvr.catalog.store import CatalogStore
 
-_TOO_UNEVEN: Final = 3
+_IMBALANCE_CHUNKS: Final = 3
 Move: TypeAlias = tuple[str, Document, str, str]
-"""Collection, the chunk's document, from, to."""
+"""A planned migration: namespace, chunk document, donor and recipient."""
 
 
 class Placement:
-    """A collection's chunks as a round looks at them.
+    """A snapshot of a collection's chunks and zones, for one balancer round.
 
     Attributes:
-        age: Grows when any of it changes.
-        found: The collection.
-        chunks: All its chunks, by bounds.
-        zones: Its zones.
-
+        version: The collection's timestamp and version, which change whenever a chunk does.
+        chunks: All chunks, in key order.
     """
 
     def __init__(
-        self, store: CatalogStore, found: chunks.Map, known: Placement | None = None
+        self, store: CatalogStore, chunk_map: chunks.Map, previous: Placement | None = None
     ) -> None:
-        self.found = found
-        self.zones = zones.Zones(store, found)
-        self.age = (found.row["timestamp"], found.version)
+        self.chunk_map = chunk_map
+        self.zones = zones.Zones(store, chunk_map)
+        self.version = (chunk_map.row["timestamp"], chunk_map.version)
         self.chunks: list[Document] = (
-            known.chunks if known is not None and known.age == self.age else found.chunks
+            previous.chunks
+            if previous is not None and previous.version == self.version
+            else chunk_map.chunks
         )
 
 
@@ -41,8 +44,8 @@ def _emptiest(names: list[str], sizes: dict[str, int], busy: set[str]) -> str | 
     return min(free, key=lambda name: (sizes.get(name, 0), name), default=None)
 
 
-def _may_hold(by_name: dict[str, Document], zone: str | None) -> list[str]:
-    """Return the shards that may hold a chunk of a zone (None: of no zone)."""
+def _eligible_shards(by_name: dict[str, Document], zone: str | None) -> list[str]:
+    """Return the shards that may receive a chunk of this zone, or of no zone if it is None."""
     return [
         name
         for name, row in by_name.items()
@@ -51,47 +54,47 @@ def _may_hold(by_name: dict[str, Document], zone: str | None) -> list[str]:
 
 
 def off_draining(
-    placed: Placement, by_name: dict[str, Document], sizes: dict[str, int], busy: set[str]
+    placement: Placement, by_name: dict[str, Document], sizes: dict[str, int], busy: set[str]
 ) -> Move | None:
-    """Empty a shard that is being removed."""
-    for chunk in placed.chunks:
+    """Move a chunk off a draining shard."""
+    for chunk in placement.chunks:
         donor = chunk["shard"]
         if donor in busy or not by_name.get(donor, {}).get("draining"):
             continue
-        names = _may_hold(by_name, placed.zones.of(chunk))
+        names = _eligible_shards(by_name, placement.zones.of(chunk))
         target = _emptiest(names, sizes, busy)
         if target is not None:
-            return placed.found.ns, chunk, donor, target
+            return placement.chunk_map.ns, chunk, donor, target
     return None
 
 
 def into_zone(
-    placed: Placement, by_name: dict[str, Document], sizes: dict[str, int], busy: set[str]
+    placement: Placement, by_name: dict[str, Document], sizes: dict[str, int], busy: set[str]
 ) -> Move | None:
-    """Take a chunk to a shard of its zone."""
-    if not placed.zones.rows:
+    """Move a chunk that violates its zone to a shard of that zone."""
+    if not placement.zones.rows:
         return None
-    for chunk in placed.chunks:
-        zone = placed.zones.of(chunk)
+    for chunk in placement.chunks:
+        zone = placement.zones.of(chunk)
         donor = chunk["shard"]
         if zone is None or donor in busy or zone in by_name[donor].get("tags", []):
             continue
-        target = _emptiest(_may_hold(by_name, zone), sizes, busy)
+        target = _emptiest(_eligible_shards(by_name, zone), sizes, busy)
         if target is not None:
-            return placed.found.ns, chunk, donor, target
+            return placement.chunk_map.ns, chunk, donor, target
     return None
 
 
 def even_out(
-    placed: Placement, by_name: dict[str, Document], sizes: dict[str, int], busy: set[str]
+    placement: Placement, by_name: dict[str, Document], sizes: dict[str, int], busy: set[str]
 ) -> Move | None:
-    """Move from the fullest shard to the emptiest, within each zone by itself."""
-    limit = _TOO_UNEVEN * placed.found.chunk_bytes
+    """Move a chunk from the fullest shard to the emptiest, considering each zone separately."""
+    limit = _IMBALANCE_CHUNKS * placement.chunk_map.chunk_bytes
     of_zone: dict[str | None, list[Document]] = {}
-    for chunk in placed.chunks:
-        of_zone.setdefault(placed.zones.of(chunk), []).append(chunk)
+    for chunk in placement.chunks:
+        of_zone.setdefault(placement.zones.of(chunk), []).append(chunk)
     for zone, parts in of_zone.items():
-        names = _may_hold(by_name, zone)
+        names = _eligible_shards(by_name, zone)
         target = _emptiest(names, sizes, busy)
         donors = [
             name
@@ -106,7 +109,7 @@ def even_out(
             continue
         for chunk in parts:
             if chunk["shard"] == donor and not chunk.get("jumbo"):
-                return placed.found.ns, chunk, donor, target
+                return placement.chunk_map.ns, chunk, donor, target
     return None
 
 
@@ -116,16 +119,16 @@ RULES: Final[dict[str, Rule]] = {
     "zoneViolation": into_zone,
     "chunksImbalance": even_out,
 }
-"""By the violation that `balancerCollectionStatus` names."""
+"""The rules in priority order, keyed by the violation that `balancerCollectionStatus` reports."""
 
 
 def plan(
-    placed: Placement, shards: list[Document], sizes: dict[str, int], busy: set[str]
+    placement: Placement, shards: list[Document], sizes: dict[str, int], busy: set[str]
 ) -> Move | None:
-    """Choose the next move of a collection, None when it is balanced."""
+    """Choose a collection's next migration. Returns None if the collection is balanced."""
     by_name = {row["_id"]: row for row in shards}
     for rule in RULES.values():
-        move = rule(placed, by_name, sizes, busy)
+        move = rule(placement, by_name, sizes, busy)
         if move is not None:
             return move
     return None

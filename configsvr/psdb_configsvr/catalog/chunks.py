@@ -1,9 +1,9 @@
-"""The chunks of sharded collections: reading, splitting, merging, changing hands.
+"""Chunk metadata in `config.chunks`: lookups, splits, merges and ownership changes.
 
-Invariant: the chunks of a collection, in order of their bounds, cover all keys from MinKey to
-MaxKey without gap or overlap. Every change gives what it makes versions above all that were, and
-is one entry of the log. The major number grows when a range changes hands; then the donor too
-gets a chunk with the new number, so that both shards' versions change.
+Invariant: a collection's chunks cover the key space from MinKey to MaxKey without gaps or overlaps.
+Each change is one log entry and gives the chunks it writes versions above all earlier ones. A
+migration increments the major version and also applies it to one of the donor's remaining chunks,
+so that the versions of both shards change.
 """
 
 from __future__ import annotations
@@ -28,15 +28,13 @@ _BY_VERSION: Final = "uuid_1_lastmod_1"
 
 
 class Map:
-    """A collection's chunks as they are at each call, found by the indexes of `config.chunks`.
+    """A live view of a collection's chunks, backed by the indexes of `config.chunks`.
 
-    So what a change reads follows what it changes, not the number of chunks; only `chunks` reads
-    all of them.
+    The cost of a lookup depends on the size of its result, not on the number of chunks.
 
     Attributes:
-        row: The document of `config.collections`, as it was when this was made.
-        pattern: Its shard key.
-
+        row: The `config.collections` document at the time this view was created.
+        pattern: The shard key.
     """
 
     def __init__(self, store: CatalogStore, row: Document) -> None:
@@ -48,45 +46,45 @@ class Map:
 
     @property
     def chunk_bytes(self) -> int:
-        """The size above which its chunks are cut when they move."""
+        """The collection's maximum chunk size."""
         return chunk_bytes(self._store, self.row)
 
     @property
     def chunks(self) -> list[Document]:
-        """All documents of `config.chunks`, by bounds."""
+        """All chunks, in key order."""
         return self.between(None, None)
 
     @property
     def owners(self) -> list[str]:
-        """The shards that have chunks, by name."""
+        """The names of the shards that own chunks, sorted."""
         shards = [row["_id"] for row in self._store.shards()]
         return [shard for shard in shards if self.of_shard(shard, limit=1)]
 
     @property
     def version(self) -> Timestamp:
-        """The highest version of a chunk."""
+        """The collection version: the highest version of any chunk."""
         newest = self._ordered(_BY_VERSION, reverse=True, limit=1)
         return self._only(newest)["lastmod"]  # type: ignore[no-any-return]
 
     def shard_version(self, shard: str) -> Timestamp:
-        """Return the highest version of a shard's chunks, (0, 0) for a shard without."""
+        """Return the highest version of a shard's chunks, or (0, 0) if it has none."""
         newest = self._store.ordered(
             "chunks", "uuid_1_shard_1_lastmod_1", [self.uuid, shard], reverse=True, limit=1
         )
         return newest[0]["lastmod"] if newest else Timestamp(0, 0)
 
     def key(self, bound: Document) -> bytes:
-        """Return a bound's key."""
+        """Return the binary sort key of a bound."""
         return self.pattern.bound_key(bound)
 
     def at(self, bound: Document) -> Document:
-        """Return the chunk that holds a bound (the last one for the end of all)."""
-        self.key(bound)  # sees that the fields are those of the shard key
+        """Return the chunk that contains a bound. The global maximum maps to the last chunk."""
+        self.key(bound)  # validates the fields against the shard key
         exact = self._store.ordered("chunks", _BY_BOUNDS, [self.uuid, bound], limit=1)
         return exact[0] if exact else self.below(bound)
 
     def below(self, bound: Document) -> Document:
-        """Return the last chunk that begins below a bound; the first one for the least bound."""
+        """Return the last chunk that starts below a bound, or the first chunk if none does."""
         self.key(bound)
         return self._only(
             self._ordered(_BY_BOUNDS, None, bound, reverse=True, limit=1)
@@ -99,20 +97,20 @@ class Map:
         return found[0]
 
     def exact(self, low: Document, high: Document) -> Document | None:
-        """Return the chunk with these bounds."""
+        """Return the chunk with exactly these bounds, or None."""
         found = self.at(low)
         return found if found["min"] == low and found["max"] == high else None
 
     def between(self, low: Document | None, high: Document | None) -> list[Document]:
-        """Return the chunks that begin at `low` or above, and below `high`, by bounds."""
+        """Return the chunks whose lower bound is in [`low`, `high`), in key order."""
         return self._ordered(_BY_BOUNDS, low, high)
 
     def since(self, version: Timestamp) -> list[Document]:
-        """Return the chunks with this version or a later one, by versions."""
+        """Return the chunks with this version or a later one, in version order."""
         return self._ordered(_BY_VERSION, version)
 
     def of_shard(self, shard: str, *, limit: int = 10_000_000) -> list[Document]:
-        """Return a shard's chunks, by bounds."""
+        """Return a shard's chunks, in key order."""
         return self._store.ordered(
             "chunks", "uuid_1_shard_1_min_1", [self.uuid, shard], limit=limit
         )
@@ -131,7 +129,7 @@ class Map:
         )
 
     def ownership(self, shard: str) -> Document:
-        """Return what a shard owns, as its `config.cache.collections` keeps it."""
+        """Return the ranges that a shard owns, in the format of its `config.cache.collections`."""
         ranges: list[Document] = []
         for chunk in self.of_shard(shard):
             if ranges and ranges[-1]["max"] == chunk["min"]:
@@ -141,9 +139,9 @@ class Map:
         return {**self._ownership(shard), "ranges": ranges}
 
     def ownership_since(self, shard: str, version: Timestamp) -> Document:
-        """Return what of a shard's ownership has changed since a version of the collection.
+        """Return the changes to a shard's ownership since a collection version.
 
-        `changed` are ranges that it has or has not now; all else is as it was.
+        `changed` lists each changed range and whether the shard now owns it.
         """
         return {
             **self._ownership(shard),
@@ -167,7 +165,7 @@ class Map:
 
 
 def map_of(store: CatalogStore, ns: str) -> Map:
-    """Return a collection's chunks; 118 NamespaceNotSharded when there are none."""
+    """Return a sharded collection's chunk map. Raises NamespaceNotSharded (118) otherwise."""
     row = store.find("collections", ns)
     if row is None or not is_sharded(row):
         raise _not_sharded(ns)
@@ -175,12 +173,15 @@ def map_of(store: CatalogStore, ns: str) -> Map:
 
 
 def is_sharded(row: Document | None) -> bool:
-    """Tell whether a row is of a sharded collection; one that was moved as a whole has one too."""
+    """Return whether a `config.collections` document describes a sharded collection.
+
+    An unsharded collection that has been moved also has a document, marked `unsplittable`.
+    """
     return row is not None and not row.get("unsplittable")
 
 
 def new_epoch(store: CatalogStore) -> Document:
-    """Return the fields of a collection's row that make all earlier versions stale."""
+    """Return new epoch fields for a collection, which make all earlier versions stale."""
     return {
         "lastmodEpoch": store.world.random.object_id(),
         "lastmod": DatetimeMS(store.world.clock.now_ms()),
@@ -193,12 +194,12 @@ def _not_sharded(ns: str) -> MongoError:
 
 
 def may_migrate(row: Document) -> bool:
-    """Tell whether `setAllowMigrations` lets chunks of a collection change hands."""
+    """Return whether `setAllowMigrations` permits migrations of the collection."""
     return row.get(PERMITTED) is not False
 
 
 def check_may_migrate(row: Document) -> None:
-    """Raise 117 when chunks of a collection may not change hands."""
+    """Raise ConflictingOperationInProgress (117) if the collection does not allow migrations."""
     if not may_migrate(row):
         raise MongoError(
             Code.CONFLICTING_OPERATION_IN_PROGRESS,
@@ -215,7 +216,6 @@ def make_chunk(
     version: Timestamp,
     since: Timestamp,
 ) -> Document:
-    """Make a chunk's document."""
     return {
         "_id": store.world.random.object_id(),
         "lastmod": version,
@@ -228,13 +228,13 @@ def make_chunk(
     }
 
 
-def split(store: CatalogStore, found: Map, chunk: Document, points: list[Document]) -> None:
-    """Cut a chunk at points within, without an await (`store.ready` comes first)."""
+def split(store: CatalogStore, chunk_map: Map, chunk: Document, points: list[Document]) -> None:
+    """Split a chunk at interior points. The caller must await `store.ready` first."""
     bounds = [chunk["min"], *points, chunk["max"]]
-    keys = [found.key(bound) for bound in bounds]
+    keys = [chunk_map.key(bound) for bound in bounds]
     if any(low >= high for low, high in pairwise(keys)):
         raise MongoError(Code.INVALID_OPTIONS, "the split points are not within the chunk's bounds")
-    major, minor = found.version.time, found.version.inc
+    major, minor = chunk_map.version.time, chunk_map.version.inc
     changes: Changes = []
     for at, (low, high) in enumerate(pairwise(bounds)):
         minor += 1
@@ -250,36 +250,34 @@ def split(store: CatalogStore, found: Map, chunk: Document, points: list[Documen
     store.write(changes)
 
 
-def merge(store: CatalogStore, found: Map, parts: list[Document]) -> None:
-    """Make one chunk of neighbours on one shard, without an await."""
-    version = found.version
+def merge(store: CatalogStore, chunk_map: Map, parts: list[Document]) -> None:
+    """Merge adjacent chunks of one shard. The caller must await `store.ready` first."""
+    version = chunk_map.version
     since = max(part.get("onCurrentShardSince", Timestamp(0, 0)) for part in parts)
-    whole: Document = {
+    merged: Document = {
         **{name: value for name, value in parts[0].items() if name != "jumbo"},
         "max": parts[-1]["max"],
         "lastmod": Timestamp(version.time, version.inc + 1),
         "onCurrentShardSince": since,
         "history": [{"validAfter": since, "shard": parts[0]["shard"]}],
     }
-    store.write([("chunks", whole)], [("chunks", part["_id"]) for part in parts[1:]])
+    store.write([("chunks", merged)], [("chunks", part["_id"]) for part in parts[1:]])
 
 
 def hand_over(
-    store: CatalogStore, found: Map, bounds: Document, donor: str, recipient: str, more: Changes
+    store: CatalogStore, chunk_map: Map, bounds: Document, donor: str, recipient: str, more: Changes
 ) -> None:
-    """Give a range of a chunk to another shard, with `more` in the same entry.
+    """Reassign a range within one chunk to `recipient`, and write `more` in the same log entry.
 
-    Raises:
-        MongoError: 117 when the donor does not own the range (any more).
-
+    Raises ConflictingOperationInProgress (117) if the donor does not own the range.
     """
-    chunk = found.at(bounds["min"])
-    if chunk["shard"] != donor or found.key(chunk["max"]) < found.key(bounds["max"]):
+    chunk = chunk_map.at(bounds["min"])
+    if chunk["shard"] != donor or chunk_map.key(chunk["max"]) < chunk_map.key(bounds["max"]):
         raise MongoError(
             Code.CONFLICTING_OPERATION_IN_PROGRESS,
-            f"the range to be moved of {found.ns} is not within one chunk of shard {donor}",
+            f"the range to be moved of {chunk_map.ns} is not within one chunk of shard {donor}",
         )
-    major = found.version.time + 1
+    major = chunk_map.version.time + 1
     since = store.clock.tick()
     history = [{"validAfter": since, "shard": recipient}, *chunk.get("history", [])]
     moved: Document = {
@@ -291,21 +289,21 @@ def hand_over(
         "onCurrentShardSince": since,
         "history": history[:_HISTORY_MAX],
     }
-    rest = _left_over(store, found, chunk, bounds, major)
+    rest = _remainders(store, chunk_map, chunk, bounds, major)
     if not rest:
-        others = [c for c in found.of_shard(donor, limit=2) if c["_id"] != chunk["_id"]]
+        others = [c for c in chunk_map.of_shard(donor, limit=2) if c["_id"] != chunk["_id"]]
         rest = [{**other, "lastmod": Timestamp(major, 1)} for other in others[:1]]
     changes: Changes = [("chunks", moved), *(("chunks", part) for part in rest), *more]
     store.write(changes)
 
 
-def _left_over(
-    store: CatalogStore, found: Map, chunk: Document, bounds: Document, major: int
+def _remainders(
+    store: CatalogStore, chunk_map: Map, chunk: Document, bounds: Document, major: int
 ) -> list[Document]:
-    """Return the parts of a chunk on both sides of a range that leaves it."""
+    """Return the chunks that remain on either side of a range that is moved out of `chunk`."""
     parts: list[Document] = []
     for low, high in ((chunk["min"], bounds["min"]), (bounds["max"], chunk["max"])):
-        if found.key(low) < found.key(high):
+        if chunk_map.key(low) < chunk_map.key(high):
             parts.append(
                 {
                     **chunk,
@@ -319,10 +317,10 @@ def _left_over(
 
 
 def chunk_bytes(store: CatalogStore, row: Document | None = None) -> int:
-    """Return the size above which a chunk is cut when it moves: the collection's or the setting."""
-    own: Any = None if row is None else row.get("maxChunkSizeBytes")
-    if own:
-        return int(own)
+    """Return the maximum chunk size: the collection's own, or else the cluster-wide setting."""
+    configured: Any = None if row is None else row.get("maxChunkSizeBytes")
+    if configured:
+        return int(configured)
     setting = store.find("settings", "chunksize")
     value = 0 if setting is None else setting.get("value", 0)
     return int(value * 2**20) if value else CHUNK_BYTES_DEFAULT

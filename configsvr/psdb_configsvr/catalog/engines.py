@@ -1,4 +1,7 @@
-"""Which shards are another engine, what it offers, and how the cluster logs in there."""
+"""Catalog support for foreign shards, which run another MongoDB-compatible engine.
+
+This module detects the engine and its capabilities, and stores the credentials used to reach it.
+"""
 
 from __future__ import annotations
 
@@ -13,21 +16,21 @@ from psdb_shardsvr.core.peers import ClusterPeers
 from psdb_wire.connectors import Peer, addresses
 
 _NAMES: Final = {"ferretdb": "FerretDB", "ferretdbVersion": "FerretDB", "psdb": "PSDB"}
-"""By a field of `buildInfo`."""
+"""Engine names, keyed by a `buildInfo` field that identifies the engine."""
 RETURNED: Final = "returnedDatabases"
 
 
 def login_of(args: Document) -> Document:
-    """Return the login that `addShard` was given."""
+    """Return the credentials given to `addShard`."""
     if ("user" in args) != ("pwd" in args):
         raise MongoError(Code.BAD_VALUE, "a login needs both 'user' and 'pwd'")
     return {name: args[name] for name in ("user", "pwd", "authSource") if name in args}
 
 
 async def recognise(peers: ClusterPeers, host: str, args: Document) -> Document | None:
-    """Return what engine is at a host; None for PSDB, unless it is to be used as a stranger."""
+    """Identify the engine at a host. Returns None for PSDB, unless it is added as foreign."""
     login = login_of(args)
-    is_stranger = bool(args.get("foreign") or login)
+    force_foreign = bool(args.get("foreign") or login)
     failure = ""
     for address in addresses(host):
         if peers.connect is None or address.endswith(":0"):
@@ -41,7 +44,7 @@ async def recognise(peers: ClusterPeers, host: str, args: Document) -> Document 
             continue
         finally:
             await probe.close()
-        if "psdb" in build and not is_stranger:
+        if "psdb" in build and not force_foreign:
             return None
         name = next((name for key, name in _NAMES.items() if key in build), "MongoDB")
         return {
@@ -50,7 +53,7 @@ async def recognise(peers: ClusterPeers, host: str, args: Document) -> Document 
             "sessions": "logicalSessionTimeoutMinutes" in hello,
             "replicaSet": "setName" in hello and "$clusterTime" in hello,
         }
-    if is_stranger:
+    if force_foreign:
         raise MongoError(
             Code.OPERATION_FAILED, f"Could not connect to shard {host} :: caused by :: {failure}"
         )
@@ -58,31 +61,31 @@ async def recognise(peers: ClusterPeers, host: str, args: Document) -> Document 
 
 
 async def keep_login(store: CatalogStore, host: str, login: Document) -> None:
-    """Store the login to a host, apart from the rows that everybody may list."""
+    """Store a host's credentials, separately from the widely readable `config.shards`."""
     await store.catalog.create_quietly("config", LOGINS, {})
     await store.ready(LOGINS)
     store.write([(LOGINS, {"_id": host, "login": login})])
 
 
 def is_foreign(store: CatalogStore, shard: str) -> bool:
-    """Tell whether a shard is another engine."""
+    """Return whether a shard runs a foreign engine."""
     return "engine" in (store.find("shards", shard) or {})
 
 
 def _host(store: CatalogStore, row: Document) -> str:
     if "engine" not in row:
         return str(row["host"])
-    kept = store.find(LOGINS, row["host"]) or {}
-    return client_host(row["host"], kept.get("login", {}))
+    stored = store.find(LOGINS, row["host"]) or {}
+    return client_host(row["host"], stored.get("login", {}))
 
 
 def way_to(cluster: ClusterContext, row: Document) -> Peer:
-    """Return the way to a shard of either kind."""
+    """Return the connection to a native or foreign shard."""
     return cluster.peers.peer(_host(cluster.store, row))
 
 
 def for_routers(store: CatalogStore) -> Document:
-    """Return how the other engines are reached, and which databases are or were there."""
+    """Return the foreign shards' hosts, and the databases now or formerly placed on them."""
     hosts = {row["_id"]: _host(store, row) for row in store.unordered("shards") if "engine" in row}
     databases = store.unordered("databases") if hosts else []
     return {

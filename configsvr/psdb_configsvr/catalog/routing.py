@@ -16,28 +16,28 @@ from psdb_shardsvr.core.role import ReplicationRole
 OUTCOMES: Final = "migrationOutcomes"
 _OUTCOMES_KEPT: Final = 2000
 _OUTCOME_SECONDS: Final = 600
-_OUTCOMES_LOOK_SECONDS: Final = 30.0
-_DROP_LOOKS: Final = 250
-_DROP_LOOK_SECONDS: Final = 0.02
+_PRUNE_SECONDS: Final = 30.0
+_DROP_POLLS: Final = 250
+_DROP_POLL_SECONDS: Final = 0.02
 
 
 def pending_drop(store: CatalogStore, ns: str) -> bool:
-    """Tell whether a collection of this name is not gone from all shards yet."""
+    """Return whether a drop of this namespace is still in progress on the shards."""
     row = store.find(COORDINATORS, ns)
     return row is not None and row["op"] == "drop"
 
 
 async def drop_ended(store: CatalogStore, ns: str) -> None:
-    """Wait for a drop of this name; raise 117 when a shard keeps it from ending."""
-    for _ in range(_DROP_LOOKS):
+    """Wait for a pending drop. Raises ConflictingOperationInProgress (117) after five seconds."""
+    for _ in range(_DROP_POLLS):
         if not pending_drop(store, ns):
             return
-        await asyncio.sleep(_DROP_LOOK_SECONDS)
+        await asyncio.sleep(_DROP_POLL_SECONDS)
     raise MongoError(Code.CONFLICTING_OPERATION_IN_PROGRESS, f"{ns} is being dropped on all shards")
 
 
 def replacement(store: CatalogStore, ns: str) -> Document:
-    """Tell of a committed resharding or renaming that not all shards have carried out yet."""
+    """Return the committed resharding or rename of `ns` that some shards have yet to apply."""
     for change in store.unordered(COORDINATORS):
         found = change.get("replacement")
         if found is not None and ns in (found["from"], found["to"]):
@@ -46,12 +46,12 @@ def replacement(store: CatalogStore, ns: str) -> Document:
 
 
 def outcome_row(store: CatalogStore, identifier: Binary, outcome: str, ns: str = "") -> Document:
-    """Make the row that decides a migration's (or a catalog change's) outcome for ever."""
+    """Return the document that records the final outcome of a migration or catalog change."""
     return {"_id": identifier, "outcome": outcome, "ns": ns, "at": store.clock.tick()}
 
 
 def database_row(store: CatalogStore, db: str) -> Document:
-    """Return a database's row; 26 when there is none."""
+    """Return a database's catalog document. Raises NamespaceNotFound (26) if there is none."""
     row = store.find("databases", db)
     if row is None:
         raise MongoError(Code.NAMESPACE_NOT_FOUND, f"Database {db} not found")
@@ -59,7 +59,7 @@ def database_row(store: CatalogStore, db: str) -> Document:
 
 
 def moved_database(store: CatalogStore, db: str, shard: str, attempt: Binary) -> Changes:
-    """Return what commits the move of a database to another primary shard."""
+    """Return the catalog writes that commit a change of a database's primary shard."""
     row = database_row(store, db)
     version: Document = {
         **row["version"],
@@ -73,7 +73,7 @@ def moved_database(store: CatalogStore, db: str, shard: str, attempt: Binary) ->
 
 
 async def fence(store: CatalogStore, identifier: Binary) -> str:
-    """Decide a change that is not decided yet against it; return its outcome."""
+    """Record an undecided change as aborted, so it can never commit, and return its outcome."""
     await store.ready(OUTCOMES)
     outcome = store.find(OUTCOMES, identifier)
     if outcome is None:
@@ -85,17 +85,18 @@ async def fence(store: CatalogStore, identifier: Binary) -> str:
 
 
 async def forget_outcomes(store: CatalogStore, role: ReplicationRole) -> None:
-    """Forget the oldest outcomes, for ever: what is owned tells as much to who asks so late.
+    """Periodically delete the oldest outcome records.
 
-    Those of the last minutes stay: what they decide against may still be on its way.
+    A shard that asks after that can infer the outcome from chunk ownership. Recent records are kept
+    because a commit request that they fence may still be in flight.
     """
     while True:
-        await asyncio.sleep(_OUTCOMES_LOOK_SECONDS)
+        await asyncio.sleep(_PRUNE_SECONDS)
         collection = store.storage.engine.collection("config", OUTCOMES)
         if not role.is_primary or collection is None or collection.count <= _OUTCOMES_KEPT:
             continue
         horizon = store.clock.tick().time - _OUTCOME_SECONDS
         rows = sorted(store.unordered(OUTCOMES), key=lambda row: row["at"])
         old = [row for row in rows[:-_OUTCOMES_KEPT] if row["at"].time < horizon]
-        with contextlib.suppress(MongoError):  # leadership is lost at this moment
+        with contextlib.suppress(MongoError):  # this member has just stepped down
             store.write([], [(OUTCOMES, row["_id"]) for row in old])

@@ -1,7 +1,7 @@
-"""The hosts in `config.shards` follow the members of the shards' sets.
+"""Keeps the host strings in `config.shards` current as replica-set membership changes.
 
-A router or shard that starts later knows a set by its row alone, so the row has to name members
-that are there, also when all of the first ones are gone.
+A router or shard that starts later finds a replica set only through this document, so it must list
+live members even after all the original ones have been replaced.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from psdb_shardsvr.core.peers import ClusterPeers
 from psdb_shardsvr.core.role import ReplicationRole
 from psdb_wire.connectors import addresses, is_same_set, set_name
 
-LOOK_SECONDS: Final = 1.0
+POLL_SECONDS: Final = 1.0
 
 
 def is_named(row: Document, name: str) -> bool:
-    """Tell whether a name is a shard's: its id, its host, its set, or the address of a member."""
+    """Return whether `name` is a shard's id, host string, replica-set name or member address."""
     host: str = row["host"]
     if name in (row["_id"], host):
         return True
@@ -30,27 +30,27 @@ def is_named(row: Document, name: str) -> bool:
 
 
 async def follow(cluster: ClusterContext, role: ReplicationRole) -> None:
-    """Write down each change of a shard's set, for ever."""
+    """Record changes in the membership of the shards' replica sets, until cancelled."""
     while True:
-        await asyncio.sleep(LOOK_SECONDS)
+        await asyncio.sleep(POLL_SECONDS)
         if not role.is_primary:
             continue
         try:
-            await _look(cluster)
+            await _record_changes(cluster)
         except MongoError as error:
             cluster.log.warning(
-                471694, "The hosts of a shard could not be written down", error=str(error)
+                471694, "Failed to update a shard's hosts in the catalog", error=str(error)
             )
 
 
-async def _look(cluster: ClusterContext) -> None:
-    changed = [row["_id"] for row in cluster.store.shards() if _news(cluster.peers, row)]
+async def _record_changes(cluster: ClusterContext) -> None:
+    changed = [row["_id"] for row in cluster.store.shards() if _changed_host(cluster.peers, row)]
     if not changed:
         return
     await cluster.store.ready("shards")
     for name in changed:
         row = cluster.store.find("shards", name)
-        host = None if row is None else _news(cluster.peers, row)
+        host = None if row is None else _changed_host(cluster.peers, row)
         if row is None or host is None:
             continue
         cluster.store.write([("shards", {**row, "host": host})])
@@ -59,8 +59,8 @@ async def _look(cluster: ClusterContext) -> None:
         )
 
 
-def _news(peers: ClusterPeers, row: Document) -> str | None:
-    """Return a shard's host when its set has other members than its row says."""
+def _changed_host(peers: ClusterPeers, row: Document) -> str | None:
+    """Return a shard's new host string if its membership has changed, and None otherwise."""
     if not set_name(row["host"]):
         return None
     host: str | None = peers.peer(row["host"]).follow()

@@ -1,7 +1,8 @@
-"""The sharding catalog: `config.*` as ordinary collections of the config server's member.
+"""Registration of shards and databases in the sharding catalog.
 
-The router asks by internal commands (`_configsvr…`); what they change goes through the log as
-every write does. MongoDB's document shapes, so that `sh.status()` reads them.
+The catalog consists of ordinary `config.*` collections on the config server, so its changes are
+replicated through the log like any write. The documents have MongoDB's format, which tools such as
+`sh.status()` rely on.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ INTERNAL_DATABASES: Final = ("admin", "config", "local")
 
 
 async def ensure_version(store: CatalogStore) -> None:
-    """Write `config.version` with a fresh cluster id, once in a cluster's life."""
+    """Create `config.version` with a new cluster id, unless it exists."""
     await store.ready("version")
     if store.find("version", 1) is None:
         row = {"_id": 1, "clusterId": store.world.random.object_id()}
@@ -30,11 +31,14 @@ async def ensure_version(store: CatalogStore) -> None:
 
 
 def existing_shard(store: CatalogStore, host: str, name: str | None) -> Document | None:
-    """Return the row of a shard that is there already; 20 when it has another name."""
+    """Return the shard registered for this host, if any.
+
+    Raises IllegalOperation (20) if it is registered under a different name.
+    """
     for row in store.documents("shards"):
-        known: str = row["host"]
-        same = set_name(host) and set_name(host) == set_name(known)
-        if not same and host != known:
+        registered: str = row["host"]
+        same = set_name(host) and set_name(host) == set_name(registered)
+        if not same and host != registered:
             continue
         if name not in (None, row["_id"]):
             raise MongoError(
@@ -46,11 +50,11 @@ def existing_shard(store: CatalogStore, host: str, name: str | None) -> Document
 
 
 def check_strange(store: CatalogStore, host: str) -> None:
-    """See that no server of a new shard is of another one."""
+    """Check that no server of a new shard belongs to an existing shard."""
     for row in store.documents("shards"):
-        for one in addresses(host):
-            # Port 0 is no address: all servers within one process are there.
-            if one in addresses(row["host"]) and not one.endswith(":0"):
+        for address in addresses(host):
+            # All in-process servers share port 0, so it identifies none of them.
+            if address in addresses(row["host"]) and not address.endswith(":0"):
                 raise MongoError(
                     Code.ILLEGAL_OPERATION,
                     f"'{one}' is already a member of the existing shard '{row['host']}' "
@@ -90,7 +94,7 @@ async def register(
 
 
 def check_databases(store: CatalogStore, host: str, names: list[str]) -> None:
-    """See that none of a new shard's databases is in the cluster already."""
+    """Check that none of a new shard's databases already exists in the cluster."""
     for database in names:
         row = store.find("databases", database)
         if row is not None:
@@ -102,7 +106,7 @@ def check_databases(store: CatalogStore, host: str, names: list[str]) -> None:
 
 
 async def database(store: CatalogStore, name: str, primary: str | None) -> Document:
-    """Return a database's row; a database that is not there is created."""
+    """Return a database's catalog document, creating the database if necessary."""
     row = store.find("databases", name)
     if primary is not None and store.find("shards", primary) is None:
         raise MongoError(Code.SHARD_NOT_FOUND, f"Shard {primary} not found")
@@ -117,14 +121,14 @@ async def database(store: CatalogStore, name: str, primary: str | None) -> Docum
 
 
 async def create_database(store: CatalogStore, name: str, primary: str | None) -> Document:
-    """Give a new database a primary shard: the one with the fewest databases."""
+    """Create a database. Its primary shard defaults to the one with the fewest databases."""
     if name in INTERNAL_DATABASES:
         raise MongoError(Code.INVALID_OPTIONS, f"Cannot manually create database '{name}'")
     await store.ready("databases")
     existing = store.documents("databases")
     for row in existing:
         if row["_id"] == name:
-            return row  # another client was first
+            return row  # created concurrently
         if row["_id"].lower() == name.lower():
             raise MongoError(
                 Code.DATABASE_DIFFER_CASE,

@@ -1,4 +1,7 @@
-"""Documents of the catalog: reading and writing `config.*` of the config server's member."""
+"""Low-level access to the `config.*` collections in the config server's own storage.
+
+Reads return the stored documents themselves, which callers must not modify.
+"""
 
 from __future__ import annotations
 
@@ -14,9 +17,9 @@ from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import World
 
 Changes = list[tuple[str, Document]]
-"""Documents to be put, with their collections' names."""
+"""Documents to insert or replace, each with the name of its collection."""
 COORDINATORS: Final = "ddlCoordinators"
-"""The documents of changes of the catalog under way."""
+"""The collection that holds the state of catalog changes in progress."""
 
 
 _INDEXES: Final[dict[str, tuple[Document, ...]]] = {
@@ -27,7 +30,7 @@ _INDEXES: Final[dict[str, tuple[Document, ...]]] = {
         {"uuid": 1, "shard": 1, "lastmod": 1},
     )
 }
-"""The last one is PSDB's own: it tells a shard's version by one look."""
+"""The last index is specific to PSDB: it yields a shard's version in one lookup."""
 
 
 def _index_name(key: Document) -> str:
@@ -57,7 +60,7 @@ class CatalogStore:
         self._host = host
 
     async def ready(self, *names: str) -> None:
-        """Make collections ready to be written; no await may come before the writing."""
+        """Create missing collections and indexes. Do not await between this and `write`."""
         for name in names:
             collection = await self.catalog.for_write("config", name)
             for key in _INDEXES.get(name, ()):
@@ -67,7 +70,6 @@ class CatalogStore:
         return None
 
     async def _make_index(self, name: str, key: Document) -> None:
-        """Make an index of the catalog: all of them are unique."""
         collection = await self.catalog.for_write("config", name)
         spec: Document = {"v": 2, "key": key, "name": _index_name(key), "unique": True}
         await self.catalog.change(self.storage.engine.create_index(collection, spec))
@@ -83,17 +85,13 @@ class CatalogStore:
         reverse: bool = False,
         limit: int = 10_000_000,
     ) -> list[Document]:
-        """Return documents in the order of an index of `ready`. Not to be changed.
+        """Scan one of the indexes that `ready` creates.
 
         Args:
-            name: The collection.
-            index: The index's name.
-            prefix: Values of the first fields.
-            low: The least value of the next field, None for no limit.
-            high: The value that those of the next field are below, None for no limit.
-            reverse: From high to low.
-            limit: How many at most.
-
+            name: The collection name.
+            prefix: The values of the index's leading fields.
+            low: The inclusive lower bound of the next field, or None.
+            high: The exclusive upper bound of the next field, or None.
         """
         collection = self.storage.engine.collection("config", name)
         if collection is None:
@@ -109,7 +107,7 @@ class CatalogStore:
         return [collection.records[rid].document() for _key, rid in found]
 
     def write(self, changes: Changes, removed: list[tuple[str, Any]] | None = None) -> None:
-        """Put and remove documents as one entry, without an await; `ready` comes first."""
+        """Write and remove documents in one log entry. The caller must await `ready` first."""
         with self.storage.engine.unit() as unit:
             for name, identifier in removed or ():
                 collection = self.storage.engine.collection("config", name)
@@ -132,22 +130,22 @@ class CatalogStore:
         self.write([], [(name, identifier)])
 
     def documents(self, name: str) -> list[Document]:
-        """Return all documents of a catalog collection, in `_id` order. Not to be changed."""
+        """Return all documents of a catalog collection, in `_id` order."""
         return sorted(self.unordered(name), key=lambda document: order.key(document["_id"]))
 
     def shards(self) -> list[Document]:
-        """Return the rows of the shards that may hold chunks: those of another engine do not."""
+        """Return the shards that can hold chunks, which excludes foreign shards."""
         return [row for row in self.documents("shards") if "engine" not in row]
 
     def unordered(self, name: str) -> list[Document]:
-        """Return all documents of a catalog collection. Not to be changed."""
+        """Return all documents of a catalog collection, in storage order."""
         collection: Collection | None = self.storage.engine.collection("config", name)
         if collection is None:
             return []
         return [record.document() for record in collection.scan(None, 10_000_000)]
 
     def find(self, name: str, identifier: Any) -> Document | None:
-        """Return a catalog document by its `_id`. Not to be changed."""
+        """Return a catalog document by its `_id`, or None."""
         collection = self.storage.engine.collection("config", name)
         if collection is None:
             return None
@@ -157,7 +155,7 @@ class CatalogStore:
     async def note(
         self, what: str, ns: str, details: Document, *, collection: str = "changelog"
     ) -> None:
-        """Write a row of `config.changelog` (or `actionlog`); what it tells of has happened."""
+        """Record a past event in `config.changelog` or `config.actionlog`."""
         from bson.datetime_ms import DatetimeMS
 
         now = self.world.clock.now_ms()

@@ -1,4 +1,4 @@
-"""Zones: shards' tags, ranges of keys that belong to a zone."""
+"""Zones: the shard key ranges in `config.tags` that are pinned to groups of shards."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ def zones_of(store: CatalogStore, ns: str) -> list[Document]:
 
 
 def tag_row(ns: str, low: Document, high: Document, zone: str) -> Document:
-    """Make a document of `config.tags`."""
+    """Return a document for `config.tags`."""
     return {"_id": {"ns": ns, "min": low}, "ns": ns, "min": low, "max": high, "tag": zone}
 
 
 def with_chunks(store: CatalogStore, ns: str) -> list[tuple[str, Any]]:
-    """Return a collection's zone ranges and chunks, as `store.write` removes them."""
+    """Return the removals for `store.write` that delete a collection's zone ranges and chunks."""
     row = store.find("collections", ns)
     found = [] if row is None else chunks.Map(store, row).chunks
     tags = [("tags", tag["_id"]) for tag in zones_of(store, ns)]
@@ -32,20 +32,15 @@ def with_chunks(store: CatalogStore, ns: str) -> list[tuple[str, Any]]:
 
 
 class Zones:
-    """The zone ranges of a collection as they are now, in order.
+    """A snapshot of a collection's zone ranges. `rows` holds their documents in key order."""
 
-    Attributes:
-        rows: The documents of `config.tags`, by bounds.
-
-    """
-
-    def __init__(self, store: CatalogStore, found: chunks.Map) -> None:
-        self._key = found.key
-        self.rows = sorted(zones_of(store, found.ns), key=lambda row: found.key(row["min"]))
-        self._lows = [found.key(row["min"]) for row in self.rows]
+    def __init__(self, store: CatalogStore, chunk_map: chunks.Map) -> None:
+        self._key = chunk_map.key
+        self.rows = sorted(zones_of(store, chunk_map.ns), key=lambda row: chunk_map.key(row["min"]))
+        self._lows = [chunk_map.key(row["min"]) for row in self.rows]
 
     def of(self, chunk: Document) -> str | None:
-        """Return the zone that holds a whole chunk, None for a chunk in none."""
+        """Return the zone that contains the whole chunk, or None."""
         if not self.rows:
             return None
         at = bisect_right(self._lows, self._key(chunk["min"])) - 1
@@ -60,12 +55,14 @@ def required_shard(store: CatalogStore, name: str) -> Document:
     if row is None:
         raise MongoError(Code.SHARD_NOT_FOUND, f"shard {name} does not exist")
     if "engine" in row:
-        raise MongoError(Code.ILLEGAL_OPERATION, f"shard {name} is another engine: it has no zones")
+        raise MongoError(
+            Code.ILLEGAL_OPERATION, f"shard {name} runs another engine and cannot belong to a zone"
+        )
     return row
 
 
 def whole(pattern: KeyPattern, bound: Document) -> Document:
-    """Complete a bound on a prefix of the key with MinKey."""
+    """Extend a bound on a prefix of the shard key to the full key, padding with MinKey."""
     given = tuple(bound)
     if given != pattern.names[: len(given)]:
         raise MongoError(
@@ -93,10 +90,10 @@ def check_overlap(
 
 
 def cut_at_zones(store: CatalogStore, ns: str) -> None:
-    """Cut the chunks that reach over a zone's bound, without an await."""
-    found = chunks.map_of(store, ns)
-    for row in Zones(store, found).rows:
+    """Split the chunks that cross a zone boundary. The caller must await `store.ready` first."""
+    chunk_map = chunks.map_of(store, ns)
+    for row in Zones(store, chunk_map).rows:
         for bound in (row["min"], row["max"]):
-            chunk = found.at(bound)
-            if found.key(chunk["min"]) < found.key(bound) < found.key(chunk["max"]):
-                chunks.split(store, found, chunk, [bound])
+            chunk = chunk_map.at(bound)
+            if chunk_map.key(chunk["min"]) < chunk_map.key(bound) < chunk_map.key(chunk["max"]):
+                chunks.split(store, chunk_map, chunk, [bound])

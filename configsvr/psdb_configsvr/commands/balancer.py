@@ -1,4 +1,4 @@
-"""The balancer's commands: switching it, asking it, and its settings for a collection."""
+"""Commands that start, stop, inspect and configure the balancer."""
 
 from __future__ import annotations
 
@@ -27,14 +27,13 @@ async def _set(store: CatalogStore, change: Document) -> None:
 
 
 async def start(request: Request[ConfigMember]) -> Reply:
-    """`balancerStart`."""
     await _set(request.node.cluster.store, {"mode": "full", "stopped": False})
     request.node.balancer.wake.set()
     return {}
 
 
 async def stop(request: Request[ConfigMember]) -> Reply:
-    """`balancerStop`: returns when the round under way has ended."""
+    """Disable the balancer and wait for the current round to end."""
     await _set(request.node.cluster.store, {"mode": "off", "stopped": True})
     balancer = request.node.balancer
     while balancer.in_round:
@@ -44,7 +43,6 @@ async def stop(request: Request[ConfigMember]) -> Reply:
 
 
 async def status(request: Request[ConfigMember]) -> Reply:
-    """`balancerStatus`."""
     balancer = request.node.balancer
     setting = request.node.cluster.store.find("settings", "balancer") or {}
     off = setting.get("stopped") or setting.get("mode") == "off"
@@ -57,11 +55,11 @@ async def status(request: Request[ConfigMember]) -> Reply:
 
 
 async def collection_status(request: Request[ConfigMember]) -> Reply:
-    """`balancerCollectionStatus`."""
+    """Report whether a collection is balanced, and otherwise the first rule that it violates."""
     cluster, ns = request.node.cluster, str(request.target)
     split_namespace(ns)
-    found = chunks.map_of(cluster.store, ns)
-    size = found.chunk_bytes
+    chunk_map = chunks.map_of(cluster.store, ns)
+    size = chunk_map.chunk_bytes
     by_name = {row["_id"]: row for row in cluster.store.shards()}
     sizes = (await owned_sizes(cluster)).get(ns, {})
     placed = Placement(cluster.store, chunks.map_of(cluster.store, ns))
@@ -74,7 +72,7 @@ async def collection_status(request: Request[ConfigMember]) -> Reply:
 
 
 async def configure(request: Request[ConfigMember]) -> Reply:
-    """`configureCollectionBalancing`."""
+    """Set a collection's chunk size, and whether it is balanced and automatically merged."""
     cluster, args, ns = request.node.cluster, request.args, str(request.target)
     split_namespace(ns)
     if args.get("defragmentCollection"):
@@ -104,7 +102,7 @@ async def configure(request: Request[ConfigMember]) -> Reply:
 
 
 async def allow_migrations(request: Request[ConfigMember]) -> Reply:
-    """`setAllowMigrations`: whether chunks of a collection may change hands at all."""
+    """Allow or forbid all migrations of a collection, including manual ones."""
     cluster, ns = request.node.cluster, str(request.target)
     split_namespace(ns)
     await cluster.store.ready("collections")
@@ -124,7 +122,7 @@ COMMANDS = (
         collection_status,
         target="string",
         admin_only=True,
-        help="Whether a collection is balanced.",
+        help="Report whether a collection is balanced.",
     ),
     Command(
         "balancerStart",
@@ -134,9 +132,11 @@ COMMANDS = (
         admin_only=True,
         writes=True,
         write_concern=True,
-        help="Switch the balancer on.",
+        help="Enable the balancer.",
     ),
-    Command("balancerStatus", status, target="any", admin_only=True, help="What it does."),
+    Command(
+        "balancerStatus", status, target="any", admin_only=True, help="Report the balancer's state."
+    ),
     Command(
         "balancerStop",
         stop,
@@ -145,7 +145,7 @@ COMMANDS = (
         admin_only=True,
         writes=True,
         write_concern=True,
-        help="Switch the balancer off.",
+        help="Disable the balancer.",
     ),
     Command(
         "configureCollectionBalancing",
@@ -160,7 +160,7 @@ COMMANDS = (
         admin_only=True,
         writes=True,
         write_concern=True,
-        help="Settings of the balancer for a collection.",
+        help="Configure balancing for a collection.",
     ),
     Command(
         "setAllowMigrations",
@@ -170,6 +170,6 @@ COMMANDS = (
         admin_only=True,
         writes=True,
         write_concern=True,
-        help="Whether chunks of a collection may move.",
+        help="Allow or forbid a collection's migrations.",
     ),
 )

@@ -21,23 +21,27 @@ from psdb_shardsvr.commands.coordinated import detached
 
 
 async def move_chunk(request: Request[ConfigMember]) -> Reply:
-    """`moveChunk`: the chunk that holds a document (`find`) or has these bounds."""
+    """Move the chunk selected by `find` or `bounds`."""
     cluster, args = request.node.cluster, request.args
     ns, began = str(request.target), request.node.cluster.store.world.clock.monotonic()
     split_namespace(ns)
-    found = chunks.map_of(cluster.store, ns)
+    chunk_map = chunks.map_of(cluster.store, ns)
     recipient = shard_row(cluster.store, args["to"])["_id"]
-    chunk = chunk_by(found, args)
-    size = args.get("maxChunkSizeBytes") or 2 * chunks.chunk_bytes(cluster.store, found.row)
-    await _move_checked(request, found, chunk, recipient, size)
+    chunk = chunk_by(chunk_map, args)
+    size = args.get("maxChunkSizeBytes") or 2 * chunks.chunk_bytes(cluster.store, chunk_map.row)
+    await _move_checked(request, chunk_map, chunk, recipient, size)
     return {"millis": int((cluster.store.world.clock.monotonic() - began) * 1000)}
 
 
 async def _move_checked(
-    request: Request[ConfigMember], found: chunks.Map, chunk: Document, recipient: str, size: int
+    request: Request[ConfigMember],
+    chunk_map: chunks.Map,
+    chunk: Document,
+    recipient: str,
+    size: int,
 ) -> None:
     cluster, args = request.node.cluster, request.args
-    zone = Zones(cluster.store, found).of(chunk)
+    zone = Zones(cluster.store, chunk_map).of(chunk)
     row = shard_row(cluster.store, recipient)
     if zone is not None and zone not in row.get("tags", []):
         raise MongoError(
@@ -49,7 +53,7 @@ async def _move_checked(
     bounds = {"min": chunk["min"], "max": chunk["max"]}
     await move(
         cluster,
-        found.ns,
+        chunk_map.ns,
         bounds,
         recipient,
         force_jumbo=bool(args.get("forceJumbo", False)),
@@ -59,34 +63,36 @@ async def _move_checked(
 
 
 async def move_range(request: Request[ConfigMember]) -> Reply:
-    """`moveRange`: from `min` to `max`, one of which may be left out."""
+    """Move the range from `min` to `max`. One of the two may be omitted."""
     cluster, args = request.node.cluster, request.args
     ns = str(request.target)
     split_namespace(ns)
-    found = chunks.map_of(cluster.store, ns)
+    chunk_map = chunks.map_of(cluster.store, ns)
     recipient = shard_row(cluster.store, args["toShard"])["_id"]
     low, high = args.get("min"), args.get("max")
     if low is None and high is None:
         raise MongoError(Code.INVALID_OPTIONS, "Must specify at least one of min and max")
-    size = chunks.chunk_bytes(cluster.store, found.row)
+    size = chunks.chunk_bytes(cluster.store, chunk_map.row)
     if low is not None:
-        chunk = found.at(low)
+        chunk = chunk_map.at(low)
     else:
         assert high is not None
-        chunk = found.below(high)
+        chunk = chunk_map.below(high)
     if low is None or high is None:
-        low, high = await open_ended(cluster, found, chunk, low, high, size)
-    if found.key(low) >= found.key(high):
+        low, high = await open_ended(cluster, chunk_map, chunk, low, high, size)
+    if chunk_map.key(low) >= chunk_map.key(high):
         raise MongoError(Code.INVALID_OPTIONS, "min must be below max")
     part = {**chunk, "min": low, "max": high}
-    if found.key(chunk["max"]) < found.key(high) or found.key(low) < found.key(chunk["min"]):
+    if chunk_map.key(chunk["max"]) < chunk_map.key(high) or chunk_map.key(low) < chunk_map.key(
+        chunk["min"]
+    ):
         raise MongoError(Code.BAD_VALUE, "the range must lie within one chunk")
-    await _move_checked(request, found, part, recipient, 2 * size)
+    await _move_checked(request, chunk_map, part, recipient, 2 * size)
     return {}
 
 
 async def split_chunk(request: Request[ConfigMember]) -> Reply:
-    """`split`: a chunk at a key, in the middle of the one that holds a key, or by its bounds."""
+    """Split a chunk at `middle`, or at the median of the chunk selected by `find` or `bounds`."""
     cluster, args = request.node.cluster, request.args
     ns = str(request.target)
     split_namespace(ns)
@@ -95,25 +101,25 @@ async def split_chunk(request: Request[ConfigMember]) -> Reply:
         raise MongoError(
             Code.INVALID_OPTIONS, "need to specify exactly one of find, bounds, and middle"
         )
-    found = chunks.map_of(cluster.store, ns)
+    chunk_map = chunks.map_of(cluster.store, ns)
     point = args.get("middle")
     if point is not None:
-        chunk = found.at(point)
-        if found.key(chunk["min"]) == found.key(point):
+        chunk = chunk_map.at(point)
+        if chunk_map.key(chunk["min"]) == chunk_map.key(point):
             raise MongoError(
                 Code.BAD_VALUE,
                 f"new split key {text_of(point)} is a boundary key of existing chunk "
                 f"[{text_of(chunk['min'])}, {text_of(chunk['max'])})",
             )
     else:
-        chunk = chunk_by(found, args)
+        chunk = chunk_by(chunk_map, args)
         reply = await command_on(
             cluster,
             chunk["shard"],
             {
                 "_shardsvrMedian": 1,
                 "ns": ns,
-                "keyPattern": found.row["key"],
+                "keyPattern": chunk_map.row["key"],
                 "min": chunk["min"],
                 "max": chunk["max"],
             },
@@ -123,10 +129,10 @@ async def split_chunk(request: Request[ConfigMember]) -> Reply:
             raise MongoError(Code.OPERATION_FAILED, "cannot find median in chunk, possibly empty")
     async with cluster.coordinators.lock(ns):
         await cluster.store.ready("chunks")
-        found = chunks.map_of(cluster.store, ns)
-        chunk = found.at(point)
-        if found.key(chunk["min"]) != found.key(point):
-            chunks.split(cluster.store, found, chunk, [point])
+        chunk_map = chunks.map_of(cluster.store, ns)
+        chunk = chunk_map.at(point)
+        if chunk_map.key(chunk["min"]) != chunk_map.key(point):
+            chunks.split(cluster.store, chunk_map, chunk, [point])
     await cluster.store.note(
         "split",
         ns,
@@ -140,19 +146,19 @@ async def split_chunk(request: Request[ConfigMember]) -> Reply:
 
 
 async def merge_chunks(request: Request[ConfigMember]) -> Reply:
-    """`mergeChunks`: neighbours on one shard between two bounds."""
+    """Merge the adjacent chunks between two bounds, which must all be on one shard."""
     cluster, args = request.node.cluster, request.args
     ns = str(request.target)
     split_namespace(ns)
     bounds = args["bounds"]
-    if len(bounds) != 2 or any(type(one) is not dict for one in bounds):
+    if len(bounds) != 2 or any(type(bound) is not dict for bound in bounds):
         raise MongoError(Code.BAD_VALUE, "Invalid bounds: two documents are needed")
     async with cluster.coordinators.lock(ns):
         await cluster.store.ready("chunks")
-        found = chunks.map_of(cluster.store, ns)
+        chunk_map = chunks.map_of(cluster.store, ns)
         for bound in bounds:
-            found.key(bound)  # sees that the fields are those of the shard key
-        parts = found.between(bounds[0], bounds[1])
+            chunk_map.key(bound)  # validates the fields against the shard key
+        parts = chunk_map.between(bounds[0], bounds[1])
         if not parts or parts[0]["min"] != bounds[0] or parts[-1]["max"] != bounds[1]:
             raise MongoError(
                 Code.ILLEGAL_OPERATION,
@@ -164,13 +170,13 @@ async def merge_chunks(request: Request[ConfigMember]) -> Reply:
                 Code.ILLEGAL_OPERATION, "could not merge chunks, they are on several shards"
             )
         if len(parts) > 1:
-            chunks.merge(cluster.store, found, parts)
+            chunks.merge(cluster.store, chunk_map, parts)
     await cluster.store.note("merge", ns, {"merged": parts})
     return {}
 
 
 async def merge_all(request: Request[ConfigMember]) -> Reply:
-    """`mergeAllChunksOnShard`: all runs of mergeable chunks of a collection on a shard."""
+    """Merge all mergeable chunks of a collection on one shard."""
     cluster, ns = request.node.cluster, str(request.target)
     shard = shard_row(cluster.store, request.args["shard"])["_id"]
     most = request.args.get("maxNumberOfChunksToMerge", CHUNKS_MAX)
@@ -183,32 +189,31 @@ async def merge_all(request: Request[ConfigMember]) -> Reply:
 
 
 async def clear_jumbo(request: Request[ConfigMember]) -> Reply:
-    """`clearJumboFlag`."""
     cluster, ns = request.node.cluster, str(request.target)
     async with cluster.coordinators.lock(ns):
         await cluster.store.ready("chunks")
-        found = chunks.map_of(cluster.store, ns)
-        chunk = chunk_by(found, request.args)
+        chunk_map = chunks.map_of(cluster.store, ns)
+        chunk = chunk_by(chunk_map, request.args)
         if chunk.get("jumbo"):
-            version = Timestamp(found.version.time + 1, 0)
+            version = Timestamp(chunk_map.version.time + 1, 0)
             rest = {name: value for name, value in chunk.items() if name != "jumbo"}
             cluster.store.write([("chunks", {**rest, "lastmod": version})])
     return {}
 
 
-_WHICH: Final = (Field("find", "object"), Field("bounds", "array"))
+_CHUNK_SELECTOR: Final = (Field("find", "object"), Field("bounds", "array"))
 
 
 COMMANDS = (
     Command(
         "clearJumboFlag",
         clear_jumbo,
-        _WHICH,
+        _CHUNK_SELECTOR,
         target="string",
         admin_only=True,
         writes=True,
         write_concern=True,
-        help="Let a chunk be moved again.",
+        help="Clear a chunk's jumbo flag.",
     ),
     Command(
         "mergeAllChunksOnShard",
@@ -226,13 +231,13 @@ COMMANDS = (
         target="string",
         admin_only=True,
         writes=True,
-        help="Merge neighbouring chunks.",
+        help="Merge adjacent chunks.",
     ),
     Command(
         "moveChunk",
         detached(move_chunk),
         (
-            *_WHICH,
+            *_CHUNK_SELECTOR,
             Field("to", "string", required=True),
             Field("forceJumbo", "safe bool"),
             Field("waitForDelete", "safe bool"),
@@ -267,7 +272,7 @@ COMMANDS = (
     Command(
         "split",
         split_chunk,
-        (*_WHICH, Field("middle", "object")),
+        (*_CHUNK_SELECTOR, Field("middle", "object")),
         target="string",
         admin_only=True,
         writes=True,

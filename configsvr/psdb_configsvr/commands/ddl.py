@@ -22,7 +22,7 @@ from psdb_shardsvr.commands.coordinated import carry_out
 
 
 async def drop_collection(request: Request[ConfigMember]) -> Reply:
-    """Drop a sharded collection; tells whether it was one."""
+    """Drop a sharded collection. `dropped` in the reply is false if it was not in the catalog."""
     return {
         "dropped": True,
         **await carry_out(request, DROP, request.node.cluster, {"_id": request.args["ns"]}),
@@ -30,7 +30,7 @@ async def drop_collection(request: Request[ConfigMember]) -> Reply:
 
 
 async def drop_database(request: Request[ConfigMember]) -> Reply:
-    """Drop a database with all its collections on all shards; tells whether it was there."""
+    """Drop a database on all shards. `existed` in the reply is false if there was none."""
     document = {"_id": request.args["database"]}
     return {
         "existed": True,
@@ -39,22 +39,20 @@ async def drop_database(request: Request[ConfigMember]) -> Reply:
 
 
 async def move_primary(request: Request[ConfigMember]) -> Reply:
-    """`movePrimary`."""
     db = str(request.target)
     if db in ("admin", "config", "local"):
         raise MongoError(Code.INVALID_OPTIONS, f"Can't move primary for {db} database")
     cluster = request.node.cluster
     target = receiving_shard(cluster.store, request.args["to"], any_engine=True)
-    stays_here = "engine" not in target and not engines.is_foreign(
+    is_native = "engine" not in target and not engines.is_foreign(
         cluster.store, routing.database_row(cluster.store, db)["primary"]
     )
-    kind = MOVE_PRIMARY if stays_here else FOREIGN_MOVE
+    kind = MOVE_PRIMARY if is_native else FOREIGN_MOVE
     await carry_out(request, kind, request.node.cluster, {"_id": db, "to": target["_id"]})
     return {"primary": target["_id"]}
 
 
 async def refine(request: Request[ConfigMember]) -> Reply:
-    """`refineCollectionShardKey`."""
     ns, args = str(request.target), request.args
     split_namespace(ns)
     check_pattern(args["key"])
@@ -71,7 +69,7 @@ async def refine(request: Request[ConfigMember]) -> Reply:
 
 
 async def rename(request: Request[ConfigMember]) -> Reply:
-    """Rename within a database; a request with the same `id` as one that is done does nothing."""
+    """Rename a collection within its database. A retry with the same `id` has no effect."""
     ns, args = str(request.target), request.args
     db, name = split_namespace(args["to"])
     check_new_collection_name(db, name)
@@ -89,8 +87,8 @@ async def rename(request: Request[ConfigMember]) -> Reply:
             "BSON field 'renameCollection.dropTarget' is the wrong type, expected types "
             "'[binData, bool]'",
         )
-    asked = {name: args.get(name) for name in ("id", "to", "dropTarget", "collectionUUID")}
-    return await carry_out(request, RENAME, request.node.cluster, {"_id": ns, **asked})
+    options = {name: args.get(name) for name in ("id", "to", "dropTarget", "collectionUUID")}
+    return await carry_out(request, RENAME, request.node.cluster, {"_id": ns, **options})
 
 
 COMMANDS = (
@@ -118,7 +116,7 @@ COMMANDS = (
         admin_only=True,
         writes=True,
         write_concern=True,
-        help="Move a database's primary shard.",
+        help="Change a database's primary shard.",
     ),
     Command(
         "refineCollectionShardKey",
@@ -143,6 +141,6 @@ COMMANDS = (
         target="string",
         admin_only=True,
         writes=True,
-        help="Internal: rename on all shards.",
+        help="Internal: rename a collection on all shards.",
     ),
 )

@@ -1,4 +1,4 @@
-"""What the config servers know for `analyzeShardKey`: a key's values, and sampled queries."""
+"""The config server's part of `analyzeShardKey` and `configureQueryAnalyzer`."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from psdb_server.dispatch.command import Command, Reply, Request
 
 _ANALYZERS: Final = "queryAnalyzers"
 _SAMPLES_BYTES: Final = 8 * 2**20
-"""Of `config.sampledQueries`, which is capped: one reply holds it."""
+"""The cap of `config.sampledQueries`, chosen so that its contents fit in one reply."""
 _RATE_MAX: Final = 50
 _SAMPLE_DEFAULT: Final = 100_000
 _RANGES: Final = 100
@@ -41,15 +41,15 @@ async def _source(request: Request[ConfigMember]) -> Source:
     return source
 
 
-def _refused(message: str) -> MongoError:
+def _invalid_options(message: str) -> MongoError:
     return MongoError(Code.INVALID_OPTIONS, message)
 
 
-# -- sampling of queries ---------------------------------------------------------------------------
+# -- query sampling --------------------------------------------------------------------------------
 
 
 async def configure(request: Request[ConfigMember]) -> Reply:
-    """`configureQueryAnalyzer`."""
+    """Enable or disable query sampling for a collection."""
     cluster, wanted = request.node.cluster, _configuration(request.args)
     source = await _source(request)
     options: Document = {"capped": True, "size": _SAMPLES_BYTES}
@@ -76,13 +76,15 @@ def _configuration(args: Document) -> Document:
         )
     if mode == "off":
         if "samplesPerSecond" in args:
-            raise _refused("Cannot specify 'samplesPerSecond' when 'mode' is \"off\"")
+            raise _invalid_options("Cannot specify 'samplesPerSecond' when 'mode' is \"off\"")
         return {"mode": mode}
     if "samplesPerSecond" not in args:
-        raise _refused("'samplesPerSecond' must be specified when 'mode' is not \"off\"")
+        raise _invalid_options("'samplesPerSecond' must be specified when 'mode' is not \"off\"")
     rate = to_double(args["samplesPerSecond"])
     if not 0 < rate <= _RATE_MAX:
-        raise _refused(f"'samplesPerSecond' must be above 0 and less than or equal to {_RATE_MAX}")
+        raise _invalid_options(
+            f"'samplesPerSecond' must be above 0 and less than or equal to {_RATE_MAX}"
+        )
     return {"mode": mode, "samplesPerSecond": rate}
 
 
@@ -94,18 +96,18 @@ def analyzers(store: CatalogStore) -> list[Document]:
     return [{**row, "samplesPerSecond": row["samplesPerSecond"] / max(1, routers)} for row in rows]
 
 
-# -- the key ---------------------------------------------------------------------------------------
+# -- key characteristics ---------------------------------------------------------------------------
 
 
 async def analyze(request: Request[ConfigMember]) -> Reply:
-    """Return a key's characteristics; for the router also bounds of ranges, and the uuid."""
+    """Return a key's characteristics, and the range bounds and UUID that the router needs."""
     args = request.args
     pattern = check_pattern(args["key"])
     of_key, of_queries = (
         args.get(name, True) for name in ("keyCharacteristics", "readWriteDistribution")
     )
     if not of_key and not of_queries:
-        raise _refused("Cannot skip analyzing all metrics")
+        raise _invalid_options("Cannot skip analyzing all metrics")
     source = await _source(request)
     if not source.total("count"):
         raise MongoError(
@@ -134,7 +136,7 @@ async def analyze(request: Request[ConfigMember]) -> Reply:
 
 def _rate(args: Document, count: int) -> float:
     if "sampleRate" in args and "sampleSize" in args:
-        raise _refused("Cannot specify both 'sampleRate' and 'sampleSize'")
+        raise _invalid_options("Cannot specify both 'sampleRate' and 'sampleSize'")
     by_size = min(1, args.get("sampleSize", _SAMPLE_DEFAULT) / count)
     rate = to_double(args.get("sampleRate", by_size))
     if not 0 < rate <= 1:
@@ -143,7 +145,7 @@ def _rate(args: Document, count: int) -> float:
 
 
 def _supporting(pattern: KeyPattern, part: Document) -> list[Document]:
-    """Return the indexes that begin with a key's fields and have every document once."""
+    """Return the indexes that start with the key's fields and have one entry per document."""
     return [
         spec
         for spec in part["indexes"]
@@ -186,7 +188,7 @@ async def _characteristics(
 
 
 def _monotonicity(keys: list[bytes]) -> Document:
-    """Tell how far the order of keys is that of their insertion: Spearman's coefficient."""
+    """Measure how well key order follows insertion order, by Spearman's rank correlation."""
     count = len(keys)
     if len(set(keys)) < 2:
         return {"type": "not monotonic"}
@@ -210,7 +212,7 @@ COMMANDS = (
         ),
         target="string",
         admin_only=True,
-        help="Tell how good a shard key would be.",
+        help="Evaluate a candidate shard key.",
     ),
     Command(
         "configureQueryAnalyzer",

@@ -1,4 +1,4 @@
-"""`checkMetadataConsistency`: what is inconsistent in the catalog."""
+"""The config server's part of `checkMetadataConsistency`."""
 
 from __future__ import annotations
 
@@ -11,67 +11,69 @@ from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.dispatch.command import Command, Reply, Request
 
 
-def _of_chunks(found: chunks.Map) -> list[Document]:
-    """Return what is inconsistent in a collection's chunks."""
-    all_of_them = found.chunks
-    if not all_of_them:
-        return [_inconsistency("MissingRoutingTable", "Found no chunks of the collection", found)]
+def _chunk_inconsistencies(chunk_map: chunks.Map) -> list[Document]:
+    """Return the gaps and overlaps in a collection's chunks."""
+    all_chunks = chunk_map.chunks
+    if not all_chunks:
+        return [
+            _inconsistency("MissingRoutingTable", "Found no chunks of the collection", chunk_map)
+        ]
     rows: list[Document] = []
-    first, last = all_of_them[0]["min"], all_of_them[-1]["max"]
-    if first != found.pattern.lowest:
+    first, last = all_chunks[0]["min"], all_chunks[-1]["max"]
+    if first != chunk_map.pattern.lowest:
         rows.append(
             _inconsistency(
                 "RoutingTableMissingMinKey",
                 "Found a first chunk that does not begin at MinKey",
-                found,
-                {"minKeyObj": first, "globalMin": found.pattern.lowest},
+                chunk_map,
+                {"minKeyObj": first, "globalMin": chunk_map.pattern.lowest},
             )
         )
-    for chunk, following in pairwise(all_of_them):
-        end, begin = found.key(chunk["max"]), found.key(following["min"])
+    for chunk, following in pairwise(all_chunks):
+        end, begin = chunk_map.key(chunk["max"]), chunk_map.key(following["min"])
         if end != begin:
             rows.append(
                 _inconsistency(
                     "RoutingTableRangeOverlap" if begin < end else "RoutingTableRangeGap",
-                    "Found neighbouring chunks whose bounds are not the same",
-                    found,
+                    "Found adjacent chunks whose bounds do not meet",
+                    chunk_map,
                     {"range1": chunk, "range2": following},
                 )
             )
-    if last != found.pattern.highest:
+    if last != chunk_map.pattern.highest:
         rows.append(
             _inconsistency(
                 "RoutingTableMissingMaxKey",
                 "Found a last chunk that does not end at MaxKey",
-                found,
-                {"maxKeyObj": last, "globalMax": found.pattern.highest},
+                chunk_map,
+                {"maxKeyObj": last, "globalMax": chunk_map.pattern.highest},
             )
         )
     return rows
 
 
 def _inconsistency(
-    kind: str, description: str, found: chunks.Map, more: Document | None = None
+    kind: str, description: str, chunk_map: chunks.Map, more: Document | None = None
 ) -> Document:
     return {
         "type": kind,
         "description": description,
-        "details": {"namespace": found.ns, "collectionUUID": found.uuid, **(more or {})},
+        "details": {"namespace": chunk_map.ns, "collectionUUID": chunk_map.uuid, **(more or {})},
     }
 
 
 async def check_metadata(request: Request[ConfigMember]) -> Reply:
-    """Return what is inconsistent in the catalog: nothing, or rows that say what."""
+    """Return the inconsistencies in the sharding catalog."""
     cluster, rows = request.node.cluster, []
     for row in cluster.store.documents("collections"):
-        found = chunks.Map(cluster.store, row)
-        rows += _of_chunks(found)
+        chunk_map = chunks.Map(cluster.store, row)
+        rows += _chunk_inconsistencies(chunk_map)
         if cluster.store.find("databases", split_namespace(row["_id"])[0]) is None:
             rows.append(
                 _inconsistency(
                     "HiddenShardedCollection",
                     "Found sharded collection of an unregistered database",
-                    found,
+                    chunk_map,
                 )
             )
     return {"inconsistencies": rows}
@@ -82,6 +84,6 @@ COMMANDS = (
         "_configsvrCheckMetadata",
         check_metadata,
         admin_only=True,
-        help="Internal: what is inconsistent in the catalog.",
+        help="Internal: check the catalog's consistency.",
     ),
 )

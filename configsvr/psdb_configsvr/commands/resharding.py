@@ -1,4 +1,4 @@
-"""`reshardCollection`, `moveCollection`, `unshardCollection`, and what hurries or ends them."""
+"""`reshardCollection`, `moveCollection`, `unshardCollection` and their abort and commit commands."""
 
 from __future__ import annotations
 
@@ -44,7 +44,6 @@ _ABORTS: Final = {
 
 
 async def reshard(request: Request[ConfigMember]) -> Reply:
-    """`reshardCollection`."""
     args = request.args
     if args.get("unique"):
         raise MongoError(Code.BAD_VALUE, "The unique field must be false")
@@ -52,40 +51,45 @@ async def reshard(request: Request[ConfigMember]) -> Reply:
     if args.get("numInitialChunks", 1) < 1:
         raise MongoError(_NO_CHUNKS, "numInitialChunks should be > 0")
     initial_chunks.check_count(request.node.cluster.store, args.get("numInitialChunks", 1))
-    asked: Document = {"key": check_pattern(args["key"]).spec}
+    options: Document = {"key": check_pattern(args["key"]).spec}
     for name in ("forceRedistribution", "numInitialChunks", "reshardingUUID"):
         if name in args:
-            asked[name] = args[name]
+            options[name] = args[name]
     for name, fields in _ROWS.items():
         if name in args:
-            asked[name] = [fields.parse(row) for row in args[name]]
-    return await lay_out_anew(request, asked)
+            options[name] = [fields.parse(row) for row in args[name]]
+    return await lay_out_anew(request, options)
 
 
 async def to_one_shard(request: Request[ConfigMember]) -> Reply:
-    """`moveCollection`, `unshardCollection`: one chunk that is never cut."""
-    asked: Document = {"key": {"_id": 1}, "unsplittable": True, "numInitialChunks": 1}
+    """Run `moveCollection` or `unshardCollection`, as a resharding to one unsplittable chunk."""
+    options: Document = {"key": {"_id": 1}, "unsplittable": True, "numInitialChunks": 1}
     if "toShard" in request.args:
         shard = receiving_shard(request.node.cluster.store, request.args["toShard"])
-        asked["shardDistribution"] = [{"shard": shard["_id"]}]
-    return await lay_out_anew(request, asked)
+        options["shardDistribution"] = [{"shard": shard["_id"]}]
+    return await lay_out_anew(request, options)
 
 
-async def lay_out_anew(request: Request[ConfigMember], asked: Document) -> Document:
-    """Begin a resharding of a command's collection, or join the same one; 338 beside another."""
+async def lay_out_anew(request: Request[ConfigMember], options: Document) -> Document:
+    """Start a resharding, or join an identical one.
+
+    Raises ReshardCollectionInProgress (338) if one with different options is running.
+    """
     ns = str(request.target)
     db, name = split_namespace(ns)
     if db in ("admin", "config", "local") or name.startswith("system."):
         raise MongoError(Code.ILLEGAL_OPERATION, f"Can't move an internal collection: {ns}")
-    document = {"_id": ns, "provenance": request.command.name, **asked}
-    if _under_way(request) is not request.node.cluster.coordinators.joinable(RESHARD, document):
+    document = {"_id": ns, "provenance": request.command.name, **options}
+    if _running_resharding(request) is not request.node.cluster.coordinators.joinable(
+        RESHARD, document
+    ):
         raise MongoError(
             Code.RESHARD_COLLECTION_IN_PROGRESS, f"{ns} is being resharded with other options"
         )
     return await carry_out(request, RESHARD, request.node.cluster, document)
 
 
-def _under_way(request: Request[ConfigMember]) -> Coordinator[ClusterContext] | None:
+def _running_resharding(request: Request[ConfigMember]) -> Coordinator[ClusterContext] | None:
     for change in request.node.cluster.coordinators.running:
         if change.kind is RESHARD and change.ns == request.target and "phase" in change.document:
             return change if change.stored() is not None else None
@@ -93,7 +97,7 @@ def _under_way(request: Request[ConfigMember]) -> Coordinator[ClusterContext] | 
 
 
 def _mark(change: Coordinator[ClusterContext], flag: str) -> bool:
-    """Note a wish in a resharding's document; False when it is committed already."""
+    """Set a flag in a resharding's document. Returns False if it has already committed."""
     if "replacement" in (change.stored() or {}):
         return False
     change.document = {**change.document, flag: True}
@@ -102,8 +106,8 @@ def _mark(change: Coordinator[ClusterContext], flag: str) -> bool:
 
 
 async def abort(request: Request[ConfigMember]) -> Reply:
-    """End a resharding that is not committed, and wait until nothing is left of it."""
-    change = _under_way(request)
+    """Abort an uncommitted resharding and wait for its cleanup."""
+    change = _running_resharding(request)
     if change is None:
         raise MongoError(
             Code.NO_SUCH_RESHARD_COLLECTION,
@@ -124,8 +128,8 @@ async def abort(request: Request[ConfigMember]) -> Reply:
 
 
 async def commit(request: Request[ConfigMember]) -> Reply:
-    """Have writes held back as soon as all is copied once, however much has changed since."""
-    change = _under_way(request)
+    """Block writes as soon as the initial copy ends, without waiting to catch up."""
+    change = _running_resharding(request)
     if change is None:
         raise MongoError(
             Code.NO_SUCH_RESHARD_COLLECTION,
@@ -136,8 +140,8 @@ async def commit(request: Request[ConfigMember]) -> Reply:
 
 
 async def clean_up(request: Request[ConfigMember]) -> Reply:
-    """Confirm that nothing is left: a resharding does not end before it has tidied up."""
-    if _under_way(request) is not None:
+    """Succeed unless a resharding is running. A finished one has already cleaned up after itself."""
+    if _running_resharding(request) is not None:
         raise MongoError(
             Code.RESHARD_COLLECTION_IN_PROGRESS, f"{request.target} is being resharded"
         )
@@ -158,9 +162,9 @@ def _command(name: str, run: Handler, text: str, *fields: Field) -> Command:
 
 
 COMMANDS = (
-    *(_command(name, abort, f"End a {what}.") for name, what in _ABORTS.items()),
-    _command("cleanupReshardCollection", clean_up, "See that a resharding has left nothing."),
-    _command("commitReshardCollection", commit, "Hold writes back until a resharding is done."),
+    *(_command(name, abort, f"Abort a running {what}.") for name, operation in _ABORTS.items()),
+    _command("cleanupReshardCollection", clean_up, "Verify that no resharding state remains."),
+    _command("commitReshardCollection", commit, "Block writes and finish a resharding."),
     _command(
         "moveCollection",
         to_one_shard,
@@ -170,7 +174,7 @@ COMMANDS = (
     _command(
         "reshardCollection",
         reshard,
-        "Give a collection another shard key.",
+        "Change a collection's shard key.",
         Field("key", "object", required=True),
         Field("unique", "safe bool"),
         Field("collation", "object"),
@@ -183,7 +187,7 @@ COMMANDS = (
     _command(
         "unshardCollection",
         to_one_shard,
-        "Gather a collection on one shard.",
+        "Unshard a collection onto one shard.",
         Field("toShard", "string"),
     ),
 )

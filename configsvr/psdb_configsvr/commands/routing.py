@@ -1,4 +1,4 @@
-"""Commands by which routers and shards read routes and commit migrations."""
+"""Internal commands with which routers and shards read routing metadata and commit migrations."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from psdb_server.dispatch.command import Command, Reply, Request
 
 
 async def get_routing(request: Request[ConfigMember]) -> Reply:
-    """Return a database's row, a collection's, and its chunks (those since a version)."""
+    """Return the metadata of a database and collection, with all or only the changed chunks."""
     cluster, ns = request.node.cluster, request.args["ns"]
     reply: Document = {"database": cluster.store.find("databases", ns.partition(".")[0])}
     row = cluster.store.find("collections", ns)
     reply["collection"] = row
     if row is None:
         return reply
-    found = chunks.Map(cluster.store, row)
+    chunk_map = chunks.Map(cluster.store, row)
     since = request.args.get("since")
     if request.args.get("timestamp") != row["timestamp"]:
         since = None
@@ -32,34 +32,34 @@ async def get_routing(request: Request[ConfigMember]) -> Reply:
             "shard": chunk["shard"],
             "lastmod": chunk["lastmod"],
         }
-        for chunk in (found.chunks if since is None else found.since(since))
+        for chunk in (chunk_map.chunks if since is None else chunk_map.since(since))
     ]
     return reply
 
 
 async def get_ownership(request: Request[ConfigMember]) -> Reply:
-    """Return what a shard owns of a collection, its database's row, the outcome of a change."""
+    """Return a shard's owned ranges, the database's metadata, and the outcome of change `id`."""
     cluster, args = request.node.cluster, request.args
     ns = args["ns"]
     await drop_ended(cluster.store, ns)
     row = cluster.store.find("collections", ns)
-    found = cluster.store.find(OUTCOMES, args["id"]) if "id" in args else None
+    outcome = cluster.store.find(OUTCOMES, args["id"]) if "id" in args else None
     return {
-        "outcome": None if found is None else found["outcome"],
+        "outcome": None if outcome is None else outcome["outcome"],
         "database": cluster.store.find("databases", ns.partition(".")[0]),
         "ownership": None if row is None else _ownership(chunks.Map(cluster.store, row), args),
     } | replacement(cluster.store, ns)
 
 
-def _ownership(found: chunks.Map, args: Document) -> Document:
-    """Return what a shard owns: what has changed of it when it knows the rest."""
-    if "since" in args and args.get("timestamp") == found.row["timestamp"]:
-        return found.ownership_since(args["shard"], args["since"])
-    return found.ownership(args["shard"])
+def _ownership(chunk_map: chunks.Map, args: Document) -> Document:
+    """Return a shard's ownership, as a delta if the shard has an earlier version of this epoch."""
+    if "since" in args and args.get("timestamp") == chunk_map.row["timestamp"]:
+        return chunk_map.ownership_since(args["shard"], args["since"])
+    return chunk_map.ownership(args["shard"])
 
 
 async def commit_migration(request: Request[ConfigMember]) -> Reply:
-    """Give a range to its recipient, unless the migration was fenced or somebody was first."""
+    """Reassign a range to its recipient, unless the migration was fenced or conflicts."""
     cluster, args = request.node.cluster, request.args
     await cluster.store.ready("chunks", OUTCOMES)
     outcome = cluster.store.find(OUTCOMES, args["id"])
@@ -67,34 +67,34 @@ async def commit_migration(request: Request[ConfigMember]) -> Reply:
         if outcome["outcome"] == "committed":
             return {}
         raise MongoError(Code.CONFLICTING_OPERATION_IN_PROGRESS, "the migration was fenced")
-    found = chunks.map_of(cluster.store, args["ns"])
-    if found.row["uuid"] != args["uuid"]:
+    chunk_map = chunks.map_of(cluster.store, args["ns"])
+    if chunk_map.row["uuid"] != args["uuid"]:
         raise MongoError(
-            Code.CONFLICTING_OPERATION_IN_PROGRESS, f"{found.ns} is another collection now"
+            Code.CONFLICTING_OPERATION_IN_PROGRESS, f"{found.ns} was replaced during the migration"
         )
-    chunks.check_may_migrate(found.row)
+    chunks.check_may_migrate(chunk_map.row)
     if cluster.store.find("shards", args["toShard"]) is None:
         raise MongoError(Code.SHARD_NOT_FOUND, f"Shard {args['toShard']} does not exist")
     chunks.hand_over(
         cluster.store,
-        found,
+        chunk_map,
         args["range"],
         args["fromShard"],
         args["toShard"],
-        [(OUTCOMES, outcome_row(cluster.store, args["id"], "committed", found.ns))],
+        [(OUTCOMES, outcome_row(cluster.store, args["id"], "committed", chunk_map.ns))],
     )
     return {}
 
 
 async def fence_migration(request: Request[ConfigMember]) -> Reply:
-    """Return an outcome; what is not committed by now never will be."""
+    """Return a migration's outcome, aborting the migration if it has not committed."""
     return {"outcome": await fence(request.node.cluster.store, request.args["id"])}
 
 
 async def lease(request: Request[ConfigMember]) -> Reply:
-    """Return for how many seconds a router may rely on a database's row; 0 while it must wait."""
+    """Grant a router a lease on a database's placement. A lease of 0 seconds means wait."""
     cluster, db = request.node.cluster, str(request.target)
-    await cluster.linearize()  # a primary that is deposed, and does not know, grants none
+    await cluster.linearize()  # a deposed primary must not grant leases
     row = cluster.store.find("databases", db)
     if row is None or row["version"] != request.args["version"]:
         raise MongoError(
@@ -122,7 +122,7 @@ COMMANDS = (
         ),
         admin_only=True,
         writes=True,
-        help="Internal: a range changes hands.",
+        help="Internal: commit a range migration.",
     ),
     Command(
         "_configsvrFenceMigration",
@@ -130,7 +130,7 @@ COMMANDS = (
         (Field("id", "uuid", required=True),),
         admin_only=True,
         writes=True,
-        help="Internal: how a migration ended, for ever.",
+        help="Internal: finalize and return a migration's outcome.",
     ),
     Command(
         "_configsvrGetOwnership",
@@ -145,7 +145,7 @@ COMMANDS = (
         admin_only=True,
         writes=True,
         passes_lock=True,
-        help="Internal: what a shard owns.",
+        help="Internal: return the ranges that a shard owns.",
     ),
     Command(
         "_configsvrGetRouting",
@@ -158,7 +158,7 @@ COMMANDS = (
         admin_only=True,
         writes=True,
         passes_lock=True,
-        help="Internal: a collection's chunks.",
+        help="Internal: return a collection's routing table.",
     ),
     Command(
         "_configsvrReadRouting",
@@ -169,7 +169,7 @@ COMMANDS = (
             Field("since", "timestamp"),
         ),
         admin_only=True,
-        help="Internal: a collection's chunks, as a secondary knows them.",
+        help="Internal: return a routing table, also from a secondary.",
     ),
     Command(
         "_configsvrLease",
@@ -179,6 +179,6 @@ COMMANDS = (
         admin_only=True,
         writes=True,
         passes_lock=True,
-        help="Internal: a router relies on where a database is.",
+        help="Internal: grant a lease on a database's placement.",
     ),
 )

@@ -1,4 +1,4 @@
-"""`enableSharding` and `shardCollection`."""
+"""The `enableSharding` and `shardCollection` commands."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _RESHARDED_BY: Final = ("key", "numInitialChunks", "unique")
 
 
 async def enable_sharding(request: Request[ConfigMember]) -> Reply:
-    """`enableSharding`: sees that the database exists; nothing else is needed since 6.0."""
+    """Create the database if necessary. Since MongoDB 6.0, the command has no other effect."""
     name = str(request.target)
     check_database_name(name)
     if name in _INTERNAL:
@@ -39,7 +39,6 @@ async def enable_sharding(request: Request[ConfigMember]) -> Reply:
 
 
 async def shard_collection(request: Request[ConfigMember]) -> Reply:
-    """`shardCollection`."""
     ns, args = str(request.target), request.args
     db, name = split_namespace(ns)
     if db in _INTERNAL or name.startswith("system."):
@@ -55,18 +54,18 @@ async def shard_collection(request: Request[ConfigMember]) -> Reply:
     return {"collectionsharded": ns}
 
 
-async def _shard_moved(request: Request[ConfigMember], found: chunks.Map) -> None:
-    """Shard a collection that has a row already, since it was moved: that is a resharding."""
+async def _shard_moved(request: Request[ConfigMember], chunk_map: chunks.Map) -> None:
+    """Shard a collection that `moveCollection` has made tracked, which requires a resharding."""
     cluster, args = request.node.cluster, request.args
-    await prepare(cluster, found.ns, KeyPattern(args["key"]), args, found.owners[0])
-    asked = {name: one for name, one in args.items() if name in _RESHARDED_BY}
+    await prepare(cluster, chunk_map.ns, KeyPattern(args["key"]), args, chunk_map.owners[0])
+    options = {name: value for name, value in args.items() if name in _RESHARDED_BY}
     await lay_out_anew(
         request,
         {
-            **asked,
+            **options,
             "zones": [
                 {"zone": tag["tag"], "min": tag["min"], "max": tag["max"]}
-                for tag in zones.zones_of(cluster.store, found.ns)
+                for tag in zones.zones_of(cluster.store, chunk_map.ns)
             ],
         },
     )

@@ -29,14 +29,14 @@ from psdb_wire.connectors import addresses, set_name
 
 
 async def register_shard(request: Request[ConfigMember]) -> Reply:
-    """Register a shard under a name; adding the same one again changes nothing."""
+    """Register a shard. Registering the same shard again has no effect."""
     cluster = request.node.cluster
     name = await register(cluster.store, request.args["host"], request.args.get("name"))
     return {"shardAdded": name}
 
 
 async def add_shard(request: Request[ConfigMember]) -> Reply:
-    """`addShard`: take a server in as a shard, with the databases it has."""
+    """Add a server or replica set as a shard, together with its existing databases."""
     cluster, args = request.node.cluster, request.args
     host, name = str(request.target), args.get("name")
     if "maxSize" in args:
@@ -83,7 +83,7 @@ async def add_shard(request: Request[ConfigMember]) -> Reply:
 
 
 async def become_shard(request: Request[ConfigMember]) -> Reply:
-    """`transitionFromDedicatedConfigServer`: the config servers hold users' data too."""
+    """`transitionFromDedicatedConfigServer`: let the config servers also hold user data."""
     cluster = request.node.cluster
     host = own_host(request.node, request.args.get("configdb"))
     await cluster.peers.peer(host).command(
@@ -96,7 +96,7 @@ async def become_shard(request: Request[ConfigMember]) -> Reply:
 
 
 def _check_server(host: str, hello: Document) -> None:
-    """See that a server can be a shard, and that all of `host` is of one set."""
+    """Check that a server can be a shard, and that all addresses in `host` are in its set."""
     name, actual = set_name(host), hello.get("setName")
     problem = None
     if hello.get("msg") == "isdbgrid":
@@ -111,9 +111,11 @@ def _check_server(host: str, hello: Document) -> None:
             f"the provided connection string ({host}) does not match the actual set name {actual}"
         )
     elif name and actual:
-        known = {one.lower() for key in ("hosts", "passives") for one in hello.get(key, ())}
-        strange = [one for one in addresses(host) if one not in known]
-        if strange:
+        members = {
+            address.lower() for key in ("hosts", "passives") for address in hello.get(key, ())
+        }
+        unknown = [address for address in addresses(host) if address not in members]
+        if unknown:
             problem = (
                 f"in seed list {host}, host {strange[0]} does not belong to replica set {name}"
             )
@@ -122,7 +124,7 @@ def _check_server(host: str, hello: Document) -> None:
 
 
 async def get_shards(request: Request[ConfigMember]) -> Reply:
-    """Return all shards, and up to where change streams lack the events of those removed."""
+    """Return all shards, and the resume token up to which events of removed shards are lost."""
     cluster = request.node.cluster
     removed = [str(row["lastEvent"]) for row in cluster.store.unordered("removedShards")]
     return {
@@ -133,7 +135,7 @@ async def get_shards(request: Request[ConfigMember]) -> Reply:
 
 
 async def get_database(request: Request[ConfigMember]) -> Reply:
-    """Return a database's primary shard; with `create` choose one when there is none."""
+    """Return a database's catalog document. With `create`, create the database if it is missing."""
     cluster = request.node.cluster
     name = request.args["database"]
     check_database_name(name)
@@ -145,12 +147,12 @@ async def get_database(request: Request[ConfigMember]) -> Reply:
 
 
 async def list_databases(request: Request[ConfigMember]) -> Reply:
-    """Return the rows of `config.databases`."""
+    """Return the documents of `config.databases`."""
     return {"databases": request.node.cluster.store.documents("databases")}
 
 
 async def report_router(request: Request[ConfigMember]) -> Reply:
-    """Note a router's ping in `config.mongos`."""
+    """Record a router's heartbeat in `config.mongos`."""
     cluster = request.node.cluster
     await cluster.store.ready("mongos")
     cluster.store.write(
@@ -172,17 +174,16 @@ async def report_router(request: Request[ConfigMember]) -> Reply:
     return {"analyzers": key_analysis.analyzers(cluster.store)}
 
 
-def own_host(node: ConfigMember, told: str | None = None) -> str:
-    """Return where the config servers are reached; `told` is what a router was started with."""
+def own_host(node: ConfigMember, configdb: str | None = None) -> str:
+    """Return the config servers' host string. `configdb` is the one a router was started with."""
     replica_set = node.replica_set
     if replica_set is not None and replica_set.config is not None:
         hosts = [row.host for row in replica_set.config.members if not row.hidden]
         return f"{replica_set.name}/{','.join(hosts)}"
-    return told or node.identity.config_host or node.host
+    return configdb or node.identity.config_host or node.host
 
 
 async def remove_shard(request: Request[ConfigMember]) -> Reply:
-    """`removeShard`."""
     cluster, name = request.node.cluster, str(request.target)
     if shard_row(cluster.store, name, any_engine=True)["_id"] == CONFIG_SHARD:
         raise MongoError(
@@ -195,7 +196,7 @@ async def remove_shard(request: Request[ConfigMember]) -> Reply:
 
 
 async def become_dedicated(request: Request[ConfigMember]) -> Reply:
-    """`transitionToDedicatedConfigServer`."""
+    """`transitionToDedicatedConfigServer`: drain and remove the config shard."""
     return await drain(request.node.cluster, CONFIG_SHARD)
 
 
@@ -219,11 +220,11 @@ COMMANDS = (
         admin_only=True,
         writes=True,
         passes_lock=True,
-        help="Internal: a database's primary shard.",
+        help="Internal: return a database's primary shard.",
     ),
-    Command("_configsvrGetShards", get_shards, admin_only=True, help="Internal: all shards."),
+    Command("_configsvrGetShards", get_shards, admin_only=True, help="Internal: list shards."),
     Command(
-        "_configsvrListDatabases", list_databases, admin_only=True, help="Internal: all databases."
+        "_configsvrListDatabases", list_databases, admin_only=True, help="Internal: list databases."
     ),
     Command(
         "_configsvrReportRouter",
@@ -237,7 +238,7 @@ COMMANDS = (
         ),
         admin_only=True,
         writes=True,
-        help="Internal: a router says that it lives.",
+        help="Internal: record a router's heartbeat.",
     ),
     Command(
         "addShard",
@@ -274,7 +275,7 @@ COMMANDS = (
         admin_only=True,
         writes=True,
         write_concern=True,
-        help="Drain a shard and take it out.",
+        help="Drain and remove a shard.",
     ),
     Command(
         "transitionToDedicatedConfigServer",
@@ -283,6 +284,6 @@ COMMANDS = (
         admin_only=True,
         writes=True,
         write_concern=True,
-        help="Drain the config servers of users' data.",
+        help="Drain the config servers of user data.",
     ),
 )

@@ -1,4 +1,4 @@
-"""The commands that a config server answers, in addition to those of any member."""
+"""The config server's command table, which extends that of a shard member."""
 
 from __future__ import annotations
 

@@ -14,7 +14,6 @@ from psdb_server.dispatch.command import Command, Reply, Request
 
 
 async def add_shard_to_zone(request: Request[ConfigMember]) -> Reply:
-    """`addShardToZone`."""
     cluster, name, zone = request.node.cluster, str(request.target), request.args["zone"]
     await cluster.store.ready("shards")
     row = required_shard(cluster.store, name)
@@ -24,16 +23,16 @@ async def add_shard_to_zone(request: Request[ConfigMember]) -> Reply:
 
 
 async def remove_shard_from_zone(request: Request[ConfigMember]) -> Reply:
-    """`removeShardFromZone`; 163 ZoneStillInUse for the last shard of a zone with ranges."""
+    """Remove a shard from a zone. Raises ZoneStillInUse if the zone's ranges would have no shard."""
     cluster, name, zone = request.node.cluster, str(request.target), request.args["zone"]
     await cluster.store.ready("shards")
     row = required_shard(cluster.store, name)
     if zone not in row.get("tags", []):
         return {}
     others = [
-        one
-        for one in cluster.store.unordered("shards")
-        if one["_id"] != name and zone in one.get("tags", [])
+        other
+        for other in cluster.store.unordered("shards")
+        if other["_id"] != name and zone in other.get("tags", [])
     ]
     used = any(tag["tag"] == zone for tag in cluster.store.unordered("tags"))
     if not others and used:
@@ -41,13 +40,13 @@ async def remove_shard_from_zone(request: Request[ConfigMember]) -> Reply:
             Code.ZONE_STILL_IN_USE,
             f"at least one shard is required for the zone {zone}: ranges are assigned to it",
         )
-    kept = [one for one in row["tags"] if one != zone]
+    kept = [other for other in row["tags"] if other != zone]
     cluster.store.write([("shards", {**row, "tags": kept})])
     return {}
 
 
 async def update_zone_key_range(request: Request[ConfigMember]) -> Reply:
-    """`updateZoneKeyRange`: assign a range to a zone, or (zone null) take it out."""
+    """Assign a key range to a zone, or remove the assignment if `zone` is null."""
     cluster, args = request.node.cluster, request.args
     ns = str(request.target)
     split_namespace(ns)
@@ -73,10 +72,10 @@ async def update_zone_key_range(request: Request[ConfigMember]) -> Reply:
             f'"zone" had the wrong type. Expected string, found {type_name(zone)}',
         )
     if zone is None:
-        gone = [
+        matching = [
             row for row in zones_of(cluster.store, ns) if row["min"] == low and row["max"] == high
         ]
-        cluster.store.write([], [("tags", row["_id"]) for row in gone])
+        cluster.store.write([], [("tags", row["_id"]) for row in matching])
         return {}
     if not any(zone in row.get("tags", []) for row in cluster.store.unordered("shards")):
         raise MongoError(Code.ZONE_NOT_FOUND, f"zone {zone} does not exist")
@@ -97,7 +96,7 @@ COMMANDS = (
         admin_only=True,
         writes=True,
         write_concern=True,
-        help="Put a shard into a zone.",
+        help="Add a shard to a zone.",
     ),
     Command(
         "removeShardFromZone",
@@ -107,7 +106,7 @@ COMMANDS = (
         admin_only=True,
         writes=True,
         write_concern=True,
-        help="Take a shard out of a zone.",
+        help="Remove a shard from a zone.",
     ),
     Command(
         "updateZoneKeyRange",

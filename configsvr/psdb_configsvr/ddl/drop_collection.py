@@ -1,7 +1,7 @@
-"""Dropping a sharded collection on all shards.
+"""The coordinator that drops a sharded collection on all shards.
 
-It leaves the catalog in the entry that begins the change. Until all shards have dropped their
-parts, the name cannot be used again.
+The log entry that starts the operation also removes the collection from the catalog. The name
+cannot be reused until every shard has dropped its part.
 """
 
 from __future__ import annotations
@@ -14,29 +14,29 @@ from psdb_configsvr.shards.participants import command_on
 from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase
 
 
-async def _forget(change: Coordinator[ClusterContext]) -> bool:
-    """Take a collection out of the catalog; False when no shard has a part of it to drop.
+async def _remove_from_catalog(change: Coordinator[ClusterContext]) -> bool:
+    """Remove a collection from the catalog, and return whether shards have parts to drop.
 
-    The zones of either kind of collection go with it.
+    Zone ranges are removed even if the collection is not sharded.
     """
     cluster, ns = change.context, change.ns
     await cluster.store.ready("chunks", "collections", "tags", COORDINATORS)
-    gone = with_chunks(cluster.store, ns)
+    removals = with_chunks(cluster.store, ns)
     row = cluster.store.find("collections", ns)
     if row is None:
-        if gone:
-            cluster.store.write([], gone)
+        if removals:
+            cluster.store.write([], removals)
             await cluster.store.settled()
         change.tell({"dropped": False})
         return False
-    change.begin_with([], [("collections", ns), *gone], uuid=row["uuid"])
+    change.begin_with([], [("collections", ns), *removals], uuid=row["uuid"])
     await cluster.store.settled()
     await cluster.store.note("dropCollection.start", ns, {})
     return True
 
 
 async def _drop_parts(change: Coordinator[ClusterContext]) -> None:
-    """Have every shard drop its part; one that is away does not keep the others from it."""
+    """Drop the collection on every shard, continuing past shards that are unreachable."""
     cluster, ns = change.context, change.ns
     failed: MongoError | None = None
     for shard in cluster.store.shards():
@@ -60,7 +60,7 @@ DROP = Kind(
     "DropCollectionCoordinator",
     COORDINATORS,
     (Phase("dropParts", _drop_parts),),
-    begin=_forget,
+    begin=_remove_from_catalog,
     locks=lambda document: (document["_id"],),
     lends_locks=True,
     late="is dropped, but not on all shards yet",

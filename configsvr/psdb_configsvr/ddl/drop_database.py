@@ -1,14 +1,15 @@
-"""Dropping a database on all shards.
+"""The coordinator that drops a database on all shards.
 
-The sharded collections go first, each as by a drop of its own. Then every shard drops
-what it has of the database, its primary shard last and with the database's section closed: what
-is written to it meanwhile waits, and finds at the section's opening that the database is gone.
-The end is one entry that removes the database's row, its zones and the coordinator, and
-decides both the drop and its hold on the section: a shard that did not wait any longer has
-fenced that, and the primary shard's part is done once more.
+It first drops each sharded collection with its own coordinator. Every shard then drops the rest of
+the database. The primary shard goes last, inside the database's critical section, so concurrent
+writes wait and then find that the database is gone.
 
-A shard drops only what it had when it heard from the config server that the drop was going on. So a
-command that comes late never touches a database that was created after it.
+One log entry commits the drop: it removes the database's document, its zones and the coordinator,
+and records the outcome of both the drop and the attempt that holds the critical section. If the
+shard has timed out and fenced that attempt, the step on the primary shard is repeated.
+
+A shard drops only the collections that it had when the config server confirmed that the drop was in
+progress, so a delayed command never affects a recreated database.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase
 
 
 async def _begin(change: Coordinator[ClusterContext]) -> bool:
-    """Write down that a database is to go; False when it is not there."""
+    """Persist the start of the drop. Returns False if the database does not exist."""
     cluster, db = change.context, change.ns
     await cluster.store.ready("tags", COORDINATORS)
     if cluster.store.find("databases", db) is None:
@@ -62,8 +63,8 @@ def _zones_of(store: CatalogStore, db: str) -> list[tuple[str, Any]]:
 async def _drop(change: Coordinator[ClusterContext]) -> None:
     cluster, db = change.context, change.ns
     await _drop_sharded(change)
-    known = cluster.store.find("databases", db)
-    primary = None if known is None else known["primary"]
+    database = cluster.store.find("databases", db)
+    primary = None if database is None else database["primary"]
     part: Document = {"_shardsvrDropDatabasePart": 1, "database": db, "id": change.document["id"]}
     for shard in cluster.store.shards():
         if shard["_id"] != primary:
@@ -71,8 +72,8 @@ async def _drop(change: Coordinator[ClusterContext]) -> None:
     if primary is not None and engines.is_foreign(cluster.store, primary):
         async with leases.sealed(cluster, db):
             identifier = await change.new_attempt()
-            way = engines.way_to(cluster, shard_row(cluster.store, primary, any_engine=True))
-            await way.command(db, {"dropDatabase": 1})
+            peer = engines.way_to(cluster, shard_row(cluster.store, primary, any_engine=True))
+            await peer.command(db, {"dropDatabase": 1})
             await _commit(change, identifier)
     else:
         identifier = await block(change, [] if primary is None else [primary])
@@ -84,7 +85,7 @@ async def _drop(change: Coordinator[ClusterContext]) -> None:
 
 
 async def _drop_sharded(change: Coordinator[ClusterContext]) -> None:
-    """Drop the sharded collections, those too whose drop has begun before."""
+    """Drop the sharded collections, including those whose drop is already in progress."""
     cluster = change.context
     names = [row["_id"] for row in cluster.store.documents("collections")]
     names += [row["_id"] for row in cluster.store.documents(COORDINATORS) if DROP.has(row)]
@@ -94,14 +95,14 @@ async def _drop_sharded(change: Coordinator[ClusterContext]) -> None:
 
 
 async def _commit(change: Coordinator[ClusterContext], identifier: Binary) -> None:
-    """End the drop in one entry."""
+    """Commit the drop in one log entry."""
     cluster, db = change.context, change.ns
     await cluster.store.ready("databases", "tags", routing.OUTCOMES)
     check_not_fenced(cluster.store, identifier)
     change.end_phase(
         [
-            (routing.OUTCOMES, routing.outcome_row(cluster.store, one, "committed", db))
-            for one in (change.document["id"], identifier)
+            (routing.OUTCOMES, routing.outcome_row(cluster.store, outcome_id, "committed", db))
+            for outcome_id in (change.document["id"], identifier)
         ],
         [("databases", db), *_zones_of(cluster.store, db)],
     )

@@ -1,7 +1,7 @@
-"""`movePrimary`: give a database's unsharded collections to another shard.
+"""The `movePrimary` coordinator, which moves a database's unsharded collections to another shard.
 
-They are copied while the database's section is closed on the shard that has them. The commit is one
-entry: the database's row names the other shard. A copy of a move that was given up is dropped.
+The donor holds the database's critical section while the collections are copied. One log entry
+commits the move by changing the database's primary shard. An aborted move's copies are dropped.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from psdb_configsvr.shards.source import Source
 from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase
 
 
-async def _is_elsewhere(change: Coordinator[ClusterContext]) -> bool:
+async def _needs_move(change: Coordinator[ClusterContext]) -> bool:
     row = routing.database_row(change.context.store, change.ns)
     if row["primary"] == change.document["to"]:
         return False
@@ -40,7 +40,7 @@ async def _clone(change: Coordinator[ClusterContext]) -> None:
     cluster, db = change.context, change.ns
     row = routing.database_row(cluster.store, db)
     old, target = row["primary"], shard_row(cluster.store, change.document["to"])
-    await _introduce(cluster, db, target["_id"])
+    await _create_sharded_collections(cluster, db, target["_id"])
     identifier = await block(change, [old])
     await command_on(
         cluster,
@@ -50,7 +50,7 @@ async def _clone(change: Coordinator[ClusterContext]) -> None:
             "id": identifier,
             "database": db,
             "toHost": target["host"],
-            "sharded": [one["_id"] for one in cluster.store.documents("collections")],
+            "sharded": [collection["_id"] for collection in cluster.store.documents("collections")],
         },
     )
     await cluster.store.ready("databases", routing.OUTCOMES)
@@ -59,8 +59,8 @@ async def _clone(change: Coordinator[ClusterContext]) -> None:
     change.end_phase(routing.moved_database(cluster.store, db, target["_id"], identifier))
 
 
-async def _introduce(cluster: ClusterContext, db: str, shard: str) -> None:
-    """Have the next primary shard know the sharded collections: it lists them, and their views."""
+async def _create_sharded_collections(cluster: ClusterContext, db: str, shard: str) -> None:
+    """Create the sharded collections on the new primary shard, which lists them and their views."""
     for row in cluster.store.documents("collections"):
         ns = row["_id"]
         if not ns.startswith(f"{db}."):
@@ -74,20 +74,20 @@ async def _introduce(cluster: ClusterContext, db: str, shard: str) -> None:
 
 
 async def _rollback(change: Coordinator[ClusterContext]) -> None:
-    """Open the section; have the copies dropped."""
+    """Release the critical section and drop the copies of an aborted move."""
     await unblock(change)
     identifier = change.document.get("attempt")
     if (
         identifier is not None
         and await routing.fence(change.context.store, identifier) == "aborted"
     ):
-        await _forget_copies(change.context, change.document["to"], identifier, change.ns)
+        await _drop_copies(change.context, change.document["to"], identifier, change.ns)
 
 
-async def _forget_copies(cluster: ClusterContext, shard: str, identifier: Binary, db: str) -> None:
-    """Have a shard drop what a move brought that was given up.
+async def _drop_copies(cluster: ClusterContext, shard: str, identifier: Binary, db: str) -> None:
+    """Drop the copies that an aborted move left on its recipient.
 
-    One that does not hear it drops it when the database moves there once more.
+    An unreachable recipient drops them when the database is next moved to it.
     """
     try:
         await command_on(
@@ -98,7 +98,7 @@ async def _forget_copies(cluster: ClusterContext, shard: str, identifier: Binary
     except MongoError as error:
         cluster.log.warning(
             22065,
-            "A shard keeps copies of a move that was given up",
+            "Failed to drop the copies of an aborted movePrimary",
             shard=shard,
             database=db,
             error=str(error),
@@ -106,7 +106,7 @@ async def _forget_copies(cluster: ClusterContext, shard: str, identifier: Binary
 
 
 async def _release(change: Coordinator[ClusterContext]) -> None:
-    """Open the section: the shard drops what has left it. The other one learns what it has."""
+    """Release the critical section, so that the donor drops its data, and refresh the recipient."""
     db, target = change.ns, change.document["to"]
     await unblock(change)
     await refresh(change.context, [target], f"{db}.")
@@ -120,6 +120,6 @@ MOVE_PRIMARY = Kind(
     "MovePrimaryCoordinator",
     COORDINATORS,
     (Phase("clone", _clone, undo=_rollback, attempts=4), Phase("release", _release)),
-    begin=_is_elsewhere,
+    begin=_needs_move,
     locks=lambda document: (document["_id"],),
 )

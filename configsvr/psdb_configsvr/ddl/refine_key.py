@@ -1,7 +1,7 @@
-"""`refineCollectionShardKey`: add fields at the end of a collection's shard key.
+"""The `refineCollectionShardKey` coordinator, which appends fields to a shard key.
 
-All bounds of its chunks and zones change in one entry, while its sections are closed on all shards
-that own a part of it.
+One log entry rewrites the bounds of all chunks and zones, while every shard that owns a chunk holds
+the collection's critical section.
 """
 
 from __future__ import annotations
@@ -24,20 +24,25 @@ from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase
 
 
 async def _is_new(change: Coordinator[ClusterContext]) -> bool:
-    """See that the key goes on with the present one, and that every shard has an index for it."""
+    """Check that the new key extends the current one and is indexed on every owning shard.
+
+    Returns False if the key is unchanged.
+    """
     cluster, ns = change.context, change.ns
-    pattern, found = KeyPattern(change.document["key"]), chunks.map_of(cluster.store, ns)
-    if pattern.names == found.pattern.names:
+    pattern, chunk_map = KeyPattern(change.document["key"]), chunks.map_of(cluster.store, ns)
+    if pattern.names == chunk_map.pattern.names:
         return False
-    if list(pattern.spec.items())[: len(found.pattern.names)] != list(found.pattern.spec.items()):
+    if list(pattern.spec.items())[: len(chunk_map.pattern.names)] != list(
+        chunk_map.pattern.spec.items()
+    ):
         raise MongoError(
             Code.INVALID_OPTIONS,
             f"refineCollectionShardKey shard key {text_of(pattern.spec)} must extend "
             f"the current shard key {text_of(found.pattern.spec)}",
         )
-    time_series.check_key(pattern, found.row.get("timeseriesFields"))
-    checked = found.row["unique"] and change.document["enforceUniquenessCheck"]
-    for shard in found.owners:
+    time_series.check_key(pattern, chunk_map.row.get("timeseriesFields"))
+    checked = chunk_map.row["unique"] and change.document["enforceUniquenessCheck"]
+    for shard in chunk_map.owners:
         part = await command_on(cluster, shard, {"_shardsvrDescribePart": 1, "ns": ns})
         if not usable_index(ns, pattern, part, unique=checked):
             raise MongoError(
@@ -54,33 +59,33 @@ async def _commit(change: Coordinator[ClusterContext]) -> None:
     identifier = await block(change, chunks.map_of(cluster.store, ns).owners)
     await cluster.store.ready("chunks", "collections", "tags", routing.OUTCOMES)
     check_not_fenced(cluster.store, identifier)
-    found = chunks.map_of(cluster.store, ns)
+    chunk_map = chunks.map_of(cluster.store, ns)
     changes: Changes = [
-        ("collections", {**found.row, "key": pattern.spec, **chunks.new_epoch(cluster.store)}),
+        ("collections", {**chunk_map.row, "key": pattern.spec, **chunks.new_epoch(cluster.store)}),
         (routing.OUTCOMES, routing.outcome_row(cluster.store, identifier, "committed", ns)),
     ]
-    major = found.version.time + 1  # above those that are there yet: all are unique
-    for at, chunk in enumerate(found.chunks):
+    major = chunk_map.version.time + 1  # versions have a unique index, so avoid all current ones
+    for at, chunk in enumerate(chunk_map.chunks):
         changes.append(
             (
                 "chunks",
-                {**chunk, **_extended(chunk, pattern, found), "lastmod": Timestamp(major, at)},
+                {**chunk, **_extended(chunk, pattern, chunk_map), "lastmod": Timestamp(major, at)},
             )
         )
-    gone: list[tuple[str, Any]] = []
+    removals: list[tuple[str, Any]] = []
     for row in zones.zones_of(cluster.store, ns):
-        bounds = _extended(row, pattern, found)
-        gone.append(("tags", row["_id"]))
+        bounds = _extended(row, pattern, chunk_map)
+        removals.append(("tags", row["_id"]))
         changes.append(("tags", {**row, "_id": {"ns": ns, "min": bounds["min"]}, **bounds}))
-    change.end_phase(changes, gone)
+    change.end_phase(changes, removals)
 
 
-def _extended(row: Document, pattern: KeyPattern, found: chunks.Map) -> Document:
-    """Add the new fields to the bounds of a row: MinKey, but MaxKey at the very end."""
-    added = [name for name in pattern.names if name not in found.pattern.names]
+def _extended(row: Document, pattern: KeyPattern, chunk_map: chunks.Map) -> Document:
+    """Extend a range's bounds with MinKey in the new fields, or MaxKey at the global maximum."""
+    added = [name for name in pattern.names if name not in chunk_map.pattern.names]
     bounds: Document = {}
     for side in ("min", "max"):
-        source = pattern.highest if row[side] == found.pattern.highest else pattern.lowest
+        source = pattern.highest if row[side] == chunk_map.pattern.highest else pattern.lowest
         bounds[side] = {**row[side], **{name: source[name] for name in added}}
     return bounds
 

@@ -1,4 +1,4 @@
-"""`removeShard`: draining, its progress, the end."""
+"""Shard removal: start draining, report progress, and unregister the shard once it is empty."""
 
 from __future__ import annotations
 
@@ -17,12 +17,14 @@ from psdb_world.hybrid_clock import number_of
 
 
 async def drain(cluster: ClusterContext, name: str) -> Document:
-    """Begin to drain a shard, tell how far it is, or take it out."""
+    """Advance the removal of a shard by one step, and return the reply of `removeShard`."""
     await cluster.store.ready("shards")
     rows = cluster.store.documents("shards")
     identifier = shard_row(cluster.store, name, any_engine=True)["_id"]
-    row = next(one for one in rows if one["_id"] == identifier)
-    others = [one for one in cluster.store.shards() if one != row and not one.get("draining")]
+    row = next(other for other in rows if other["_id"] == identifier)
+    others = [
+        other for other in cluster.store.shards() if other != row and not other.get("draining")
+    ]
     if not row.get("draining"):
         if not others:
             raise MongoError(
@@ -33,14 +35,15 @@ async def drain(cluster: ClusterContext, name: str) -> Document:
         cluster.store.write([("shards", {**row, "draining": True})])
         await cluster.store.note("removeShard.start", "", {"shard": row["_id"]})
         return _progress(cluster.store, "draining started successfully", "started", identifier)
-    is_ours = "engine" not in row
+    is_native = "engine" not in row
     if any(_remaining(cluster.store, identifier).values()) or (
-        is_ours and not await _may_leave(cluster.peers, row["host"])
+        is_native and not await _may_leave(cluster.peers, row["host"])
     ):
         return _ongoing(cluster.store, identifier)
-    last = await _last_event(cluster, row["host"]) if is_ours else ""
+    last = await _last_event(cluster, row["host"]) if is_native else ""
     await cluster.store.ready("removedShards", "shards")
-    if any(_remaining(cluster.store, identifier).values()):  # a move to it was committed meanwhile
+    # a move to it committed during the awaits
+    if any(_remaining(cluster.store, identifier).values()):
         return _ongoing(cluster.store, identifier)
     cluster.store.write(
         [("removedShards", {"_id": row["_id"], "lastEvent": last})],
@@ -48,16 +51,18 @@ async def drain(cluster: ClusterContext, name: str) -> Document:
     )
     await cluster.store.settled()
     await cluster.store.note("removeShard", "", {"shard": row["_id"]})
-    if is_ours:
-        await _dismiss(cluster, row["host"])
+    if is_native:
+        await _clear_identity(cluster, row["host"])
     return {"msg": "removeshard completed successfully", "state": "completed", "shard": row["_id"]}
 
 
-async def _dismiss(cluster: ClusterContext, host: str) -> None:
+async def _clear_identity(cluster: ClusterContext, host: str) -> None:
     try:
         await cluster.peers.peer(host).command("admin", {"_shardsvrClearIdentity": 1})
     except MongoError as error:
-        cluster.log.warning(21923, "A removed shard was not told", error=str(error))
+        cluster.log.warning(
+            21923, "Failed to clear the identity of a removed shard", error=str(error)
+        )
 
 
 def _remaining(store: CatalogStore, shard: str) -> Document:
@@ -88,7 +93,7 @@ def _databases_of(store: CatalogStore, shard: str) -> list[str]:
 
 
 async def _may_leave(peers: ClusterPeers, host: str) -> bool:
-    """Tell whether a drained shard has brought its migrations to their end; a dead one may go."""
+    """Return whether a drained shard has finished its migrations, or is unreachable."""
     try:
         reply = await peers.peer(host).command("admin", {"_shardsvrMayLeave": 1})
     except MongoError:
@@ -97,10 +102,10 @@ async def _may_leave(peers: ClusterPeers, host: str) -> bool:
 
 
 async def _last_event(cluster: ClusterContext, host: str) -> str:
-    """Return the token of a shard's last event: change streams cannot begin before it any more."""
+    """Return the resume token of a shard's last event. Change streams cannot start before it."""
     try:
         reply = await cluster.peers.peer(host).command("admin", {"_shardsvrLastEvent": 1})
-    except MongoError:  # a dead one may have had some until now
+    except MongoError:  # an unreachable shard may have had events up to now
         return resume_tokens.high_water_mark(number_of(cluster.store.clock.tick()))
     return str(reply["token"])
 
@@ -108,7 +113,9 @@ async def _last_event(cluster: ClusterContext, host: str) -> str:
 def _check_zones(store: CatalogStore, row: Document, rows: list[Document]) -> None:
     used = {tag["tag"] for tag in store.unordered("tags")}
     for zone in row.get("tags", []):
-        if zone in used and not any(one is not row and zone in one.get("tags", []) for one in rows):
+        if zone in used and not any(
+            other is not row and zone in other.get("tags", []) for other in rows
+        ):
             raise MongoError(
                 Code.ZONE_STILL_IN_USE,
                 f"the shard is the only one of zone {zone}, to which ranges are assigned",

@@ -1,7 +1,8 @@
-"""Renaming where the source or the target is on other shards than the primary one.
+"""The coordinator that renames a collection when the source or target is tracked in the catalog.
 
-The sections of both names close on all shards, each under an id of its own. One entry gives the
-source's row and zones the new name and removes the target's; then each shard renames its part.
+All shards take the critical sections of both names, each with its own id. One log entry moves the
+source's metadata and zones to the new name and removes the target's. Each shard then renames its
+part.
 """
 
 from __future__ import annotations
@@ -23,30 +24,30 @@ async def _is_new(change: Coordinator[ClusterContext]) -> bool:
     if change.context.store.find(routing.OUTCOMES, change.document["id"]) is not None:
         return False
     await routing.drop_ended(change.context.store, change.document["to"])
-    source = await _checked(change)
-    if source.primary not in source.parts:  # it is the one that tells change streams
+    source = await _validated_source(change)
+    if source.primary not in source.parts:  # the primary shard emits the change event
         await source.make_part(source.primary)
     return True
 
 
-async def _checked(change: Coordinator[ClusterContext]) -> Source:
-    """Return the source; raise when it cannot take the target's name."""
-    asked, to = change.document, change.document["to"]
+async def _validated_source(change: Coordinator[ClusterContext]) -> Source:
+    """Return the source collection. Raises if it cannot be renamed to the target."""
+    args, to = change.document, change.document["to"]
     source = await Source.look_up(change.context, change.ns)
     if "timeseries" in source.first["options"] and f".{OUT_PREFIX}" not in change.ns:
         raise MongoError(Code.COMMAND_NOT_SUPPORTED_ON_VIEW, f"cannot rename view: {change.ns}")
-    _check_uuid(change.ns, source.first["uuid"], asked["collectionUUID"])
-    there = None
+    _check_uuid(change.ns, source.first["uuid"], args["collectionUUID"])
+    target_uuid = None
     try:
-        there = (await Source.look_up(change.context, to)).first["uuid"]
+        target_uuid = (await Source.look_up(change.context, to)).first["uuid"]
     except MongoError as error:
         if error.code == Code.COMMAND_NOT_SUPPORTED_ON_VIEW:
             message = f"a view already exists with that name: {to}"
             raise MongoError(Code.NAMESPACE_EXISTS, message) from None
         if error.code != Code.NAMESPACE_NOT_FOUND:
             raise
-    _check_uuid(to, there, asked["dropTarget"])
-    if there is not None and not asked["dropTarget"]:
+    _check_uuid(to, target_uuid, args["dropTarget"])
+    if target_uuid is not None and not args["dropTarget"]:
         raise MongoError(
             Code.NAMESPACE_EXISTS, f"Target collection {to} exists but dropTarget is not set"
         )
@@ -64,11 +65,11 @@ def _check_uuid(ns: str, actual: Binary | None, wanted: Binary | bool | None) ->
 
 
 def _sections(change: Coordinator[ClusterContext]) -> list[tuple[Binary, str]]:
-    """Return the ids and names of the last attempt's sections."""
-    asked = change.document
-    if "attempt" not in asked:
+    """Return the id and namespace of each critical section of the latest attempt."""
+    args = change.document
+    if "attempt" not in args:
         return []
-    return [(asked["attemptTo"], asked["to"]), (asked["attempt"], change.ns)]
+    return [(args["attemptTo"], args["to"]), (args["attempt"], change.ns)]
 
 
 async def _commit(change: Coordinator[ClusterContext]) -> None:
@@ -80,7 +81,7 @@ async def _commit(change: Coordinator[ClusterContext]) -> None:
     await participants.check_upgraded(change)
     for section in _sections(change):
         await participants.close_sections(change, *section)
-    source = await _checked(change)
+    source = await _validated_source(change)
     await cluster.store.ready("chunks", "collections", "tags", routing.OUTCOMES)
     changes: Changes = []
     for identifier in (change.document["id"], *dict(_sections(change))):
@@ -88,16 +89,16 @@ async def _commit(change: Coordinator[ClusterContext]) -> None:
         changes.append(
             (routing.OUTCOMES, routing.outcome_row(cluster.store, identifier, "committed", ns))
         )
-    gone = [("collections", ns), ("collections", to), *zones.with_chunks(cluster.store, to)]
+    removals = [("collections", ns), ("collections", to), *zones.with_chunks(cluster.store, to)]
     if source.row is not None:
         changes.append(
             ("collections", {**source.row, "_id": to, **chunks.new_epoch(cluster.store)})
         )
     for tag in zones.zones_of(cluster.store, ns):
-        gone.append(("tags", tag["_id"]))
+        removals.append(("tags", tag["_id"]))
         changes.append(("tags", zones.tag_row(to, tag["min"], tag["max"], tag["tag"])))
     replacement: Document = {"from": ns, "to": to, "uuid": source.first["uuid"], "shown": True}
-    change.end_phase(changes, gone, replacement=replacement)
+    change.end_phase(changes, removals, replacement=replacement)
 
 
 async def _open(change: Coordinator[ClusterContext]) -> None:
@@ -111,5 +112,5 @@ RENAME = Kind(
     COORDINATORS,
     (Phase("commit", _commit, undo=_open, attempts=10), Phase("release", _open)),
     begin=_is_new,
-    locks=lambda asked: (asked["_id"].partition(".")[0], asked["_id"], asked["to"]),
+    locks=lambda args: (args["_id"].partition(".")[0], args["_id"], args["to"]),
 )

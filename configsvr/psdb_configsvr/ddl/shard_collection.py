@@ -1,8 +1,9 @@
-"""`enableSharding`, `shardCollection`.
+"""The `shardCollection` coordinator.
 
-A collection becomes sharded in one entry of the config server's log (its row, its chunks, the
-outcome of the change). Before that its primary shard holds its section closed, so no router
-writes to it as to an unsharded one; all shards that get chunks have made their parts.
+One log entry makes a collection sharded: it writes the collection's document, its chunks and the
+outcome. Until then, the primary shard holds the critical section, so that no router writes to the
+collection as if it were unsharded. Every shard that receives chunks creates the collection before
+the commit.
 """
 
 from __future__ import annotations
@@ -34,12 +35,15 @@ _NO_INDEX: Final = 6373200
 
 
 async def _is_new(change: Coordinator[ClusterContext]) -> bool:
-    """Tell whether the collection is not sharded yet; 23 when it is, but in another way."""
+    """Return whether the collection is still unsharded.
+
+    Raises AlreadyInitialized (23) if it is sharded with different options.
+    """
     cluster, ns, args = change.context, change.ns, change.document
     pattern = KeyPattern(args["key"])
-    known = cluster.store.find("collections", ns)
-    if known is not None:
-        _check_same(known, pattern, args)
+    existing = cluster.store.find("collections", ns)
+    if existing is not None:
+        _check_same(existing, pattern, args)
         return False
     row = await sharding_catalog.database(cluster.store, split_namespace(ns)[0], None)
     await cluster.store.note(
@@ -50,10 +54,10 @@ async def _is_new(change: Coordinator[ClusterContext]) -> bool:
     return True
 
 
-def _check_same(known: Document, pattern: KeyPattern, args: Document) -> None:
-    time_series.check_same(args.get("timeseries"), known.get("timeseriesFields"))
-    same = list(known["key"].items()) == list(pattern.spec.items())
-    if not same or known["unique"] != bool(args.get("unique", False)):
+def _check_same(existing: Document, pattern: KeyPattern, args: Document) -> None:
+    time_series.check_same(args.get("timeseries"), existing.get("timeseriesFields"))
+    same = list(existing["key"].items()) == list(pattern.spec.items())
+    if not same or existing["unique"] != bool(args.get("unique", False)):
         raise MongoError(
             Code.ALREADY_INITIALIZED,
             f"sharding already enabled for collection {known['_id']} with options "
@@ -64,7 +68,7 @@ def _check_same(known: Document, pattern: KeyPattern, args: Document) -> None:
 async def prepare(
     cluster: ClusterContext, ns: str, pattern: KeyPattern, args: Document, primary: str
 ) -> None:
-    """See that the collection is there on its primary shard, with an index for the key."""
+    """Ensure that the collection exists on its primary shard and has an index on the shard key."""
     db, name = split_namespace(ns)
     part = await command_on(cluster, primary, {"_shardsvrDescribePart": 1, "ns": ns})
     peer = cluster.peers.peer(shard_row(cluster.store, primary)["host"])
@@ -72,7 +76,7 @@ async def prepare(
         await peer.command(db, {"create": name, "timeseries": args.get("timeseries")})
         part = await command_on(cluster, primary, {"_shardsvrDescribePart": 1, "ns": ns})
         if not part["exists"]:
-            raise GivenUpError  # it was dropped at once
+            raise GivenUpError  # dropped concurrently
     options = part["options"]
     if options.get("capped"):
         raise MongoError(Code.INVALID_OPTIONS, f"can't shard a capped collection: {ns}")
@@ -104,7 +108,7 @@ async def prepare(
 
 
 async def _commit(change: Coordinator[ClusterContext]) -> None:
-    """Make the collection sharded."""
+    """Create the collection on the shards that receive chunks, and commit its metadata."""
     cluster, ns, args = change.context, change.ns, change.document
     pattern = KeyPattern(args["key"])
     primary = (await sharding_catalog.database(cluster.store, split_namespace(ns)[0], None))[
@@ -114,11 +118,11 @@ async def _commit(change: Coordinator[ClusterContext]) -> None:
     identifier = await block(change, [primary])
     part = await command_on(cluster, primary, {"_shardsvrDescribePart": 1, "ns": ns})
     if not part["exists"]:
-        raise GivenUpError  # somebody has dropped it since
-    made = initial_chunks.first_chunks(
+        raise GivenUpError  # dropped concurrently
+    new_chunks = initial_chunks.first_chunks(
         cluster.store, ns, pattern, args, primary, part["uuid"], is_empty=not part["count"]
     )
-    shards = sorted({chunk["shard"] for chunk in made} - {primary})
+    shards = sorted({chunk["shard"] for chunk in new_chunks} - {primary})
     indexes = [spec for spec in part["indexes"] if spec["name"] != "_id_"]
     for shard in shards:
         await command_on(
@@ -144,11 +148,11 @@ async def _commit(change: Coordinator[ClusterContext]) -> None:
         row["timeseriesFields"] = part["options"]["timeseries"]
     await cluster.store.ready("chunks", "collections", "tags", routing.OUTCOMES)
     check_not_fenced(cluster.store, identifier)
-    check_there(cluster.store, [chunk["shard"] for chunk in made])
+    check_there(cluster.store, [chunk["shard"] for chunk in new_chunks])
     change.end_phase(
         [
             ("collections", row),
-            *(("chunks", chunk) for chunk in made),
+            *(("chunks", chunk) for chunk in new_chunks),
             (routing.OUTCOMES, routing.outcome_row(cluster.store, identifier, "committed", ns)),
         ],
         shards=shards,
@@ -157,7 +161,7 @@ async def _commit(change: Coordinator[ClusterContext]) -> None:
 
 
 async def _release(change: Coordinator[ClusterContext]) -> None:
-    """Open the section; tell the shards that have got chunks."""
+    """Release the critical section and refresh the shards that received chunks."""
     cluster, ns = change.context, change.ns
     await unblock(change)
     await refresh(cluster, change.document["shards"], ns)

@@ -32,27 +32,27 @@ async def move(
     wait_for_delete: bool = False,
     bytes_max: int | None = None,
 ) -> None:
-    """Have the owner of a range move it to another shard, and write the change log.
+    """Have the owning shard migrate a range, and record the migration in `config.changelog`.
 
-    The range lies within one chunk of a shard.
+    The range must lie within one chunk.
     """
     if "provenance" in (cluster.store.find(COORDINATORS, ns) or {}):
         raise MongoError(Code.CONFLICTING_OPERATION_IN_PROGRESS, f"{ns} is being resharded")
     async with cluster.coordinators.lock(ns):
-        found = chunks.map_of(cluster.store, ns)
-        chunk = found.at(bounds["min"])
+        chunk_map = chunks.map_of(cluster.store, ns)
+        chunk = chunk_map.at(bounds["min"])
         donor = chunk["shard"]
         if donor == recipient:
             return
-        chunks.check_may_migrate(found.row)
+        chunks.check_may_migrate(chunk_map.row)
         target = shard_row(cluster.store, recipient)
         command: Document = {
             "_shardsvrMoveRange": 1,
             "id": Binary(cluster.store.world.random.uuid(), 4),
             "ns": ns,
-            "uuid": found.row["uuid"],
+            "uuid": chunk_map.row["uuid"],
             "range": bounds,
-            "keyPattern": found.row["key"],
+            "keyPattern": chunk_map.row["key"],
             "toShard": recipient,
             "toHost": target["host"],
             "forceJumbo": force_jumbo,
@@ -63,7 +63,7 @@ async def move(
         details: Document = {**bounds, "from": donor, "to": recipient}
         await cluster.store.note("moveChunk.start", ns, details)
         try:
-            reply = await _until_known(cluster, donor, command)
+            reply = await _run_migration(cluster, donor, command)
         except MongoError as error:
             await cluster.store.note("moveChunk.error", ns, {**details, "errmsg": error.message})
             raise
@@ -72,20 +72,20 @@ async def move(
         )
 
 
-async def _until_known(cluster: ClusterContext, donor: str, command: Document) -> Document:
-    """Have a donor move a range; when it fails over on the way, see how that ended.
+async def _run_migration(cluster: ClusterContext, donor: str, command: Document) -> Document:
+    """Run a migration on the donor, and resolve its outcome if a shard fails over.
 
-    What was not committed then is begun once more, as a migration of its own.
+    An interrupted migration that did not commit is fenced and retried under a new id.
     """
     end = cluster.store.world.clock.monotonic() + _RECOVERY_SECONDS
-    cut_off = False
+    interrupted = False
     while True:
         try:
             reply: Document = await command_on(cluster, donor, command)
         except MongoError as error:
             late = cluster.store.world.clock.monotonic() > end
-            if error.code == Code.CONFLICTING_OPERATION_IN_PROGRESS and cut_off and not late:
-                await asyncio.sleep(_RECOVERY_PAUSE_SECONDS)  # its new primary tidies up
+            if error.code == Code.CONFLICTING_OPERATION_IN_PROGRESS and interrupted and not late:
+                await asyncio.sleep(_RECOVERY_PAUSE_SECONDS)  # its new primary is cleaning up
                 continue
             lost = error.code in RETRYABLE_CODES or bool(error.extra.get("recipientLost"))
             if late or not lost:
@@ -93,29 +93,29 @@ async def _until_known(cluster: ClusterContext, donor: str, command: Document) -
             if await routing.fence(cluster.store, command["id"]) == "committed":
                 return {}
             command["id"] = Binary(cluster.store.world.random.uuid(), 4)
-            cut_off = True
+            interrupted = True
         else:
             return reply
 
 
-def chunk_by(found: chunks.Map, args: Document) -> Document:
-    """Return the chunk that `find` or `bounds` names."""
+def chunk_by(chunk_map: chunks.Map, args: Document) -> Document:
+    """Return the chunk that a command selects with `find` or `bounds`."""
     by_find, bounds = args.get("find"), args.get("bounds")
     if (by_find is None) == (bounds is None):
         raise MongoError(
             Code.INVALID_OPTIONS, "need to specify either find or bounds, and not both"
         )
     if by_find is not None:
-        missing = [name for name in found.pattern.names if not _has(by_find, name)]
+        missing = [name for name in chunk_map.pattern.names if not _has(by_find, name)]
         if missing:
             raise MongoError(
                 Code.SHARD_KEY_NOT_FOUND, f"no shard key found in chunk query {text_of(by_find)}"
             )
-        return found.at(found.pattern.bound(by_find))
+        return chunk_map.at(chunk_map.pattern.bound(by_find))
     assert bounds is not None
-    if len(bounds) != 2 or any(type(one) is not dict for one in bounds):
+    if len(bounds) != 2 or any(type(bound) is not dict for bound in bounds):
         raise MongoError(Code.INVALID_OPTIONS, "bounds must be two documents")
-    chunk = found.exact(bounds[0], bounds[1])
+    chunk = chunk_map.exact(bounds[0], bounds[1])
     if chunk is None:
         raise MongoError(
             Code.BAD_VALUE,
@@ -136,54 +136,56 @@ def _has(document: Document, path: str) -> bool:
 
 
 async def open_ended(
-    cluster: ClusterContext, found: chunks.Map, chunk: Document, low: Any, high: Any, size: int
+    cluster: ClusterContext, chunk_map: chunks.Map, chunk: Document, low: Any, high: Any, size: int
 ) -> tuple[Document, Document]:
-    """Find the missing end of a range: as much of the chunk as the largest chunk may hold."""
+    """Complete a range that has only one bound, so that it holds at most `size` bytes."""
     if low is not None:
-        return low, await cut_end(cluster, found, chunk["shard"], low, chunk["max"], size)
-    reply = await _cuts(cluster, found, chunk["shard"], chunk["min"], high, size)
+        return low, await cut_end(cluster, chunk_map, chunk["shard"], low, chunk["max"], size)
+    reply = await _split_points(cluster, chunk_map, chunk["shard"], chunk["min"], high, size)
     return (reply[-1] if reply else chunk["min"]), high
 
 
-async def _cuts(
+async def _split_points(
     cluster: ClusterContext,
-    found: chunks.Map,
+    chunk_map: chunks.Map,
     shard: str,
     low: Document,
     high: Document,
     size: int,
     **more: Any,
 ) -> list[Document]:
-    """Return the keys within a range that cut it into parts of a size."""
+    """Return the keys that split a range into parts of at most `size` bytes."""
     reply = await command_on(
         cluster,
         shard,
         {
             "_shardsvrAutoSplit": 1,
-            "ns": found.ns,
-            "keyPattern": found.row["key"],
+            "ns": chunk_map.ns,
+            "keyPattern": chunk_map.row["key"],
             "min": low,
             "max": high,
             "bytesMax": size,
             **more,
         },
     )
-    return [point for point in reply["splitKeys"] if found.key(point) > found.key(low)]
+    return [point for point in reply["splitKeys"] if chunk_map.key(point) > chunk_map.key(low)]
 
 
 async def cut_end(
-    cluster: ClusterContext, found: chunks.Map, shard: str, low: Document, high: Document, size: int
+    cluster: ClusterContext,
+    chunk_map: chunks.Map,
+    shard: str,
+    low: Document,
+    high: Document,
+    size: int,
 ) -> Document:
-    """Return where a range that begins at `low` is to end so that it holds at most `size`."""
-    points = await _cuts(cluster, found, shard, low, high, size, limit=1)
+    """Return the upper bound of a range that starts at `low` and holds at most `size` bytes."""
+    points = await _split_points(cluster, chunk_map, shard, low, high, size, limit=1)
     return points[0] if points else high
 
 
 def runs_of(owned: list[Document], zones: Zones) -> list[list[Document]]:
-    """Return the runs of neighbours among a shard's chunks that one zone holds.
-
-    Chunks that are marked as jumbo stay out.
-    """
+    """Return the runs of adjacent chunks that share a zone, excluding jumbo chunks."""
     runs: list[list[Document]] = []
     for chunk in owned:
         if chunk.get("jumbo"):
@@ -197,13 +199,13 @@ def runs_of(owned: list[Document], zones: Zones) -> list[list[Document]]:
 
 
 def merge_runs(store: CatalogStore, ns: str, shard: str, most: int = CHUNKS_MAX) -> int:
-    """Merge runs of a collection's chunks on a shard, `most` chunks in all; tell how many went."""
-    found = chunks.map_of(store, ns)
-    gone = 0
-    for run in runs_of(found.of_shard(shard), Zones(store, found)):
+    """Merge at most `most` of a shard's adjacent chunks, and return how many were eliminated."""
+    chunk_map = chunks.map_of(store, ns)
+    eliminated = 0
+    for run in runs_of(chunk_map.of_shard(shard), Zones(store, chunk_map)):
         part = run[:most]
         most -= len(part)
         if len(part) > 1:
-            chunks.merge(store, found, part)
-            gone += len(part) - 1
-    return gone
+            chunks.merge(store, chunk_map, part)
+            eliminated += len(part) - 1
+    return eliminated

@@ -1,1 +1,1 @@
-"""Laying a collection out anew while it is used: another shard key, another shard, or no key."""
+"""Online resharding: change a collection's shard key, move it to another shard, or unshard it."""

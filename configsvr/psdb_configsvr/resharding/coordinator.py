@@ -1,14 +1,16 @@
-"""A resharding: a successor of the collection is filled, and takes its place.
+"""The resharding coordinator, which fills a temporary collection and swaps it for the original.
 
-- `cloning`: the successor is made on its shards and follows the collection until little is left.
-  Then the collection's section closes on all shards, the rest is brought, and one entry gives the
-  catalog the new row, chunks and zones. An attempt that fails is fenced, and its successor
-  dropped. After a failover of the config servers or of a recipient another one begins.
-- `committing`: every shard puts the successor in the collection's place, and opens its section.
+- `cloning`: the recipients create the temporary collection, copy the documents and apply changes
+  until they have caught up. All shards then take the critical section, the last changes are
+  applied, and one log entry writes the new metadata, chunks and zones. A failed attempt is fenced
+  and its temporary collection dropped. A failover of the config server or of a recipient starts a
+  new attempt.
+- `committing`: every shard renames the temporary collection over the original and releases the
+  critical section.
 
-Invariants: until the commit nobody reads the successor, and nothing of the collection changes for
-it. At the commit the donors own what they owned when the attempt began, with the same options and
-indexes. An abort and the commit exclude each other: both are written to the same document.
+Invariants: before the commit, the temporary collection is invisible and the original is unaffected.
+At the commit, the donors have the same ranges, options and indexes as when the attempt began. Abort
+and commit are mutually exclusive because both write the same document.
 """
 
 from __future__ import annotations
@@ -39,15 +41,15 @@ from psdb_shardsvr.resharding.recipient import temporary_ns
 
 _ATTEMPTS: Final = 100
 _FOLLOW_SECONDS: Final = 0.1
-_MOVED: Final = 2
-"""The first major version: above 1 shards refuse snapshots from before they got their part."""
-_PASSING: Final = (
+_FIRST_MAJOR_VERSION: Final = 2
+"""The initial major version. Above 1, a shard rejects snapshots older than its ownership."""
+_TRANSIENT_CODES: Final = (
     Code.CAPPED_POSITION_LOST,
     Code.CONFLICTING_OPERATION_IN_PROGRESS,
     Code.LOCK_BUSY,
     Code.FAILED_TO_SATISFY_READ_PREFERENCE,
 )
-_KEPT: Final = (
+_PRESERVED_FIELDS: Final = (
     "enableAutoMerge",
     "maxChunkSizeBytes",
     "noBalance",
@@ -57,37 +59,37 @@ _KEPT: Final = (
 
 
 class Resharding(Coordinator[ClusterContext]):
-    """One resharding. Its document has the arguments, and as `provenance` the command's name."""
+    """One resharding. Its document holds the arguments, and the command name in `provenance`."""
 
     _transfer: Transfer | None = None
     _state = "initializing"
 
     async def is_needed(self) -> bool:
-        """See that the command fits the collection; False when this is as it is asked for."""
-        asked, row = self.document, self.context.store.find("collections", self.ns)
-        _check_kind(asked["provenance"], self.ns, row)
+        """Validate the request. Returns False if the collection already has the requested layout."""
+        args, row = self.document, self.context.store.find("collections", self.ns)
+        _check_kind(args["provenance"], self.ns, row)
         source = await Source.look_up(self.context, self.ns)
-        if asked.get("unsplittable"):
-            there = [{"shard": shard} for shard in source.parts]
-            if not chunks.is_sharded(row) and asked.get("shardDistribution", there) == there:
+        if args.get("unsplittable"):
+            current = [{"shard": shard} for shard in source.parts]
+            if not chunks.is_sharded(row) and args.get("shardDistribution", current) == current:
                 return False
         elif row is not None and chunks.is_sharded(row):
-            same = list(row["key"].items()) == list(asked["key"].items())
-            repeated = asked.get("reshardingUUID", False) == row.get("reshardingUUID")
-            if same and (repeated or not asked.get("forceRedistribution")):
+            same = list(row["key"].items()) == list(args["key"].items())
+            repeated = args.get("reshardingUUID", False) == row.get("reshardingUUID")
+            if same and (repeated or not args.get("forceRedistribution")):
                 return False
-            if "zones" not in asked and zones.zones_of(self.context.store, self.ns):
+            if "zones" not in args and zones.zones_of(self.context.store, self.ns):
                 raise MongoError(Code.BAD_VALUE, "Must specify value for zones field")
         if row is not None:
             chunks.check_may_migrate(row)
         return True
 
     async def clone(self) -> None:
-        """Make an attempt; another one follows what may be over soon."""
+        """Run one attempt. A transient error leads to a new attempt."""
         try:
             await self._attempt()
         except MongoError as error:
-            if error.code in _PASSING:
+            if error.code in _TRANSIENT_CODES:
                 raise GivenUpError from error
             raise
 
@@ -107,7 +109,7 @@ class Resharding(Coordinator[ClusterContext]):
                 {"_shardsvrReshardBegin": 1, "id": attempt, "ns": self.ns, **definition},
             )
         await self._follow(transfer)
-        await transfer.give_sessions()  # most of them, while nobody waits
+        await transfer.give_sessions()  # copy most of them before writes are blocked
         self._enter("blocking-writes")
         await participants.close_sections(self, attempt, self.ns)
         await transfer.finish()
@@ -128,7 +130,7 @@ class Resharding(Coordinator[ClusterContext]):
         self._state = state
 
     def _definition(self, source: Source) -> Document:
-        """Return options and indexes of the successor, which has one for its key."""
+        """Return the temporary collection's options and indexes, including a shard key index."""
         definition, pattern = source.definition, KeyPattern(self.document["key"])
         if not self.document.get("unsplittable"):
             time_series.check_key(pattern, definition["options"].get("timeseries"))
@@ -137,7 +139,7 @@ class Resharding(Coordinator[ClusterContext]):
         return definition
 
     async def _follow(self, transfer: Transfer) -> None:
-        """Copy until the successor has caught up, or somebody does not want to wait for that."""
+        """Copy until the recipients have caught up, or `commitReshardCollection` cuts that short."""
         while True:
             self._enter("applying" if transfer.cloned else "cloning")
             caught_up = await transfer.step()
@@ -149,22 +151,22 @@ class Resharding(Coordinator[ClusterContext]):
             await asyncio.sleep(_FOLLOW_SECONDS if caught_up else 0)
 
     def _commit(self, source: Source, attempt: Binary, parts: list[Part]) -> None:
-        cluster, ns, asked = self.context, self.ns, self.document
+        cluster, ns, args = self.context, self.ns, self.document
         old = cluster.store.find("collections", ns) or {"uuid": source.first["uuid"]}
         row: Document = {
             "_id": ns,
             **chunks.new_epoch(cluster.store),
             "uuid": attempt,
-            "key": asked["key"],
-            "unique": bool(asked.get("unique")),
+            "key": args["key"],
+            "unique": bool(args.get("unique")),
             "noBalance": False,
             "firstUUID": lineage(old),
-            **{name: old[name] for name in _KEPT if name in old},
-            **{name: asked[name] for name in ("reshardingUUID", "unsplittable") if name in asked},
+            **{name: old[name] for name in _PRESERVED_FIELDS if name in old},
+            **{name: args[name] for name in ("reshardingUUID", "unsplittable") if name in args},
         }
-        made = [
+        new_chunks = [
             chunks.make_chunk(
-                cluster.store, attempt, *part, Timestamp(_MOVED, at), row["timestamp"]
+                cluster.store, attempt, *part, Timestamp(_FIRST_MAJOR_VERSION, at), row["timestamp"]
             )
             for at, part in enumerate(parts)
         ]
@@ -179,8 +181,8 @@ class Resharding(Coordinator[ClusterContext]):
         self.end_phase(
             [
                 ("collections", row),
-                *(("chunks", chunk) for chunk in made),
-                *(("tags", tag) for tag in layout.zone_rows(asked)),
+                *(("chunks", chunk) for chunk in new_chunks),
+                *(("tags", tag) for tag in layout.zone_rows(args)),
                 (routing.OUTCOMES, routing.outcome_row(cluster.store, attempt, "committed", ns)),
             ],
             zones.with_chunks(cluster.store, ns),
@@ -193,7 +195,7 @@ class Resharding(Coordinator[ClusterContext]):
         )
 
     async def rollback(self) -> None:
-        """Fence the last attempt, open the sections, have its successor dropped."""
+        """Fence the latest attempt, release its critical sections and drop its copies."""
         attempt = self.document.get("attempt")
         if attempt is not None:
             self._state = "aborting"
@@ -204,19 +206,19 @@ class Resharding(Coordinator[ClusterContext]):
             )
 
     async def release(self) -> None:
-        """Have every shard put the successor in its place."""
+        """Have every shard swap in the temporary collection and release its critical section."""
         self._state = "committing"
-        asked = self.document
-        await participants.open_sections(self, asked["attempt"], self.ns)
-        await self.context.store.note(f"{asked['provenance']}.end", self.ns, {"key": asked["key"]})
+        args = self.document
+        await participants.open_sections(self, args["attempt"], self.ns)
+        await self.context.store.note(f"{asked['provenance']}.end", self.ns, {"key": args["key"]})
 
     def describe(self) -> Document:
-        """Return its own fields of a `currentOp` row."""
-        asked = self.document
+        """Return the resharding's fields for `currentOp`."""
+        args = self.document
         return {
             **super().describe(),
-            "provenance": asked["provenance"],
-            "originatingCommand": {"reshardCollection": self.ns, "key": asked["key"]},
+            "provenance": args["provenance"],
+            "originatingCommand": {"reshardCollection": self.ns, "key": args["key"]},
             "coordinatorState": self._state,
             "totalOperationTimeElapsedSecs": Int64(self.op.elapsed_ms() // 1000),
             **({} if self._transfer is None else self._transfer.progress()),

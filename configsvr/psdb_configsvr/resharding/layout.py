@@ -1,4 +1,4 @@
-"""Where the chunks of a resharded collection begin, and on which shards they are."""
+"""The chunk boundaries and shard assignments of a resharded collection."""
 
 from __future__ import annotations
 
@@ -17,26 +17,26 @@ from psdb_configsvr.shards.participants import command_on, receiving_shard
 from psdb_configsvr.shards.source import Source
 
 _CHUNKS_DEFAULT: Final = 90
-_SAMPLES_A_CHUNK: Final = 10
+_SAMPLES_PER_CHUNK: Final = 10
 _SAMPLES_MIN: Final = 1000
 _TOO_FEW_VALUES: Final = 4952606
 _NO_SHARD_FOR_ZONE: Final = 405
 
 
-async def lay_out(cluster: ClusterContext, source: Source, asked: Document) -> list[Part]:
-    """Return the chunks, in order: as they are asked for, or with as many documents each."""
-    pattern, given = KeyPattern(asked["key"]), asked.get("shardDistribution", [])
+async def lay_out(cluster: ClusterContext, source: Source, args: Document) -> list[Part]:
+    """Return the new chunks in key order: as requested, or with equal document counts."""
+    pattern, given = KeyPattern(args["key"]), args.get("shardDistribution", [])
     named = [receiving_shard(cluster.store, row["shard"])["_id"] for row in given]
-    tags = zone_rows(asked)
+    tags = zone_rows(args)
     if any("min" in row or "max" in row for row in given):
         spans = _as_given(pattern, given, named)
         points = [low for low, _, _ in spans]
     else:
         shards = named or initial_chunks.open_shards(cluster.store)
-        if asked.get("unsplittable") and not named:
+        if args.get("unsplittable") and not named:
             shards = [await _emptiest(cluster, shards)]
         spans = [(pattern.lowest, pattern.highest, shard) for shard in shards]
-        points = await _split_points(source, pattern, asked, len(shards))
+        points = await _split_points(source, pattern, args, len(shards))
     key = pattern.bound_key
     points += [pattern.lowest, pattern.highest, *(t[side] for t in tags for side in ("min", "max"))]
     bounds = {key(point): point for point in points}
@@ -45,7 +45,9 @@ async def lay_out(cluster: ClusterContext, source: Source, asked: Document) -> l
     for low, high in pairwise(sorted(bounds)):
         zone = next((tag["tag"] for tag in tags if key(tag["min"]) <= low < key(tag["max"])), None)
         in_zone = initial_chunks.open_shards(cluster.store, zone)
-        fit = [one for start, end, one in spans if one in in_zone and key(start) <= low < key(end)]
+        fit = [
+            item for start, end, item in spans if item in in_zone and key(start) <= low < key(end)
+        ]
         if not fit:
             raise MongoError(
                 _NO_SHARD_FOR_ZONE,
@@ -63,19 +65,19 @@ async def _emptiest(cluster: ClusterContext, shards: list[str]) -> str:
     return min(shards, key=lambda shard: listed[shard]["totalSize"])
 
 
-def zone_rows(asked: Document) -> list[Document]:
-    """Return the zones that are asked for as `config.tags` has them; 2 where they overlap."""
-    pattern = KeyPattern(asked["key"])
+def zone_rows(args: Document) -> list[Document]:
+    """Return the requested zones as `config.tags` documents. Raises BadValue (2) on overlap."""
+    pattern = KeyPattern(args["key"])
     key = pattern.bound_key
     rows = sorted(
         (
             zones.tag_row(
-                asked["_id"],
-                zones.whole(pattern, one["min"]),
-                zones.whole(pattern, one["max"]),
-                one["zone"],
+                args["_id"],
+                zones.whole(pattern, item["min"]),
+                zones.whole(pattern, item["max"]),
+                item["zone"],
             )
-            for one in asked.get("zones", ())
+            for item in args.get("zones", ())
         ),
         key=lambda row: key(row["min"]),
     )
@@ -88,34 +90,37 @@ def zone_rows(asked: Document) -> list[Document]:
 
 def _as_given(pattern: KeyPattern, given: list[Document], shards: list[str]) -> list[Part]:
     if not all("min" in row and "max" in row for row in given):
-        raise _refused("ShardKeyRange should have a pair of min/max or none of them")
+        raise _invalid_options("ShardKeyRange should have a pair of min/max or none of them")
     key = pattern.bound_key
     parts = [(row["min"], row["max"], shard) for row, shard in zip(given, shards, strict=True)]
     parts.sort(key=lambda part: key(part[0]))
     if parts[0][0] != pattern.lowest:
-        raise _refused("ShardKeyRange must start at global min for the new shard key")
+        raise _invalid_options("ShardKeyRange must start at global min for the new shard key")
     if parts[-1][1] != pattern.highest:
-        raise _refused("ShardKeyRange must end at global max for the new shard key")
-    if any(key(one[1]) != key(following[0]) for one, following in pairwise(parts)):
-        raise _refused("ShardKeyRanges must be continuous")
+        raise _invalid_options("ShardKeyRange must end at global max for the new shard key")
+    if any(key(item[1]) != key(following[0]) for item, following in pairwise(parts)):
+        raise _invalid_options("ShardKeyRanges must be continuous")
     return parts
 
 
-def _refused(message: str) -> MongoError:
+def _invalid_options(message: str) -> MongoError:
     return MongoError(Code.INVALID_OPTIONS, message)
 
 
 async def _split_points(
-    source: Source, pattern: KeyPattern, asked: Document, shards: int
+    source: Source, pattern: KeyPattern, args: Document, shards: int
 ) -> list[Document]:
-    """Cut hashes evenly and other keys by a sample; by default into as many chunks as it gives."""
-    wanted: int = asked.get("numInitialChunks", 0)
+    """Choose split points: evenly spaced for a hashed prefix, and otherwise from a sample.
+
+    Without `numInitialChunks`, a sample with few distinct values just yields fewer chunks.
+    """
+    wanted: int = args.get("numInitialChunks", 0)
     if pattern.names[0] == pattern.hashed:
         return initial_chunks.hash_bounds(pattern, pattern.lowest, wanted or shards)
     count = wanted or _CHUNKS_DEFAULT
     if count == 1:
         return []
-    sample = await source.sample(pattern, max(_SAMPLES_MIN, count * _SAMPLES_A_CHUNK))
+    sample = await source.sample(pattern, max(_SAMPLES_MIN, count * _SAMPLES_PER_CHUNK))
     points = pattern.even_cuts(sample, count)
     if len(points) + 1 < wanted:
         raise MongoError(

@@ -1,8 +1,8 @@
-"""Documents on their way from a collection to its successor.
+"""The copy of documents and changes from the donors to the recipients of a resharding.
 
-The coordinator asks each donor for a batch and hands the parts on unread, one batch at a time. So
-a recipient sees one numbered sequence, and the copy takes one request's turn from each shard's
-clients, however large the collection is.
+The coordinator fetches one batch at a time from a donor and forwards it without decoding it. Each
+recipient therefore sees a single numbered sequence, and the copy never has more than one request
+running on a shard, however large the collection is.
 """
 
 from __future__ import annotations
@@ -17,12 +17,11 @@ from psdb_configsvr.shards.source import Source
 
 
 class Transfer:
-    """The copy of one attempt.
+    """The data copy of one resharding attempt.
 
     Attributes:
-        recipients: The shards that get chunks.
-        cloned: Every document was copied once.
-
+        recipients: The shards that receive chunks.
+        cloned: Every document has been copied at least once.
     """
 
     def __init__(self, source: Source, attempt: Binary, key: Document, parts: list[Part]) -> None:
@@ -37,13 +36,13 @@ class Transfer:
         self.cloned = False
 
     async def step(self) -> bool:
-        """Bring a batch from each donor; tell whether that was all they had."""
-        replies = [await self._bring(donor) for donor in self._source.parts]
+        """Copy one batch from each donor, and return whether all donors are caught up."""
+        replies = [await self._copy_batch(donor) for donor in self._source.parts]
         cloned = all(reply["cloned"] for reply in replies)
         self.cloned |= cloned
         return cloned and all(reply["caughtUp"] for reply in replies)
 
-    async def _bring(self, donor: str) -> Document:
+    async def _copy_batch(self, donor: str) -> Document:
         source = self._source
         plan = {**self._plan, "owned": source.owned[donor]} if source.owned else self._plan
         reply = await command_on(
@@ -80,7 +79,7 @@ class Transfer:
         return reply
 
     async def give_sessions(self) -> None:
-        """Have the recipients learn of the donors' retryable writes."""
+        """Copy the donors' retryable-write history to the recipients."""
         for donor in self._source.parts:
             hosts = [
                 shard_row(self._cluster.store, to)["host"] for to in self.recipients if to != donor
@@ -88,7 +87,7 @@ class Transfer:
             await command_on(self._cluster, donor, {"_shardsvrGiveSessions": 1, "toHosts": hosts})
 
     async def finish(self) -> None:
-        """Bring the rest; nothing is written meanwhile."""
+        """Copy the remaining changes. Writes must be blocked."""
         while not await self.step():
             pass
         await self.give_sessions()
@@ -96,13 +95,13 @@ class Transfer:
             await command_on(self._cluster, shard, {"_shardsvrReshardFinish": 1, "id": self._id})
 
     def progress(self) -> Document:
-        """Return how far it is, in the names of `currentOp`."""
+        """Return the progress fields for `currentOp`."""
         total, seconds = (
             self._source.total,
             self._cluster.store.world.clock.monotonic() - self._began,
         )
         left = 0 if self.cloned else max(0, total("size") - self._bytes)
-        figures = {
+        metrics = {
             "approxDocumentsToCopy": total("count"),
             "documentsCopied": self._documents,
             "approxBytesToCopy": total("size"),
@@ -110,5 +109,5 @@ class Transfer:
             "oplogEntriesApplied": self._changes,
         }
         if self._bytes:
-            figures["remainingOperationTimeEstimatedSecs"] = round(seconds * left / self._bytes)
-        return {name: Int64(value) for name, value in figures.items()}
+            metrics["remainingOperationTimeEstimatedSecs"] = round(seconds * left / self._bytes)
+        return {name: Int64(value) for name, value in metrics.items()}

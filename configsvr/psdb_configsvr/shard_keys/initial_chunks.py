@@ -1,4 +1,4 @@
-"""The first chunks of a collection: where they begin, on which shards they are."""
+"""The initial chunks of a newly sharded collection: their boundaries and shard assignments."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ from psdb_configsvr.catalog.zones import zones_of
 from psdb_query.describe import text_of
 
 _CHUNKS_MAX: Final = 8192
-"""Initial chunks of a shard."""
+"""The maximum number of initial chunks per shard."""
 _CHUNKS_PER_ZONED_SHARD: Final = 2
 _NO_ZONES: Final = 31387
 _NOT_ONE_ZONE: Final = 31412
 _SAME_PREFIX: Final = 31390
 _NOT_FROM_MIN_KEY: Final = 31391
 Part = tuple[Document, Document, str]
-"""Where a chunk begins and ends, and its shard."""
+"""A chunk's lower bound, upper bound and shard."""
 
 
 def first_chunks(
@@ -40,10 +40,10 @@ def first_chunks(
     *,
     is_empty: bool,
 ) -> list[Document]:
-    """Return the first chunks of a collection.
+    """Return the initial chunks of a collection.
 
-    An empty collection is spread at once: by its zones, by hash. One with documents begins with
-    a chunk on its primary shard.
+    An empty collection is distributed immediately if it has zones or a hashed key prefix. Any other
+    collection starts as one chunk on its primary shard.
     """
     check(store, ns, pattern, args, is_empty=is_empty)
     zones = _zones(store, ns, pattern) if is_empty else []
@@ -63,7 +63,7 @@ def first_chunks(
 def check(
     store: CatalogStore, ns: str, pattern: KeyPattern, args: Document, *, is_empty: bool
 ) -> None:
-    """Raise when options about first chunks, or zones, do not fit the collection."""
+    """Validate the initial chunk options and the zones against the collection."""
     count, presplit = args.get("numInitialChunks", 0), args.get("presplitHashedZones", False)
     if (count or presplit) and not is_empty:
         raise MongoError(
@@ -83,7 +83,7 @@ def check(
 
 
 def check_count(store: CatalogStore, count: int) -> None:
-    """Raise 72 for more first chunks than the shards take."""
+    """Raise InvalidOptions (72) if `count` exceeds the limit on initial chunks."""
     most = _CHUNKS_MAX * len(open_shards(store))
     if count > most:
         raise MongoError(
@@ -122,12 +122,12 @@ def _check_presplit(pattern: KeyPattern, zones: list[Document]) -> None:
             raise MongoError(
                 _NOT_FROM_MIN_KEY,
                 "presplitHashedZones needs zones whose min has MinKey in the hashed field and all "
-                f"fields behind it: [{text_of(row['min'])}, {text_of(row['max'])})",
+                f"fields after it: [{text_of(row['min'])}, {text_of(row['max'])})",
             )
 
 
 def _zones(store: CatalogStore, ns: str, pattern: KeyPattern) -> list[Document]:
-    """Return the zone ranges in order; 72 for one that does not fit the key."""
+    """Return the zone ranges in order. Raises InvalidOptions (72) if one does not match the key."""
     rows = zones_of(store, ns)
     for row in rows:
         for bound in (row["min"], row["max"]):
@@ -149,7 +149,7 @@ def _zones(store: CatalogStore, ns: str, pattern: KeyPattern) -> list[Document]:
 
 
 def open_shards(store: CatalogStore, zone: str | None = None) -> list[str]:
-    """Return the shards that take chunks, of a zone or all."""
+    """Return the shards that are not draining, optionally only those of one zone."""
     return sorted(
         row["_id"]
         for row in store.shards()
@@ -158,7 +158,7 @@ def open_shards(store: CatalogStore, zone: str | None = None) -> list[str]:
 
 
 def _by_hash(store: CatalogStore, pattern: KeyPattern, count: int, primary: str) -> list[Part]:
-    """Spread the hashes evenly over all shards."""
+    """Distribute the hash space evenly over all shards."""
     shards = open_shards(store)
     wanted = count or len(shards)
     owners = [shards[at * len(shards) // wanted] for at in range(wanted)]
@@ -167,7 +167,10 @@ def _by_hash(store: CatalogStore, pattern: KeyPattern, count: int, primary: str)
 
 
 def hash_bounds(pattern: KeyPattern, low: Document, count: int) -> list[Document]:
-    """Return the bounds that cut the hashes evenly, behind the first fields of `low`."""
+    """Return the bounds that split the hash space into `count` equal parts.
+
+    Fields that precede the hashed field take their values from `low`.
+    """
     assert pattern.hashed is not None
     step = 2**64 // count
     return [
@@ -183,7 +186,7 @@ def hash_bounds(pattern: KeyPattern, low: Document, count: int) -> list[Document
 def _by_zones(
     store: CatalogStore, pattern: KeyPattern, zones: list[Document], args: Document
 ) -> list[Part]:
-    """Make chunks for each zone on its shards; the gaps between go to all shards in turn."""
+    """Create each zone's chunks on its shards, and assign the gaps to all shards in rotation."""
     key = pattern.bound_key
     gaps = cycle(open_shards(store))
     taken: dict[str, int] = {}
@@ -212,7 +215,7 @@ def _by_zones(
 
 
 def _shares(store: CatalogStore, zones: list[Document], count: int) -> dict[str, int]:
-    """Return by shard how many chunks each range of its zones gets on it."""
+    """Return, for each shard, the number of chunks it receives of each of its zone ranges."""
     ranges: dict[str, int] = {}
     for row in zones:
         for name in open_shards(store, row["tag"]):

@@ -1,4 +1,4 @@
-"""What a shard key needs of a collection's indexes and collation."""
+"""The index and collation requirements of a shard key."""
 
 from __future__ import annotations
 
@@ -9,11 +9,9 @@ from psdb_query.describe import text_of
 
 
 def usable_index(ns: str, pattern: KeyPattern, part: Document, *, unique: bool) -> bool:
-    """Tell whether an index serves the key.
+    """Return whether an existing index supports the shard key.
 
-    Raises:
-        MongoError: 72 InvalidOptions for a unique index that does not begin with the key.
-
+    Raises InvalidOptions (72) if the shard key is not a prefix of every unique index.
     """
     found = False
     for spec in part["indexes"]:
@@ -42,7 +40,7 @@ def usable_index(ns: str, pattern: KeyPattern, part: Document, *, unique: bool) 
 
 
 def index_for(pattern: KeyPattern, part: Document, *, unique: bool = False) -> Document:
-    """Return the specification of an index that is made for a key."""
+    """Return the specification of the index to create for a shard key."""
     spec: Document = {
         "key": pattern.spec,
         "name": "_".join(f"{n}_{v}" for n, v in pattern.spec.items()),
@@ -55,7 +53,7 @@ def index_for(pattern: KeyPattern, part: Document, *, unique: bool = False) -> D
 
 
 def check_collation(command: str, collation: Document | None) -> None:
-    """Raise 2 for any collation but the binary order, in which chunks are cut."""
+    """Raise BadValue (2) unless the collation is simple, since chunk bounds use binary order."""
     if collation is not None and collation != {"locale": "simple"}:
         raise MongoError(
             Code.BAD_VALUE,

@@ -1,6 +1,6 @@
-"""Shard keys of time-series collections.
+"""Shard key validation for time-series collections.
 
-There are no buckets (decision 0014): chunks are ranges of the measurements' own fields.
+PSDB has no buckets, so chunks are ranges over the fields of the measurements themselves.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _MEASURED: Final = 5914001
 
 
 def check_key(pattern: KeyPattern, options: Document | None) -> None:
-    """Raise for a key that a collection with these `timeseries` options may not have."""
+    """Raise if the shard key is not allowed with these `timeseries` options."""
     if options is None:
         return
     for name in pattern.names:
@@ -40,9 +40,9 @@ def check_key(pattern: KeyPattern, options: Document | None) -> None:
             )
 
 
-def check_same(asked: Document | None, there: Document | None) -> None:
-    """Raise 72 when `timeseries` options are given, and are not those of the collection."""
-    if asked and any((there or {}).get(name) != value for name, value in asked.items()):
+def check_same(requested: Document | None, existing: Document | None) -> None:
+    """Raise InvalidOptions (72) if the given `timeseries` options differ from the collection's."""
+    if requested and any((existing or {}).get(name) != value for name, value in requested.items()):
         raise MongoError(
             Code.INVALID_OPTIONS,
             "The `timeseries` options provided must match the ones of the existing collection. "

@@ -1,7 +1,8 @@
-"""The shards that take part in a change of the catalog: their sections closed, told of the end.
+"""Commands to the shards that participate in a catalog change, and their critical sections.
 
-A change closes the critical sections of what it changes, commits in one entry of the config
-server's log, and opens them. Each attempt has an id, under which a shard can fence it.
+A change takes the critical sections of the affected namespaces, commits in one entry of the config
+server's log, and releases them. Each attempt has an id, which a shard that times out uses to fence
+the attempt.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from psdb_shardsvr.coordination.coordinator import Coordinator, GivenUpError
 
 
 def shard_row(store: CatalogStore, name: str, *, any_engine: bool = False) -> Document:
-    """Return a shard's row by its name, host, set or a member; 70 ShardNotFound."""
+    """Look up a shard by name, host, replica set or member. Raises ShardNotFound (70)."""
     rows = store.unordered("shards")
     for row in [row for row in rows if row["_id"] == name] or rows:
         if is_named(row, name):
@@ -34,7 +35,7 @@ def shard_row(store: CatalogStore, name: str, *, any_engine: bool = False) -> Do
 
 
 def receiving_shard(store: CatalogStore, name: str, *, any_engine: bool = False) -> Document:
-    """Return the row of a shard that is to get something; 70 for one that is draining."""
+    """Look up a shard that is to receive data. Raises ShardNotFound (70) if it is draining."""
     row = shard_row(store, name, any_engine=any_engine)
     if row.get("draining"):
         raise MongoError(Code.SHARD_NOT_FOUND, f"Shard {row['_id']} is currently draining")
@@ -42,10 +43,10 @@ def receiving_shard(store: CatalogStore, name: str, *, any_engine: bool = False)
 
 
 async def command_on(cluster: ClusterContext, shard: str, command: Document) -> Document:
-    """Run a command on a shard by name.
+    """Run a command on the named shard.
 
-    The cluster time goes along both ways: what a shard does once it hears of a change is later
-    than all that the others did before they closed their sections.
+    The cluster time is gossiped in both directions. Everything that a shard does after it learns of
+    a change is therefore ordered after all that other shards did before their critical sections.
     """
     reply = await cluster.peers.hand_over(shard_row(cluster.store, shard)["host"], command)
     if "$clusterTime" in reply:
@@ -54,7 +55,7 @@ async def command_on(cluster: ClusterContext, shard: str, command: Document) -> 
 
 
 async def tell_all(change: Coordinator[ClusterContext], command: Document) -> None:
-    """Run a command on all shards of the last attempt that are still there, at the same time."""
+    """Run a command concurrently on all shards of the latest attempt that are still registered."""
     cluster = change.context
     replies = await asyncio.gather(
         *(
@@ -70,29 +71,29 @@ async def tell_all(change: Coordinator[ClusterContext], command: Document) -> No
 
 
 async def check_upgraded(change: Coordinator[ClusterContext]) -> None:
-    """Raise 59 when a shard is of a release that would open its section without a replacement."""
+    """Raise CommandNotFound (59) if a shard's release is too old to swap collections on commit."""
     await tell_all(change, {"_shardsvrTakeSessions": 1, "sessions": []})
 
 
 async def close_sections(change: Coordinator[ClusterContext], identifier: Binary, ns: str) -> None:
-    """Close a section on all shards of the last attempt."""
+    """Take a critical section on all shards of the latest attempt."""
     await tell_all(change, {"_shardsvrBlock": 1, "id": identifier, "ns": ns})
 
 
 async def open_sections(change: Coordinator[ClusterContext], identifier: Binary, ns: str) -> None:
-    """Open a section on all shards of the last attempt; raise unless all have done so."""
+    """Release a critical section on all shards of the latest attempt. Raises if any fails."""
     await tell_all(change, {"_shardsvrUnblock": 1, "id": identifier, "ns": ns})
 
 
 async def block(change: Coordinator[ClusterContext], shards: list[str]) -> Binary:
-    """Begin an attempt at a change: close sections on shards; return the attempt's id."""
+    """Start an attempt by taking the critical section on `shards`, and return the attempt's id."""
     identifier = await change.new_attempt(blocked=shards)
     await close_sections(change, identifier, change.ns)
     return identifier
 
 
 async def unblock(change: Coordinator[ClusterContext]) -> None:
-    """Open the sections of the last attempt; a shard that does not hear it opens its own later."""
+    """Release the latest attempt's critical sections. An unreachable shard does so later itself."""
     for shard in change.document.get("blocked", ()):
         command: Document = {
             "_shardsvrUnblock": 1,
@@ -104,7 +105,7 @@ async def unblock(change: Coordinator[ClusterContext]) -> None:
         except MongoError as error:
             change.context.log.warning(
                 22064,
-                "A shard was not told the end of a change",
+                "Failed to release a shard's critical section",
                 shard=shard,
                 namespace=change.ns,
                 error=str(error),
@@ -112,24 +113,24 @@ async def unblock(change: Coordinator[ClusterContext]) -> None:
 
 
 async def refresh(cluster: ClusterContext, shards: list[str], ns: str) -> None:
-    """Tell shards to look at what they own; one that does not hear it learns it when asked."""
+    """Have shards refresh their metadata. An unreachable shard refreshes on its next request."""
     for shard in shards:
         try:
             await command_on(cluster, shard, {"_shardsvrRefresh": 1, "namespaces": [ns]})
         except MongoError as error:
             cluster.log.warning(
-                22063, "A shard was not told of a change", shard=shard, error=str(error)
+                22063, "Failed to refresh a shard's metadata", shard=shard, error=str(error)
             )
 
 
 def check_not_fenced(store: CatalogStore, identifier: Binary) -> None:
-    """Raise GivenUpError when a shard did not wait for this attempt any longer."""
+    """Raise GivenUpError if a shard timed out and fenced this attempt."""
     if store.find(routing.OUTCOMES, identifier) is not None:
         raise GivenUpError
 
 
 def check_there(store: CatalogStore, shards: list[str]) -> None:
-    """Raise 70 when one of the shards was taken out since they were chosen."""
+    """Raise ShardNotFound (70) if any of these shards has been removed."""
     for shard in sorted(set(shards)):
         if store.find("shards", shard) is None:
             raise MongoError(Code.SHARD_NOT_FOUND, f"Shard {shard} does not exist any more")

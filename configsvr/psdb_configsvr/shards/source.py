@@ -1,4 +1,4 @@
-"""A collection as it lies on the shards, whether the catalog has a row of it or not."""
+"""A description of a collection gathered from its shards, whether or not the catalog tracks it."""
 
 from __future__ import annotations
 
@@ -16,16 +16,14 @@ from psdb_configsvr.shards.participants import command_on
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """A collection at one moment.
+    """A collection's metadata at one point in time.
 
     Attributes:
         cluster: The catalog and the connections to the shards.
-        ns: Its name.
         primary: The primary shard of its database.
-        row: Its row of `config.collections`, None without one.
-        owned: What each shard owns of it; empty without a row.
-        parts: What each shard that has its documents tells of it.
-
+        row: Its `config.collections` document, or None if it is untracked.
+        owned: Each shard's owned ranges. Empty if the collection is untracked.
+        parts: Each owning shard's description of its part of the collection.
     """
 
     cluster: ClusterContext
@@ -37,7 +35,7 @@ class Source:
 
     @classmethod
     async def look_up(cls, cluster: ClusterContext, ns: str) -> Source:
-        """Ask the shards; 26 for a collection that is not there, 166 for a view."""
+        """Query the shards. Raises NamespaceNotFound (26) or CommandNotSupportedOnView (166)."""
         database = cluster.store.find("databases", ns.partition(".")[0])
         if database is not None:
             row, owned = cluster.store.find("collections", ns), ownership(cluster.store, ns)
@@ -52,23 +50,23 @@ class Source:
 
     @property
     def first(self) -> Document:
-        """One part, for what all have alike: uuid, options, indexes."""
+        """Any one part, for the properties that all share: UUID, options and indexes."""
         return next(iter(self.parts.values()))
 
     @property
     def definition(self) -> Document:
-        """What a shard makes a part by."""
+        """The options and indexes needed to create the collection on another shard."""
         indexes = [spec for spec in self.first["indexes"] if spec["name"] != "_id_"]
         return {"options": self.first["options"], "indexes": indexes}
 
-    def total(self, figure: str) -> int:
-        """Return `count` or `size` over all parts, orphans included."""
-        return sum(int(part[figure]) for part in self.parts.values())
+    def total(self, statistic: str) -> int:
+        """Return the sum of `count` or `size` over all parts, including orphans."""
+        return sum(int(part[statistic]) for part in self.parts.values())
 
     async def values(
         self, shard: str, pattern: KeyPattern, rate: float
     ) -> AsyncIterator[list[Document]]:
-        """Give a key's values in a share of a shard's documents, in the order of insertion."""
+        """Yield the key values of a fraction `rate` of a shard's documents, in insertion order."""
         after = 0
         while after is not None:
             reply = await command_on(
@@ -87,7 +85,7 @@ class Source:
             yield reply["values"]
 
     async def sample(self, pattern: KeyPattern, size: int) -> list[Document]:
-        """Return the places that about so many documents have under a key."""
+        """Return the shard key positions of a sample of about `size` documents."""
         rate = size / max(1, self.total("count"))
         return [
             pattern.place(values)
@@ -97,7 +95,7 @@ class Source:
         ]
 
     async def make_part(self, shard: str) -> None:
-        """See that a shard has the collection, if only an empty one."""
+        """Create the collection on a shard, empty, unless it exists there."""
         await command_on(
             self.cluster,
             shard,
@@ -106,9 +104,9 @@ class Source:
 
 
 def ownership(store: CatalogStore, ns: str) -> dict[str, Document]:
-    """Return what each shard owns of a collection now."""
+    """Return each shard's current ownership of a collection."""
     row = store.find("collections", ns)
     if row is None:
         return {}
-    found = chunks.Map(store, row)
-    return {shard: found.ownership(shard) for shard in found.owners}
+    chunk_map = chunks.Map(store, row)
+    return {shard: chunk_map.ownership(shard) for shard in chunk_map.owners}

@@ -1,4 +1,4 @@
-"""The fields of `create` and `collMod`, and of the documents in them."""
+"""Field definitions for the `create` and `collMod` commands and their nested options."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _CLUSTERED: Final = struct(
 
 
 def _clustered_index(value: Any, path: str) -> bool | Document:
-    """Take a specification, or yes or no, which MongoDB's own collections have."""
+    """Accept an index specification, or the boolean that MongoDB's internal collections use."""
     if type(value) is dict:
         found: Document = _CLUSTERED(value, path)
         return found
@@ -38,7 +38,7 @@ def _clustered_index(value: Any, path: str) -> bool | Document:
 
 
 def _engines(value: Any, path: str) -> Document:
-    """Take the settings of storage engines, a document for each."""
+    """Accept a document that maps each storage engine to a document of its settings."""
     settings: Document = CHECKS["object"](value, path)
     for name, item in settings.items():
         if type(item) is not dict:

@@ -1,8 +1,8 @@
-"""Empty timestamps: in whole documents that clients write, `Timestamp(0, 0)` stands for now.
+"""Replacement of `Timestamp(0, 0)` by the current cluster time in documents that clients write.
 
-That is so for fields at the top, other than `_id`, of documents that are inserted or replace
-others. What `$set` and its like write stays as it is, and so does everything in commands with
-`bypassEmptyTsReplacement`, by which tools restore what others have stored.
+The rule applies to top-level fields other than `_id` in inserted and replacement documents. It does
+not apply to update operators such as `$set`, or to commands with `bypassEmptyTsReplacement`, which
+restore tools use to preserve stored values.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _EMPTY: Final = Timestamp(0, 0)
 
 
 def filled(document: Document, clock: HybridClock) -> Document:
-    """Return a document with the time in place of empty timestamps; itself without any."""
+    """Return the document with its empty timestamps replaced, or the same object if it has none."""
     empty = [
         name
         for name, value in document.items()
@@ -28,14 +28,7 @@ def filled(document: Document, clock: HybridClock) -> Document:
 
 
 def filled_update(statement: Document, args: Document, clock: HybridClock) -> Document:
-    """Return an update statement with its whole documents filled.
-
-    Args:
-        statement: `u`, and with `upsertSupplied` the document `c.new`.
-        args: The command's arguments.
-        clock: Gives the time.
-
-    """
+    """Replace empty timestamps in an update's replacement (`u`) or supplied upsert (`c.new`)."""
     update: Any = statement.get("u")
     if args.get("bypassEmptyTsReplacement"):
         return statement

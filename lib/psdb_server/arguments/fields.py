@@ -1,9 +1,7 @@
-"""Typed parsing of a command's fields, with MongoDB's errors for bad ones.
+"""Declarative validation of command fields, equivalent to MongoDB's IDL parser.
 
-A command declares its fields as a tuple of `Field`; `parse_fields` checks a document against
-them: unknown fields give 40415, missing ones 40414, wrong types 14 (MongoDB's IDL parser).
-A null value of an optional field counts as absent, as MongoDB's parser has it; kinds in
-`TAKES_NULL` are for fields that MongoDB reads in other ways.
+A command declares a tuple of `Field`, and `FieldSet.parse` validates a document against it. As in
+MongoDB, a null value counts as an absent field, except for the kinds in `TAKES_NULL`.
 """
 
 from __future__ import annotations
@@ -78,7 +76,7 @@ def _array(value: Any, path: str) -> list[Any]:
 
 
 def _objects(value: Any, path: str) -> list[Document]:
-    """Take a list of documents; null ones are left out."""
+    """Accept an array of documents, dropping null elements."""
     for index, item in enumerate(_array(value, path)):
         if type(item) is not dict and item is not None:
             raise _wrong_type(item, f"{path}.{index}", "object")
@@ -128,7 +126,7 @@ def _binary(value: Any, path: str) -> Any:
 
 
 def _truth(value: Any, _path: str) -> bool:
-    """Take anything for a bool, as MongoDB's older commands do."""
+    """Convert any value to a boolean, as MongoDB's older commands do."""
     return truthy(value)
 
 
@@ -172,13 +170,13 @@ def _long(value: Any, path: str) -> Int64:
 
 
 def _longs(value: Any, path: str) -> list[Int64]:
-    """Take a list of 64-bit integers; null ones are left out."""
+    """Accept an array of 64-bit integers, dropping null elements."""
     items = enumerate(_array(value, path))
     return [_long(item, f"{path}.{index}") for index, item in items if item is not None]
 
 
 def _update(value: Any, _path: str) -> Document | list[Any]:
-    """Take an update: a document, or a pipeline."""
+    """Accept an update document or an update pipeline."""
     if type(value) is dict:
         return value
     if type(value) is not list:
@@ -210,10 +208,10 @@ def _collection(value: Any, _path: str) -> str:
 
 
 Check: TypeAlias = Callable[[Any, str], Any]
-"""Takes a value and its path, and returns what it says, or raises."""
+"""A validator: receives a value and its field path, and returns the parsed value or raises."""
 
 _Row: TypeAlias = tuple[str, type | None, Check, bool, str]
-"""A field's name, the type that is taken as it is, its check, whether null is a value, its path."""
+"""A field's name, pass-through type, validator, whether null is a value, and path."""
 _SHAPES_MAX: Final = 64
 
 CHECKS: Final[dict[str, Check]] = {
@@ -245,7 +243,7 @@ CHECKS: Final[dict[str, Check]] = {
     "whole": numbers.whole,
 }
 
-_PLAIN: Final[dict[str, type]] = {
+_PASS_THROUGH: Final[dict[str, type]] = {
     "array": list,
     "bool": bool,
     "bool, not null": bool,
@@ -256,7 +254,7 @@ _PLAIN: Final[dict[str, type]] = {
     "string": str,
     "update": dict,
 }
-"""The type of which a kind takes every value as it is: nothing has to be asked of these."""
+"""The pass-through type of each kind: values of this type are valid without a validator call."""
 
 TAKES_NULL: Final = frozenset(
     {
@@ -270,11 +268,11 @@ TAKES_NULL: Final = frozenset(
         "update",
     }
 )
-"""Kinds for which null is a value; for the others it says that the field is not given."""
+"""Kinds whose validator receives null. For all other kinds, null means that the field is absent."""
 
 
 def sample_rate(value: Any) -> float | None:
-    """Return a `sampleRate` between 0 and 1, None where none is given; 2 for any other."""
+    """Return `sampleRate` as a float, or None. Raises BadValue (2) outside the range 0 to 1."""
     rate = None if value is None else float(str(value))
     if rate is not None and (rate < 0 or rate > 1):
         raise MongoError(Code.BAD_VALUE, "'sampleRate' must be between 0.0 and 1.0 inclusive")
@@ -282,10 +280,10 @@ def sample_rate(value: Any) -> float | None:
 
 
 class Field(Struct, frozen=True):
-    """One field of a command: its name, its kind, whether it must be there.
+    """The declaration of one command field.
 
-    The kind is a row of `CHECKS`, or made by `psdb_server.arguments.kinds`. Null says that a field is not
-    given, but for kinds in `TAKES_NULL` and where the field says that it `takes_null`.
+    `kind` is a key of `CHECKS` or a validator built by `psdb_server.arguments.kinds`. Null counts
+    as absent unless `takes_null` is set or the kind is in `TAKES_NULL`.
     """
 
     name: str
@@ -295,14 +293,14 @@ class Field(Struct, frozen=True):
 
 
 class FieldSet:
-    """The fields of one command or statement, checked in one pass."""
+    """The fields of one command or statement, validated in one pass."""
 
     def __init__(self, owner: str, fields: tuple[Field, ...], *, strict: bool = True) -> None:
         self.owner = owner
         self.strict = strict
         self.by_name = {
             field.name: (
-                _PLAIN.get(field.kind) if isinstance(field.kind, str) else None,
+                _PASS_THROUGH.get(field.kind) if isinstance(field.kind, str) else None,
                 CHECKS[field.kind] if isinstance(field.kind, str) else field.kind,
                 field.takes_null or field.kind in TAKES_NULL,
                 f"{owner}.{field.name}",
@@ -313,15 +311,13 @@ class FieldSet:
         self._shapes: dict[tuple[str, ...], list[_Row]] = {}
 
     def parse(self, document: Document, skip: frozenset[str] = frozenset()) -> Document:
-        """Return the checked values of the fields that are there.
+        """Return the parsed values of the fields present in `document`.
 
-        Args:
-            document: The command or statement as decoded.
-            skip: Names that somebody else checks (generic arguments).
+        `skip` names fields that are validated elsewhere, such as the generic arguments.
 
         Raises:
-            MongoError: 40415 unknown, 40414 missing, 14 wrong type.
-
+            MongoError: IDLUnknownField (40415), IDLFailedToParse (40414) for a missing field, or
+                TypeMismatch (14).
         """
         names = tuple(document)
         rows = self._shapes.get(names)
@@ -342,16 +338,16 @@ class FieldSet:
         return result
 
     def _rows(self, names: tuple[str, ...], skip: frozenset[str]) -> list[_Row]:
-        """Return what is asked of the fields with these names, and keep it: clients repeat them."""
+        """Return the validators for these field names. Cached, since clients repeat shapes."""
         rows: list[_Row] = []
         for name in names:
             row = self.by_name.get(name)
             if row is not None:
                 rows.append((name, *row))
             elif name not in skip and self.strict:
-                # Checks of the fields before it come first, as their errors do.
+                # Validate the preceding fields first, so that errors come in document order.
                 return [*rows, (name, None, self._unknown, True, f"{self.owner}.{name}")]
-        if self.strict:  # all names are our own: none is long
+        if self.strict:  # only declared names get here, so cache keys are small
             if len(self._shapes) >= _SHAPES_MAX:
                 self._shapes.clear()
             self._shapes[names] = rows

@@ -1,4 +1,4 @@
-"""The generic arguments: fields that every command takes, checked at one place."""
+"""Validation of generic arguments: the fields that any command accepts, such as `lsid`."""
 
 from __future__ import annotations
 
@@ -62,22 +62,21 @@ READ_CONCERN_LEVELS: Final = ("available", "linearizable", "local", "majority", 
 _LSID_PARTS: Final = {"id": "uuid", "txnNumber": "int", "txnUUID": "uuid", "uid": "binary"}
 
 
-_NOT_GIVEN: Final[Document] = {}
+_ABSENT: Final[Document] = {}
 
 
 class Generic:
-    """The generic arguments of one command.
+    """The parsed generic arguments of one command.
 
     Attributes:
-        between_servers: A field is there that only servers send to each other.
-        cluster_time: What `$clusterTime` says, as a number.
-        moment: The time that a router gives the command.
-        names_api: Some of `apiVersion`, `apiStrict`, `apiDeprecationErrors` are there.
-        relies_on_versions: A router's versions are there: they make `routed`.
-
+        internal_field: The name of a field present that only servers may send, or "".
+        cluster_time: The timestamp in `$clusterTime`, as an integer.
+        moment: The values of `$$NOW` and `$$CLUSTER_TIME` that a router fixed for the command.
+        has_api_fields: `apiVersion`, `apiStrict` or `apiDeprecationErrors` is present.
+        has_routing_versions: The command has a router's versions, which are parsed into `routed`.
     """
 
-    # Most commands bring two or three of them: the others stand here.
+    # Class-level defaults make construction cheap: most commands set only two or three.
     api_strict = False
     autocommit: bool | None = None
     between_servers = ""
@@ -87,28 +86,23 @@ class Generic:
     moment: tuple[DatetimeMS, Timestamp] | None = None
     names_api = False
     raw_data = False
-    read_concern: Document = _NOT_GIVEN
+    read_concern: Document = _ABSENT
     read_preference: Document | None = None
     relies_on_versions = False
     routed: Routed | None = None
     start_transaction = False
     stmt_ids: list[int] | None = None
     txn_number: int | None = None
-    write_concern: Document = _NOT_GIVEN
+    write_concern: Document = _ABSENT
 
     @property
     def transaction(self) -> int | None:
-        """The number of the transaction that the command is part of, None outside of one."""
+        """The number of the enclosing transaction, or None outside a transaction."""
         return None if self.autocommit is None else self.txn_number
 
 
 def parse_generic(command: Command, body: Document) -> Generic:
-    """Check the generic arguments of `body`.
-
-    Raises:
-        MongoError: 14, 40414 and the rest, as MongoDB's generic-argument parser.
-
-    """
+    """Parse the generic arguments of `body`. Raises MongoDB's error for an invalid one."""
     generic = Generic()
     for name in filter(_PARSERS.__contains__, body):
         value = body[name]
@@ -164,7 +158,7 @@ def _check_api(generic: Generic, command: Command, body: Document) -> None:
 
 
 def parse_lsid(value: Any, path: str = "lsid") -> SessionId:
-    """Return the id that a document `{id: UUID}`, maybe with a user's `uid`, shows."""
+    """Parse a session id: `{id: UUID}`, optionally with the owner's digest in `uid`."""
     if type(value) is not dict:
         raise MongoError(
             Code.TYPE_MISMATCH,
@@ -193,7 +187,7 @@ def parse_lsid(value: Any, path: str = "lsid") -> SessionId:
 
 
 def _routed(body: Document) -> Routed:
-    """Read what a router relies on."""
+    """Parse the routing metadata that a router attaches to a command."""
     version = body.get("shardVersion")
     database = body.get("databaseVersion")
     return Routed(
@@ -259,7 +253,7 @@ def _cluster_time(generic: Generic, value: Any, _command: Command) -> None:
         raise MongoError(
             40414, "BSON field '$clusterTime.clusterTime' is missing but a required field"
         )
-    CHECKS["timestamp"](time, "$clusterTime.clusterTime")  # refuses it
+    CHECKS["timestamp"](time, "$clusterTime.clusterTime")  # always raises
 
 
 def _read_preference(generic: Generic, value: Any, _command: Command) -> None:
@@ -280,7 +274,7 @@ STALENESS_SECONDS_LEAST: Final = 90
 
 
 def _check_staleness(preference: Document, mode: str) -> None:
-    """Check what stands beside the mode: tags and the largest staleness."""
+    """Validate the `tags` and `maxStalenessSeconds` of a read preference."""
     tags = CHECKS["objects"](preference.get("tags", []), "$readPreference.tags")
     if mode == "primary" and any(tags):
         raise MongoError(Code.BAD_VALUE, "Only empty tags are allowed with primary read preference")
@@ -308,8 +302,8 @@ def _api_version(generic: Generic, _value: Any, _command: Command) -> None:
     generic.names_api = True
 
 
-def _between_servers(name: str, *, versions: bool = False) -> _Parser:
-    """Return the parser of a field that no client may send."""
+def _internal_field(name: str, *, versions: bool = False) -> _Parser:
+    """Return the parser for a field that only servers may send."""
 
     def parse(generic: Generic, _value: Any, _command: Command) -> None:
         generic.between_servers = name
@@ -364,7 +358,7 @@ def _read_concern(generic: Generic, value: Any, command: Command) -> None:
                 "https://docs.mongodb.com/manual/core/read-isolation-consistency-recency/"
                 "#causal-consistency",
             )
-    if command.name != "getMore":  # whose cursor has one, whatever drivers send again
+    if command.name != "getMore":  # a cursor keeps its original read concern
         generic.read_concern = concern
 
 
@@ -376,15 +370,15 @@ def _check_level(level: Any) -> None:
         )
 
 
-_AT_ONE_MOMENT: Final = frozenset({"aggregate", "distinct", "find"})
-"""The commands that take the read concern `snapshot` outside of transactions."""
+_SNAPSHOT_READS: Final = frozenset({"aggregate", "distinct", "find"})
+"""The commands that accept read concern `snapshot` outside a transaction."""
 
 
 def _check_concern(concern: Document, command: Command) -> None:
-    """Check that a command outside of transactions takes its read concern."""
+    """Check that a command outside a transaction supports its read concern."""
     level = concern.get("level", "local")
     if level != "local" and (
-        not command.read_concern or (level == "snapshot" and command.name not in _AT_ONE_MOMENT)
+        not command.read_concern or (level == "snapshot" and command.name not in _SNAPSHOT_READS)
     ):
         raise MongoError(
             Code.INVALID_OPTIONS,
@@ -427,24 +421,24 @@ def _raw_data(generic: Generic, value: Any, command: Command) -> None:
 
 
 _PARSERS: Final = {
-    "$attempt": _between_servers("$attempt"),
+    "$attempt": _internal_field("$attempt"),
     "$clusterTime": _cluster_time,
-    "$namespaceVersions": _between_servers("$namespaceVersions", versions=True),
+    "$namespaceVersions": _internal_field("$namespaceVersions", versions=True),
     "$readPreference": _read_preference,
-    "$shardRanges": _between_servers("$shardRanges"),
-    "$upserted": _between_servers("$upserted"),
+    "$shardRanges": _internal_field("$shardRanges"),
+    "$upserted": _internal_field("$upserted"),
     "apiDeprecationErrors": _api_deprecation_errors,
     "apiStrict": _api_strict,
     "apiVersion": _api_version,
     "autocommit": _autocommit,
-    "databaseVersion": _between_servers("databaseVersion", versions=True),
-    "fromRouter": _between_servers("fromRouter"),
+    "databaseVersion": _internal_field("databaseVersion", versions=True),
+    "fromRouter": _internal_field("fromRouter"),
     "lsid": _lsid,
     "maxTimeMS": _max_time_ms,
     "rawData": _raw_data,
     "readConcern": _read_concern,
     "runtimeConstants": _runtime_constants,
-    "shardVersion": _between_servers("shardVersion", versions=True),
+    "shardVersion": _internal_field("shardVersion", versions=True),
     "startTransaction": _start_transaction,
     "stmtId": _stmt_id,
     "stmtIds": _stmt_ids,

@@ -1,7 +1,7 @@
-"""Kinds of fields that are made to measure: words of a list, numbers in bounds, documents.
+"""Factories for field validators: enumerations, bounded integers and nested documents.
 
-They stand in a `Field` where a name of `psdb_server.arguments.fields.CHECKS` does not say enough. What a
-command's document holds is checked with the command, before its handler sees any of it.
+Use them as the kind of a `Field` when no entry of `psdb_server.arguments.fields.CHECKS` is specific
+enough. Nested documents are then validated with the command, before its handler runs.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from psdb_server.arguments.fields import CHECKS, Check, Field, FieldSet
 
 
 def choice(*words: str) -> Check:
-    """Take one of some words; 14 for what is no string, 2 for another one."""
+    """Accept one of the given strings. Raises TypeMismatch (14) or BadValue (2) otherwise."""
 
     def check(value: Any, path: str) -> str:
         word: str = CHECKS["string"](value, path)
@@ -30,7 +30,7 @@ def choice(*words: str) -> Check:
 
 
 def within(least: int, most: int) -> Check:
-    """Make a whole number of any; 2 for one out of bounds."""
+    """Accept a number, truncated to an integer. Raises BadValue (2) if it is out of bounds."""
 
     def check(value: Any, path: str) -> int:
         number = numbers.at_least(least, value, path)
@@ -46,7 +46,7 @@ def within(least: int, most: int) -> Check:
 
 
 def struct(*fields: Field, strict: bool = True) -> Check:
-    """Take a document of certain fields; errors name them by their whole path."""
+    """Accept a document with the given fields. Errors name a field by its full path."""
     by_path: dict[str, FieldSet] = {}
 
     def check(value: Any, path: str) -> Document:

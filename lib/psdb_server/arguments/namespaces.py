@@ -1,4 +1,4 @@
-"""Names of collections in commands: what may be asked for, and what a client may create."""
+"""Validation of collection names and namespaces in commands."""
 
 from __future__ import annotations
 
@@ -9,20 +9,14 @@ from psdb_base.namespaces import check_database_name, check_new_namespace
 from psdb_server.arguments.fields import CHECKS
 
 OUT_PREFIX: Final = "tmp.agg_out."
-"""Begins the names of collections that `$out` fills before they take their target's place."""
+"""The prefix of the temporary collection that `$out` fills and then renames to its target."""
 BUCKETS: Final = "system.buckets."
-"""Begins the names that MongoDB gives to what lies behind time-series collections."""
+"""The prefix of the bucket collection behind a time-series collection in MongoDB."""
 _SYSTEM_CREATABLE: Final = ("system.js", "system.profile", "system.users")
 
 
 def check_collection_name(db: str, name: Any) -> str:
-    """Return a legal collection name of a command's first field, or raise 73 (14 for no text).
-
-    Args:
-        db: The database's name, for the message and the length of the namespace.
-        name: Value of the first field.
-
-    """
+    """Return the collection name in a command's first field, or raise InvalidNamespace (73)."""
     text: str = CHECKS["collection"](name, "")
     if not text:
         raise MongoError(Code.INVALID_NAMESPACE, f"Invalid namespace specified: {db}")
@@ -34,7 +28,10 @@ def check_collection_name(db: str, name: Any) -> str:
 
 
 def check_new_collection_name(db: str, name: str) -> None:
-    """Raise 73 for a name that no client may give to a new collection, 2 and 20 for some."""
+    """Check that a client may create a collection with this name.
+
+    Raises InvalidNamespace (73), or BadValue (2) or IllegalOperation (20) for some reserved names.
+    """
     check_new_namespace(db, name)
     if ".system." in name:
         raise MongoError(Code.BAD_VALUE, f"Invalid namespace: {db}.{name}")
@@ -48,7 +45,7 @@ def check_new_collection_name(db: str, name: str) -> None:
 
 
 def split_namespace(ns: str) -> tuple[str, str]:
-    """Split `db.collection` at the first dot; 73 when there is none."""
+    """Split `db.collection` at the first dot. Raises InvalidNamespace (73) if it is malformed."""
     db, dot, name = ns.partition(".")
     if not dot or not db or not name:
         raise MongoError(Code.INVALID_NAMESPACE, f"Invalid namespace specified '{ns}'")

@@ -1,7 +1,8 @@
-"""Numbers that commands take, read as MongoDB reads them; members and routers use the same.
+"""Parsing of numeric command arguments, with MongoDB's conversions and errors.
 
-Every place takes all four numeric types. Most make a whole number of any (`taken`: 1.9 is 1, NaN
-is 0, infinity the largest); some want it whole already (`whole`, `exact`).
+Every numeric argument accepts all four BSON number types. Most are truncated to an integer
+(`truncated`: 1.9 becomes 1, NaN becomes 0, and infinity saturates). Some must already be integral
+(`whole`, `exact`).
 """
 
 from __future__ import annotations
@@ -21,12 +22,12 @@ MAX_TIME_MS_MAX: Final = 2**31 - 1
 
 
 def is_number(value: Any) -> bool:
-    """Tell whether a value is of one of the four numeric types."""
+    """Return whether a value has one of the four BSON number types."""
     return type(value) in (int, float, Int64, Decimal128)
 
 
 def is_nan(value: Any) -> bool:
-    """Tell whether a number is NaN, double or decimal."""
+    """Return whether a double or decimal is NaN."""
     return math.isnan(value) if type(value) is float else str(value).endswith("NaN")
 
 
@@ -39,7 +40,7 @@ def _not_a_number(value: Any, path: str) -> MongoError:
 
 
 def taken(value: Any, path: str) -> int:
-    """Make a whole number of 64 bits of any number; 14 for anything else."""
+    """Truncate a number to a 64-bit integer. Raises TypeMismatch (14) for other types."""
     if type(value) is int:
         return value
     if type(value) is Int64:
@@ -50,7 +51,7 @@ def taken(value: Any, path: str) -> int:
 
 
 def coerced(value: Any, bits: int) -> int:
-    """Make a whole number of so many bits of a number or a bool; ValueError says why not."""
+    """Convert a number or boolean to an integer of `bits` bits. Raises ValueError if impossible."""
     if type(value) is not bool and not is_number(value):
         raise ValueError("Unable to coerce value to integral type")
     exact = value.to_decimal() if type(value) is Decimal128 else value
@@ -62,7 +63,7 @@ def coerced(value: Any, bits: int) -> int:
 
 
 def at_least(least: int, value: Any, path: str) -> int:
-    """Make a whole number of any number; 2 for one below the bound."""
+    """Truncate a number to an integer. Raises BadValue (2) if it is below `least`."""
     number = taken(value, path)
     if number < least:
         raise MongoError(
@@ -74,7 +75,7 @@ def at_least(least: int, value: Any, path: str) -> int:
 
 
 def whole(value: Any, path: str) -> int:
-    """Take a number that is whole; 2 for a fraction, 14 for what is no number."""
+    """Accept an integral number. Raises BadValue (2) for a fraction, or TypeMismatch (14)."""
     if not is_number(value):
         raise _not_a_number(value, path)
     number = as_integer(value)
@@ -86,7 +87,8 @@ def whole(value: Any, path: str) -> int:
 
 
 def exact(value: Any, path: str) -> int:
-    """Take a number that is whole and has 64 bits; 9 for others, 14 for what is no number."""
+    """Accept an integral number that fits 64 bits. Raises FailedToParse (9) or TypeMismatch (14).
+    """
     if not is_number(value):
         raise _not_a_number(value, path)
     number = as_integer(value)
@@ -97,7 +99,7 @@ def exact(value: Any, path: str) -> int:
 
 
 def max_time_ms(value: Any, command: str) -> int:
-    """Read `maxTimeMS`; 14 for no number, 9 for a fraction, 2 for one out of range."""
+    """Parse `maxTimeMS` as `exact` does. Raises BadValue (2) if it is out of range."""
     number = at_least(0, exact(value, f"{command}.maxTimeMS"), "maxTimeMS")
     if number > MAX_TIME_MS_MAX:
         raise MongoError(
@@ -108,7 +110,10 @@ def max_time_ms(value: Any, command: str) -> int:
 
 
 def count_limit(body: Document) -> int:
-    """Return the `limit` of a count, 0 for none; 2 for what is no number, 9 for a fraction."""
+    """Return the `limit` of a `count` command, or 0 if it has none.
+
+    Raises BadValue (2) for a non-number and FailedToParse (9) for a fraction.
+    """
     limit = body.get("limit", 0)
     if not is_number(limit):
         raise MongoError(Code.BAD_VALUE, "limit value is not a valid number")
@@ -116,9 +121,9 @@ def count_limit(body: Document) -> int:
 
 
 def with_whole(body: Document, *names: str) -> Document:
-    """Return a command whose numbers of these names are whole, and null ones left out.
+    """Return the command with the named fields truncated to integers, or removed if null.
 
-    What is no number stays, for a shard to refuse.
+    Non-numeric values are kept so that the shard rejects them.
     """
     return {
         name: clamp_to_long(value) if name in names and is_number(value) else value
@@ -128,10 +133,10 @@ def with_whole(body: Document, *names: str) -> Document:
 
 
 def shortest(number: int) -> int | Int64:
-    """Return a number as it is answered: of 32 bits where it fits."""
+    """Return a number as a BSON int32 if it fits, and as an int64 otherwise."""
     return number if -(2**31) <= number < 2**31 else Int64(number)
 
 
 def sum_of(left: int, right: int) -> Int64:
-    """Add two counts, at most as much as 64 bits hold."""
+    """Add two counts, saturating at the largest 64-bit integer."""
     return Int64(min(left + right, INT64_MAX))

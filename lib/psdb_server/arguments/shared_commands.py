@@ -25,7 +25,7 @@ class Arguments(NamedTuple):
 
 
 def _flag_or_uuid(value: Any, path: str) -> Any:
-    """Take yes or no, or the id of the collection that may go."""
+    """Accept a boolean, or the UUID of the collection that may be dropped."""
     if type(value) is bool:
         return value
     if type(value) is Binary:

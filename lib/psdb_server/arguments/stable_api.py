@@ -1,4 +1,4 @@
-"""Fields of commands in the Stable API that are not in it themselves."""
+"""Enforcement of `apiStrict`: fields of Stable API commands that are outside the Stable API."""
 
 from __future__ import annotations
 
@@ -46,32 +46,32 @@ _UNSTABLE: Final[dict[str, frozenset[str]]] = {
     "listIndexes": frozenset({"includeBuildUUIDs", "includeIndexBuildInfo"}),
     "update": frozenset({"bypassEmptyTsReplacement", "encryptionInformation"}),
 }
-"""By command; asked of MongoDB 8.0."""
-_PARTS: Final = {
+"""The excluded fields of each command, as observed on MongoDB 8.0."""
+_UNSTABLE_NESTED: Final = {
     "bulkWrite": ("ops", frozenset({"sort"})),
     "collMod": ("index", frozenset({"unique"})),
     "update": ("updates", frozenset({"sort"})),
 }
-"""The same for the documents in one of the fields."""
+"""Excluded fields of nested documents: command name to (enclosing field, excluded fields)."""
 _OWNERS: Final = {"find": "FindCommandRequest"}
 
 
 def check_fields(name: str, body: Document) -> None:
-    """Raise 323 for a field that `apiStrict` does not allow."""
+    """Raise APIStrictError (323) for a field that `apiStrict` does not allow."""
     unstable = _UNSTABLE.get(name)
     if unstable is not None and not unstable.isdisjoint(body):
         found = next(field for field in body if field in unstable)
-        raise _refused(f"{_OWNERS.get(name, name)}.{found}")
-    if name in _PARTS:
-        field, unstable = _PARTS[name]
+        raise _strict_error(f"{_OWNERS.get(name, name)}.{found}")
+    if name in _UNSTABLE_NESTED:
+        field, unstable = _UNSTABLE_NESTED[name]
         value: Any = body.get(field)
         for row in value if type(value) is list else [value]:
             for part in row if type(row) is dict else ():
                 if part in unstable:
-                    raise _refused(f"{name}.{field}.{part}")
+                    raise _strict_error(f"{name}.{field}.{part}")
 
 
-def _refused(path: str) -> MongoError:
+def _strict_error(path: str) -> MongoError:
     return MongoError(
         Code.API_STRICT_ERROR, f"BSON field '{path}' is not allowed with apiStrict:true."
     )

@@ -59,7 +59,7 @@ def _check_names(options: Document) -> None:
 
 
 def bucketing(spec: Document) -> Document:
-    """Return granularity and span; both are kept for clients, as there are no buckets."""
+    """Return the granularity and bucket span. PSDB has no buckets and only reports these values."""
     granularity = spec.get("granularity")
     spans = [spec.get("bucketMaxSpanSeconds"), spec.get("bucketRoundingSeconds")]
     if spans == [None, None]:

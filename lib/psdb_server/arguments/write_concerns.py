@@ -1,6 +1,6 @@
-"""`writeConcern`, read at one place for members, routers and the cluster's default.
+"""Parsing of `writeConcern`, shared by members, routers and the cluster-wide default.
 
-What is read has whole numbers, `w` as a number, the name of a mode, or `{tag: number}`.
+In the result, numbers are integers, and `w` is a count, a mode name or a `{tag: count}` document.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ PROVENANCES: Final = (
     "implicitDefault",
     "internalWriteDefault",
 )
-"""Where a read or write concern may say that it comes from."""
+"""The valid values of `provenance` in a read or write concern."""
 
 _FIELDS: Final = FieldSet(
     "WriteConcernOptions",
@@ -41,7 +41,7 @@ _FIELDS: Final = FieldSet(
 
 
 def check_provenance(value: str, owner: str) -> None:
-    """Raise 2 for an origin that there is not."""
+    """Raise BadValue (2) for an unknown provenance."""
     if value not in PROVENANCES:
         raise MongoError(
             Code.BAD_VALUE,
@@ -49,8 +49,8 @@ def check_provenance(value: str, owner: str) -> None:
         )
 
 
-def _members(w: Any) -> Any:
-    """Read `w`; null is the name of no mode."""
+def _parse_w(w: Any) -> Any:
+    """Parse `w`. Null becomes the empty mode name."""
     if w is None or type(w) is str:
         if w is not None and "\0" in w:
             raise MongoError(103742, f"illegal embedded NUL byte in write concern {w}")
@@ -58,12 +58,12 @@ def _members(w: Any) -> Any:
     if type(w) is dict:
         return _tags(w)
     if not numbers.is_number(w):
-        raise _refused(f"w has to be a number, string, or object; found: {type_name(w)}")
+        raise _parse_error(f"w has to be a number, string, or object; found: {type_name(w)}")
     if numbers.is_nan(w):
-        raise _refused("w cannot be NaN")
+        raise _parse_error("w cannot be NaN")
     number = numbers.taken(w, "WriteConcernOptions.w")
     if not 0 <= number <= _MEMBERS_MAX:
-        raise _refused(
+        raise _parse_error(
             "w has to be a non-negative number and not greater than "
             f"{_MEMBERS_MAX}; found: {number}"
         )
@@ -72,10 +72,10 @@ def _members(w: Any) -> Any:
 
 def _tags(w: Document) -> Document:
     if not w:
-        raise _refused("tagged write concern requires tags")
+        raise _parse_error("tagged write concern requires tags")
     for name, value in w.items():
         if not numbers.is_number(value):
-            raise _refused(
+            raise _parse_error(
                 "tags must be a single level document with only number values; found: "
                 f"{name}: {text_of(value)}"
             )
@@ -86,28 +86,27 @@ def _tags(w: Document) -> Document:
 
 
 def _timeout_ms(wtimeout: Any) -> int:
-    """Read `wtimeout`; what is no number, or negative, is no limit."""
+    """Parse `wtimeout`. A non-numeric or negative value means no limit."""
     if not numbers.is_number(wtimeout):
         return 0
     milliseconds = numbers.taken(wtimeout, "WriteConcernOptions.wtimeout")
     if milliseconds > _INT_MAX:
-        raise _refused("wtimeout must be a 32-bit integer")
+        raise _parse_error("wtimeout must be a 32-bit integer")
     return max(0, milliseconds)
 
 
-def _refused(message: str) -> MongoError:
+def _parse_error(message: str) -> MongoError:
     return MongoError(Code.FAILED_TO_PARSE, message)
 
 
-_READ: Final[dict[str, Callable[[Any], Any]]] = {"w": _members, "wtimeout": _timeout_ms}
+_PARSERS: Final[dict[str, Callable[[Any], Any]]] = {"w": _parse_w, "wtimeout": _timeout_ms}
 
 
 def parse_write_concern(value: Any) -> Document:
-    """Read a write concern.
+    """Parse a write concern.
 
     Raises:
-        MongoError: 14, 40415, 9 and 2, as MongoDB.
-
+        MongoError: TypeMismatch (14), IDLUnknownField (40415), FailedToParse (9) or BadValue (2).
     """
     if type(value) is not dict:
         raise MongoError(
@@ -116,7 +115,9 @@ def parse_write_concern(value: Any) -> Document:
         )
     concern = _FIELDS.parse(value)
     if concern.get("fsync") and concern.get("j"):
-        raise _refused("fsync and j options cannot be used together")
+        raise _parse_error("fsync and j options cannot be used together")
     if "provenance" in concern:
         check_provenance(concern["provenance"], _FIELDS.owner)
-    return {name: _READ[name](item) if name in _READ else item for name, item in concern.items()}
+    return {
+        name: _PARSERS[name](item) if name in _PARSERS else item for name, item in concern.items()
+    }

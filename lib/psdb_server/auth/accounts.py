@@ -1,7 +1,7 @@
-"""Accounts: what a user's document and the roles in it come to.
+"""User accounts and role resolution.
 
-`admin.system.users` and `admin.system.roles` hold them in MongoDB's form. A role gives its own
-privileges and those of all roles that it has in turn.
+`admin.system.users` and `admin.system.roles` store users and roles in MongoDB's format. A role
+grants its own privileges and, transitively, those of the roles it inherits.
 """
 
 from __future__ import annotations
@@ -19,18 +19,18 @@ from psdb_server.auth.resources import Privileges, merge
 from psdb_server.auth.role_documents import read_privileges
 
 EXTERNAL: str = "$external"
-"""The database of users that others vouch for: they have no password here."""
+"""The database of externally authenticated users, who have no stored password."""
 
 
 class Name(NamedTuple):
-    """A user or a role, and the database that it is of."""
+    """The name of a user or role, qualified by its database."""
 
     db: str
     name: str
 
     @property
     def identifier(self) -> str:
-        """The `_id` of its document."""
+        """The `_id` of the user or role document."""
         return f"{self.db}.{self.name}"
 
     def __str__(self) -> str:
@@ -38,17 +38,17 @@ class Name(NamedTuple):
 
 
 Lookup: TypeAlias = Callable[[Name], Document | None]
-"""Gives the document of a role that somebody made."""
+"""Returns the document of a user-defined role, or None."""
 
 
 def read_name(value: Any, field: str, db: str) -> Name:
-    """Read a user's or role's name: text for one of this database, or a document."""
+    """Parse a user or role name: a string, which refers to `db`, or a document."""
     if type(value) is str:
         return Name(db, value)
     if type(value) is dict and set(value) == {field, "db"}:
-        name, where = value[field], value["db"]
-        if type(name) is str and type(where) is str:
-            return Name(where, name)
+        name, database = value[field], value["db"]
+        if type(name) is str and type(database) is str:
+            return Name(database, name)
     raise MongoError(
         Code.BAD_VALUE,
         f"{field.capitalize()} names must be either strings or objects of the form "
@@ -69,17 +69,17 @@ def requested_names(target: Any, field: str, db: str) -> list[Name] | None:
 
 
 def role_documents(names: Iterable[Name]) -> list[Document]:
-    """Return names of roles as documents hold them."""
+    """Return role names in their stored form, `{role, db}`."""
     return [{"role": name, "db": db} for db, name in names]
 
 
 def names_in(document: Document) -> list[Name]:
-    """Return the roles that a user's or role's document has."""
+    """Return the roles listed in a user or role document."""
     return [Name(row["db"], row["role"]) for row in document.get("roles", ())]
 
 
 class EffectiveRoles(NamedTuple):
-    """What roles come to: all of them, what they allow, from where one may log in."""
+    """A transitive closure of roles, with its privileges and authentication restrictions."""
 
     roles: list[Name]
     privileges: Privileges
@@ -87,13 +87,13 @@ class EffectiveRoles(NamedTuple):
 
 
 def effective_roles(roles: Iterable[Name], lookup: Lookup) -> EffectiveRoles:
-    """Follow roles to all that they have; those that do not exist give nothing."""
+    """Resolve role inheritance. Roles that do not exist are skipped."""
     found: dict[Name, None] = {}
     parts: list[Privileges] = []
     restrictions: list[Any] = []
-    left = list(roles)
-    while left:
-        role = left.pop()
+    pending = list(roles)
+    while pending:
+        role = pending.pop()
         if role in found:
             continue
         builtin = builtin_role(*role)
@@ -106,20 +106,18 @@ def effective_roles(roles: Iterable[Name], lookup: Lookup) -> EffectiveRoles:
         if document is not None:
             parts.append(read_privileges(document.get("privileges", [])))
             restrictions.append(document.get("authenticationRestrictions") or [])
-            left += names_in(document)
+            pending += names_in(document)
     return EffectiveRoles(sorted(found), merge(parts), restrictions)
 
 
 class Account(Struct, frozen=True):
-    """A user as a connection that has logged in knows it.
+    """An authenticated user, as cached on a connection.
 
     Attributes:
-        name: Who.
-        roles: Those that the user's document names.
-        effective: Those roles with all that they inherit.
+        roles: The roles listed in the user document.
+        effective: Those roles and all roles they inherit.
         user_id: The `userId`, which distinguishes the user from an earlier one of the same name.
-        basis: What this rests on, for whoever made it.
-
+        basis: An opaque version that `Accounts.is_current` uses to detect a stale account.
     """
 
     name: Name
@@ -130,34 +128,34 @@ class Account(Struct, frozen=True):
 
     @property
     def digest(self) -> bytes:
-        """What stands for the user in the ids of sessions."""
+        """The digest that identifies the user in session ids."""
         return digest_of(self.name.name, self.name.db)
 
     @property
     def user_document(self) -> Document:
-        """The user as rows of operations show it."""
+        """The user as `currentOp` reports it."""
         return {"user": self.name.name, "db": self.name.db}
 
 
 class Accounts(Protocol):
-    """Where a node finds users."""
+    """A node's source of user accounts."""
 
     async def document(self, name: Name) -> Document | None:
-        """Return a user's document with the credentials."""
+        """Return a user's document, including credentials."""
         ...
 
     async def account(self, name: Name) -> Account | None:
-        """Return what a user may do now, None where there is no such user any more."""
+        """Return a user's current account, or None if the user does not exist."""
         ...
 
     def is_current(self, account: Account) -> bool:
-        """Tell whether nothing has changed that an account rests on."""
+        """Return whether a cached account is still valid."""
         ...
 
     def changed(self) -> None:
-        """Look up anew what is known."""
+        """Invalidate all cached accounts."""
         ...
 
     async def is_empty(self) -> bool:
-        """Tell whether there is no user at all."""
+        """Return whether no user exists."""
         ...

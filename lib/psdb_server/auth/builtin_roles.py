@@ -1,8 +1,8 @@
-"""The roles that every database has, with MongoDB's privileges.
+"""MongoDB's built-in roles and their privileges.
 
-`ROLES` has them by name: a function of the database that a role is of. Roles for more than one
-database are of `admin` only. What a role gives stands in the words of MongoDB's manual,
-"Built-In Roles".
+`OF_EVERY_DATABASE` holds the roles that exist in each database, as functions of the database name.
+`OF_ADMIN` holds those that exist only in `admin`. The action names follow "Built-In Roles" in
+MongoDB's manual.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ _CHUNKS: Final = _SHARDING | _actions(
     "clearJumboFlag configureQueryAnalyzer moveChunk splitChunk splitVector"
 )
 _WRITE: Final = _actions("insert remove update")
-_FIGURES: Final = _actions("collStats dbStats getDatabaseVersion getShardVersion indexStats")
+_STATISTICS: Final = _actions("collStats dbStats getDatabaseVersion getShardVersion indexStats")
 _RESTORE: Final = _actions(
     "bypassDocumentValidation collMod containerDelete containerInsert convertToCapped "
     "createCollection createIndex createSearchIndexes dropCollection insert "
@@ -113,9 +113,9 @@ _USER_ADMIN_ANY: Final[Privileges] = {
     ("admin", "system.backup_users"): _READ,
 }
 _CLUSTER_MONITOR: Final[Privileges] = {
-    ("config", ""): _READ | _FIGURES,
+    ("config", ""): _READ | _STATISTICS,
     ("config", "system.js"): _READ,
-    ("local", ""): _READ | _FIGURES,
+    ("local", ""): _READ | _STATISTICS,
     ("local", "system.js"): _READ,
     CLUSTER: _DRAINING
     | _actions(
@@ -125,9 +125,9 @@ _CLUSTER_MONITOR: Final[Privileges] = {
         "replSetGetConfig replSetGetStatus serverStatus shardedDataDistribution shardingState top "
         "useUUID"
     ),
-    ("", ""): _FIGURES,
-    (BUCKETS, ""): _FIGURES,
-    ("config", "system.sessions"): _FIGURES,
+    ("", ""): _STATISTICS,
+    (BUCKETS, ""): _STATISTICS,
+    ("config", "system.sessions"): _STATISTICS,
     _REPLICA_SET: _FIND,
     _ELECTION: _FIND,
     _MIN_VALID: _FIND,
@@ -281,7 +281,7 @@ ALL_ACTIONS: Final = frozenset().union(*_ROOT.values()) | _actions(
 
 
 def builtin_role(db: str, name: str) -> Privileges | None:
-    """Return what a role gives, None where a database has none of the name."""
+    """Return the privileges of a built-in role, or None if the database has no such role."""
     if db == "admin" and name in OF_ADMIN:
         return OF_ADMIN[name]
     make = OF_EVERY_DATABASE.get(name)

@@ -1,7 +1,7 @@
-"""How a server reaches another engine: as a client, with a user's name and password (RFC 7677).
+"""Client-side SCRAM-SHA-256 (RFC 7677), for connections to a foreign MongoDB-compatible engine.
 
-The `host` of such a way is `client:LOGIN@` and the engine's own, so that whoever connects by a
-host needs nothing else. It is never shown.
+The credentials are embedded in the host string, as `client:LOGIN@HOST`, so that the connection pool
+needs no other configuration. Such a host string must never be logged or returned to a client.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ _SHA_256: Final = scram.MECHANISMS[scram.SHA_256]
 
 
 def client_host(host: str, login: Document) -> str:
-    """Return the `host` of the way to an engine; a login has `user`, `pwd` and `authSource`."""
+    """Embed a login (`user`, `pwd` and `authSource`) in a host string."""
     return f"{PREFIX}{urlencode(login)}@{host}"
 
 
 def parse(host: str, secrets: Callable[[int], bytes]) -> tuple[str, Greeting]:
-    """Return the engine's own host, and how connections to it begin."""
+    """Split a host string into the engine's address and the handshake for its connections."""
     text, _, plain = host.removeprefix(PREFIX).partition("@")
     login = dict(parse_qsl(text, keep_blank_values=True))
 
@@ -52,21 +52,21 @@ def _log_in(login: dict[str, str], nonce: bytes) -> Exchange:
     start: Document = {"saslStart": 1, "mechanism": _SHA_256.name, "payload": b"n,," + first}
     reply = answer_of((yield message_of(2, start, db)))
     challenge = bytes(reply["payload"])
-    said = dict(part.split(b"=", 1) for part in challenge.split(b","))
-    if not said[b"r"].startswith(nonce):
+    attributes = dict(part.split(b"=", 1) for part in challenge.split(b","))
+    if not attributes[b"r"].startswith(nonce):
         raise scram.failed()
-    key = _salted(login["pwd"], b64decode(said[b"s"]), int(said[b"i"]))
-    last = b"c=biws,r=" + said[b"r"]
-    whole, client_key = b",".join((first, challenge, last)), _SHA_256.mac(key, b"Client Key")
-    signature = _SHA_256.mac(_SHA_256.hash(client_key), whole)
+    key = _salted(login["pwd"], b64decode(attributes[b"s"]), int(attributes[b"i"]))
+    last = b"c=biws,r=" + attributes[b"r"]
+    auth_message, client_key = b",".join((first, challenge, last)), _SHA_256.mac(key, b"Client Key")
+    signature = _SHA_256.mac(_SHA_256.hash(client_key), auth_message)
     proof = b64encode(bytes(a ^ b for a, b in zip(client_key, signature, strict=True)))
-    go_on: Document = {"saslContinue": 1, "conversationId": reply["conversationId"]}
-    reply = answer_of((yield message_of(3, {**go_on, "payload": last + b",p=" + proof}, db)))
-    expected = b"v=" + b64encode(_SHA_256.mac(_SHA_256.mac(key, b"Server Key"), whole))
+    continuation: Document = {"saslContinue": 1, "conversationId": reply["conversationId"]}
+    reply = answer_of((yield message_of(3, {**continuation, "payload": last + b",p=" + proof}, db)))
+    expected = b"v=" + b64encode(_SHA_256.mac(_SHA_256.mac(key, b"Server Key"), auth_message))
     if not hmac.compare_digest(bytes(reply["payload"]), expected):
         raise scram.failed()
     if not reply["done"]:
-        reply = answer_of((yield message_of(4, {**go_on, "payload": b""}, db)))
+        reply = answer_of((yield message_of(4, {**continuation, "payload": b""}, db)))
     return reply
 
 

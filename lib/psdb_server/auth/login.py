@@ -1,4 +1,4 @@
-"""What follows when a client has shown who it is, or has not."""
+"""The last step of every authentication mechanism: bind the user to the connection, and log it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from psdb_server.dispatch.command import Request
 
 
 async def log_in(request: Request, name: Name, stored: Document) -> None:
-    """Let a connection be a user's, who has shown to be that."""
+    """Bind a connection to a user whose credentials have been verified."""
     connection = request.connection
     account = await request.node.accounts.account(name)
     if account is None or account.user_id != stored.get("userId"):  # dropped during the exchange
@@ -40,7 +40,7 @@ async def log_in(request: Request, name: Name, stored: Document) -> None:
 
 
 def refused(request: Request, name: Name, reason: str) -> None:
-    """Log that somebody could not log in; clients are told less."""
+    """Log a failed authentication with its reason, which the client does not receive."""
     request.log.bind(component="ACCESS").info(
         5286307,
         "Failed to authenticate",

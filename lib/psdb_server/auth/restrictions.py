@@ -1,4 +1,4 @@
-"""From where a user may log in: `authenticationRestrictions` of users and roles."""
+"""`authenticationRestrictions`: the network addresses from which and to which a user may log in."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _FIELDS: Final = FieldSet(
 
 
 def check_restrictions(rows: list[Any] | None) -> list[Document]:
-    """Return a command's restrictions when they can be kept to."""
+    """Validate and return the restrictions given in a command."""
     for row in rows or ():
         if type(row) is not dict:
             raise MongoError(Code.TYPE_MISMATCH, "an authentication restriction must be an object")
@@ -26,8 +26,8 @@ def check_restrictions(rows: list[Any] | None) -> list[Document]:
                 "At least one of 'clientSource' or 'serverAddress' must be set",
             )
         for ranges in fields.values():
-            for one in ranges:
-                _network(one)
+            for cidr in ranges:
+                _network(cidr)
     return list(rows or ())
 
 
@@ -39,26 +39,23 @@ def _network(text: Any) -> Any:
 
 
 def admits(restrictions: list[Any], client: str, server: str) -> bool:
-    """Tell whether one of a user's or role's restrictions fits, if there are any.
+    """Return whether a connection satisfies the restrictions of one user or role.
 
-    Args:
-        restrictions: Of one user or role.
-        client: The client's address.
-        server: The address that it has connected to.
-
+    One matching entry is enough, and an empty list allows every connection. `client` and `server`
+    are the IP addresses of the two ends.
     """
     return not restrictions or any(
-        _holds(row.get("clientSource"), client) and _holds(row.get("serverAddress"), server)
+        _in_ranges(row.get("clientSource"), client) and _in_ranges(row.get("serverAddress"), server)
         for row in restrictions
     )
 
 
-def _holds(ranges: list[str] | None, address: str) -> bool:
+def _in_ranges(ranges: list[str] | None, address: str) -> bool:
     if ranges is None:
         return True
     try:
-        own = ip_address(address.partition("%")[0])
+        parsed = ip_address(address.partition("%")[0])
     except ValueError:
-        return False  # within the process: an address of neither kind
-    mapped = getattr(own, "ipv4_mapped", None)
-    return any((mapped or own) in _network(one) for one in ranges)
+        return False  # an in-process connection has no IP address
+    mapped = getattr(parsed, "ipv4_mapped", None)
+    return any((mapped or parsed) in _network(cidr) for cidr in ranges)

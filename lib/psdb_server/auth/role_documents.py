@@ -1,4 +1,4 @@
-"""Privileges as roles' documents and commands hold them, and as MongoDB shows them."""
+"""Conversion of privileges to and from their BSON form in role documents and commands."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from psdb_server.auth.resources import ANY_RESOURCE, BUCKETS, CLUSTER, Privilege
 
 
 def read_privileges(rows: list[Any], path: str = "privileges") -> Privileges:
-    """Read the privileges of a role's document."""
+    """Parse the `privileges` array of a role document."""
     return merge({_read_resource(row, path): _read_actions(row, path)} for row in rows)
 
 
 def _read_actions(row: Any, path: str) -> frozenset[str]:
     actions = row.get("actions")
-    if type(actions) is not list or not all(type(one) is str for one in actions):
+    if type(actions) is not list or not all(type(action) is str for action in actions):
         raise MongoError(Code.FAILED_TO_PARSE, f"{path}: actions must be an array of strings")
     if not actions:
         raise MongoError(Code.BAD_VALUE, "'actions' field of privilege resource must not be empty")
@@ -39,13 +39,13 @@ def _read_resource(row: Any, path: str) -> Resource:
         return BUCKETS + str(resource.get("db", "")), str(resource["system_buckets"])
     db, name = resource.get("db"), resource.get("collection")
     if type(db) is not str or type(name) is not str:
-        lacks = "db" if type(db) is not str else "collection' or 'systemBuckets"
+        missing = "db" if type(db) is not str else "collection' or 'systemBuckets"
         raise MongoError(Code.BAD_VALUE, f"resource pattern must contain '{lacks}' specifier")
     return db, name
 
 
 def describe(privileges: Privileges) -> list[Document]:
-    """Return privileges as MongoDB shows them."""
+    """Return privileges in MongoDB's document form."""
     return [
         {"resource": _describe_resource(resource), "actions": sorted(actions)}
         for resource, actions in privileges.items()

@@ -1,8 +1,8 @@
-"""SCRAM-SHA-1 and SCRAM-SHA-256, the server's side (RFC 5802, drivers' "Authentication").
+"""Server-side SCRAM-SHA-1 and SCRAM-SHA-256 (RFC 5802, and the drivers' "Authentication" spec).
 
-The server keeps what it needs to check a proof, not the password: deriving the key from it is the
-client's work. A user that does not exist is answered like one that does, with a salt that stays the
-same for the name, and fails with the proof: nobody learns who is there.
+The server stores the keys that verify a proof, never the password. The client does the expensive
+key derivation. To prevent user enumeration, an unknown user receives a normal challenge with a
+stable salt and fails only at the proof.
 
     → n,,n=user,r=a                                   a, b: nonces of client and server
     ← r=ab,s=salt,i=iterations
@@ -32,14 +32,13 @@ _BAD_ESCAPE: Final = re.compile(r"=(?!2C|3D)")
 
 
 class Mechanism(Struct, frozen=True):
-    """What differs between the two.
+    """The parameters of one SCRAM variant.
 
     Attributes:
-        name: As clients ask for it.
-        digest: The hash's name.
-        salt_bytes: As long a salt as MongoDB's own.
-        parameter: Names the server parameter that tells the iterations.
-
+        name: The SASL mechanism name.
+        digest: The `hashlib` name of the hash function.
+        salt_bytes: The salt length, which equals MongoDB's.
+        parameter: The server parameter that sets the iteration count.
     """
 
     name: str
@@ -48,11 +47,9 @@ class Mechanism(Struct, frozen=True):
     parameter: str
 
     def hash(self, data: bytes) -> bytes:
-        """Return the hash of some bytes."""
         return hashlib.new(self.digest, data).digest()
 
     def mac(self, key: bytes, data: bytes) -> bytes:
-        """Return the keyed hash of some bytes."""
         return hmac.digest(key, data, self.digest)
 
 
@@ -63,12 +60,12 @@ MECHANISMS: Final = {
 
 
 def failed() -> MongoError:
-    """Return the error of every login that fails, whatever the cause."""
+    """Return the error for a failed login. It does not reveal the cause."""
     return MongoError(Code.AUTHENTICATION_FAILED, "Authentication failed.")
 
 
 def prepared(mechanism: Mechanism, user: str, password: str, *, digested: bool = False) -> bytes:
-    """Return what the key is derived from; `digested` says that a client has hashed it."""
+    """Return the input of the key derivation. `digested` means the client already hashed it."""
     if mechanism.name == SHA_1:
         if digested:
             return password.encode()
@@ -80,7 +77,7 @@ def prepared(mechanism: Mechanism, user: str, password: str, *, digested: bool =
         normal: str = saslprep(password)
     except ValueError:
         raise _not_normalized("U_STRINGPREP_PROHIBITED_ERROR") from None
-    except IndexError:  # pymongo's, when every character is mapped to nothing
+    except IndexError:  # raised by pymongo if every character maps to nothing
         normal = ""
     if not normal:
         raise _not_normalized("U_STRING_NOT_TERMINATED_WARNING")
@@ -94,7 +91,7 @@ def _not_normalized(reason: str) -> MongoError:
 def credentials(
     mechanism: Mechanism, secret: bytes, iterations: int, secrets: Callable[[int], bytes]
 ) -> Document:
-    """Return what is stored of a password."""
+    """Derive the stored credentials from a prepared password."""
     salt = secrets(mechanism.salt_bytes)
     key = hashlib.pbkdf2_hmac(mechanism.digest, secret, salt, iterations)
     client_key = mechanism.mac(key, b"Client Key")
@@ -107,7 +104,7 @@ def credentials(
 
 
 def nobody(mechanism: Mechanism, user: str, secret: bytes, iterations: int) -> Document:
-    """Return credentials that no proof fits, always the same for a name."""
+    """Return credentials for an unknown user: stable for the name, and matching no proof."""
     salt = hmac.digest(secret, user.encode(), "sha256")[: mechanism.salt_bytes]
     return {
         "iterationCount": iterations,
@@ -122,12 +119,12 @@ def _text(data: bytes) -> str:
 
 
 def user_of(payload: bytes) -> str:
-    """Return the name in a client's first message."""
-    return _first(payload)[1]
+    """Return the user name in the client's first message."""
+    return _parse_first_message(payload)[1]
 
 
-def _first(payload: bytes) -> tuple[str, str, str]:
-    """Return the bare first message, the user's name and the client's nonce."""
+def _parse_first_message(payload: bytes) -> tuple[str, str, str]:
+    """Return the bare first message, the user name and the client's nonce."""
     try:
         text = payload.decode()
     except UnicodeDecodeError:
@@ -146,40 +143,40 @@ def _first(payload: bytes) -> tuple[str, str, str]:
 
 
 class Conversation:
-    """One login, from the client's first message to the server's last."""
+    """One SCRAM exchange, from the client's first message to the server's last."""
 
     def __init__(
         self, mechanism: Mechanism, stored: Document, payload: bytes, nonce: bytes
     ) -> None:
         self._mechanism = mechanism
         self._stored = stored
-        bare, _user, theirs = _first(payload)
+        bare, _user, client_nonce = _parse_first_message(payload)
         self._binding = b64encode(payload[: len(payload) - len(bare.encode())]).decode()
-        self._nonce = theirs + _text(nonce)
+        self._nonce = client_nonce + _text(nonce)
         self.challenge = f"r={self._nonce},s={stored['salt']},i={stored['iterationCount']}"
-        self._said = f"{bare},{self.challenge}"
+        self._transcript = f"{bare},{self.challenge}"
 
     def finish(self, payload: bytes) -> bytes:
-        """Check the client's proof; return the server's; 18 where it does not fit."""
+        """Verify the client's proof and return the server's. Raises AuthenticationFailed (18)."""
         without_proof, found, proof = payload.rpartition(b",p=")
         fields = dict(part.partition("=")[::2] for part in _decoded(without_proof).split(","))
         if not found or fields.get("r") != self._nonce or fields.get("c") != self._binding:
             raise failed()
         mechanism = self._mechanism
-        said = f"{self._said},{without_proof.decode()}".encode()
+        auth_message = f"{self._said},{without_proof.decode()}".encode()
         stored_key = b64decode(self._stored["storedKey"])
-        signature = mechanism.mac(stored_key or self._nonce.encode(), said)
+        signature = mechanism.mac(stored_key or self._nonce.encode(), auth_message)
         try:
-            sealed = b64decode(proof, validate=True)
+            client_proof = b64decode(proof, validate=True)
         except BinasciiError:
             raise failed() from None
-        if len(sealed) != len(signature):
+        if len(client_proof) != len(signature):
             raise failed()
-        client_key = bytes(a ^ b for a, b in zip(sealed, signature, strict=True))
+        client_key = bytes(a ^ b for a, b in zip(client_proof, signature, strict=True))
         if not hmac.compare_digest(mechanism.hash(client_key), stored_key):
             raise failed()
-        own = mechanism.mac(b64decode(self._stored["serverKey"]), said)
-        return b"v=" + b64encode(own)
+        server_signature = mechanism.mac(b64decode(self._stored["serverKey"]), auth_message)
+        return b"v=" + b64encode(server_signature)
 
 
 def _decoded(text: bytes) -> str:
@@ -190,5 +187,4 @@ def _decoded(text: bytes) -> str:
 
 
 def new_nonce(secrets: Callable[[int], bytes]) -> bytes:
-    """Return a nonce of the system's source of secrets."""
     return secrets(_NONCE_BYTES)

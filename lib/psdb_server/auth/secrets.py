@@ -1,4 +1,4 @@
-"""What of a command is shown to nobody: not in errors, rows of operations, or profiles."""
+"""Redaction of passwords and SASL payloads from commands shown in errors, logs and profiles."""
 
 from __future__ import annotations
 
@@ -11,5 +11,5 @@ _HIDDEN: Final = "xxx"
 
 
 def without_secrets(command: Document) -> Document:
-    """Return a command that may be shown, a plain document."""
+    """Return a copy of the command, as a plain dict, with its secrets redacted."""
     return {name: _HIDDEN if name in SECRETS else value for name, value in command.items()}

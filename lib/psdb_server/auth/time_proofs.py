@@ -1,9 +1,9 @@
-"""Signed cluster times: a client passes them on between servers, and must not make them up.
+"""Signing and verification of the cluster times that clients gossip between servers.
 
-A time that is ahead of all others would be taken over by the whole cluster. So where users log in
-a server proves each time that it tells with a key that the servers of the cluster share, and takes
-over from clients only what has such a proof. What another key was used for is left alone: keys are
-exchanged server by server.
+The whole cluster adopts the highest time it sees, so a client must not be able to forge one. With
+authentication enabled, a server signs each time it returns with a key that the cluster shares, and
+adopts a client's time only if the signature is valid. A time signed with an unknown key is ignored
+rather than rejected, because keys are rotated one server at a time.
 """
 
 from __future__ import annotations
@@ -19,26 +19,29 @@ from psdb_world.hybrid_clock import number_of
 from psdb_world.ports import World
 
 Proof: TypeAlias = tuple[bytes, int]
-"""What a time is told with: a hash, and the number of the key that it was made with."""
+"""The signature of a cluster time: a keyed hash and the id of its key."""
 _HASH_BYTES: Final = 20
 NO_PROOF: Final = bytes(_HASH_BYTES), 0
 
 
 class TimeProofs:
-    """Makes and checks the proofs of one node."""
+    """Signs and verifies cluster times for one node."""
 
     def __init__(self, world: World) -> None:
-        self._keys = {_number(key): sha256(key).digest() for key in world.time_keys}
+        self._keys = {_key_id(key): sha256(key).digest() for key in world.time_keys}
         self._newest = next(iter(self._keys), 0)
 
     def prove(self, time: int) -> Proof:
-        """Return the proof of a time, given as a number."""
+        """Sign a cluster time, given as an integer."""
         if not self._newest:
             return NO_PROOF
         return _hash(self._keys[self._newest], time), self._newest
 
     def holds(self, gossip: Document) -> bool:
-        """Tell whether a client's `$clusterTime` may be taken over; 204 for a false proof."""
+        """Return whether a client's `$clusterTime` may be adopted.
+
+        Raises TimeProofMismatch (204) if the key is known and the signature is wrong.
+        """
         if not self._newest:
             return True
         signature: Any = gossip.get("signature")
@@ -54,12 +57,12 @@ class TimeProofs:
         raise MongoError(Code.TIME_PROOF_MISMATCH, "Proof does not match the cluster time")
 
 
-def _number(key: bytes) -> int:
-    """Return a key's number, a positive one of 63 bits that says nothing about the key."""
+def _key_id(key: bytes) -> int:
+    """Return a key's id: a positive 63-bit integer that reveals nothing about the key."""
     return int.from_bytes(sha256(b"number" + key).digest()[:8], "big") >> 1 | 1
 
 
 @lru_cache(maxsize=8)
 def _hash(key: bytes, time: int) -> bytes:
-    """Return a time's hash; every write tells a new time, and this one takes a microsecond."""
+    """Hash a cluster time. Every write needs a new hash, and BLAKE2 takes only a microsecond."""
     return blake2b(time.to_bytes(8, "little"), key=key, digest_size=_HASH_BYTES).digest()

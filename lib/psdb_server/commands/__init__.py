@@ -1,1 +1,1 @@
-"""Commands that every role answers by itself."""
+"""Commands that routers and members execute locally, with one shared implementation."""

@@ -1,4 +1,4 @@
-"""Commands about the process itself: `shutdown`, `logRotate`, connections to other nodes."""
+"""Process administration commands: `shutdown`, `logRotate`, `connPoolStats`, `dropConnections`."""
 
 from __future__ import annotations
 
@@ -13,11 +13,9 @@ _LOOPBACK: Final = ("127.", "::1", "localhost")
 
 
 async def shutdown(request: Request) -> Reply:
-    """Stop the process cleanly; the client sees its connection close, as MongoDB has it.
+    """Stop the process cleanly. As in MongoDB, the connection closes without a reply.
 
-    Raises:
-        MongoError: 13 for a client on another machine, as nobody has logged in.
-
+    Raises Unauthorized (13) if the client is not on the loopback interface.
     """
     node, connection = request.node, request.connection
     host = connection.peer[0]
@@ -28,7 +26,9 @@ async def shutdown(request: Request) -> Reply:
     if request.args.get("timeoutSecs", 0) < 0:
         raise MongoError(Code.BAD_VALUE, "timeoutSecs must be non-negative")
     if node.request_stop is None:
-        raise MongoError(Code.ILLEGAL_OPERATION, "this node is stopped by the process it runs in")
+        raise MongoError(
+            Code.ILLEGAL_OPERATION, "an embedded node can only be stopped by its host process"
+        )
     await node.before_shutdown(
         force=request.args.get("force", False), timeout_seconds=request.args.get("timeoutSecs", 15)
     )
@@ -38,7 +38,7 @@ async def shutdown(request: Request) -> Reply:
 
 
 async def log_rotate(request: Request) -> Reply:
-    """Begin a new log file; a log that is no file is left alone."""
+    """Start a new log file. Has no effect if the log is not written to a file."""
     target = request.target
     if type(target) is str and target != "server":
         raise MongoError(Code.NO_SUCH_KEY, f"Unknown log type '{target}' for rotation")
@@ -49,13 +49,13 @@ async def log_rotate(request: Request) -> Reply:
             "types '[string, bool, int, long, double, decimal]'",
         )
     if request.node.rotate_log is None:
-        raise MongoError(Code.ILLEGAL_OPERATION, "this node writes the log of another process")
+        raise MongoError(Code.ILLEGAL_OPERATION, "an embedded node cannot rotate its host's log")
     request.node.rotate_log()
     return {}
 
 
 async def conn_pool_stats(request: Request) -> Reply:
-    """Count the connections this node has opened to others."""
+    """Report this node's outgoing connections."""
     hosts = request.node.pool_rows()
     total: Document = {
         name: sum(row[name] for row in hosts.values())
@@ -86,7 +86,7 @@ def _pool(total: Document) -> Document:
 
 
 async def drop_connections(request: Request) -> Reply:
-    """Close the idle connections to other nodes, and those in use when they are done."""
+    """Close outgoing connections to the given hosts: idle ones now, busy ones when released."""
     hosts = [host for host in request.args["hostAndPort"] if host is not None]
     for at, host in enumerate(hosts):
         if type(host) is not str:
@@ -101,7 +101,7 @@ async def drop_connections(request: Request) -> Reply:
 
 
 def _check_address(address: str) -> None:
-    """Raise 9 for what is no `host` and no `host:port`."""
+    """Raise FailedToParse (9) unless the address has the form `host` or `host:port`."""
     host, colon, port = address.rpartition(":")
     if address.startswith("["):
         host, _, port = address.partition("]")
@@ -128,7 +128,7 @@ def _check_address(address: str) -> None:
 
 
 COMMANDS = (
-    Command("connPoolStats", conn_pool_stats, strict=False, help="Connections to other nodes."),
+    Command("connPoolStats", conn_pool_stats, strict=False, help="Report outgoing connections."),
     Command(
         "dropConnections",
         drop_connections,
@@ -136,7 +136,7 @@ COMMANDS = (
         admin_only=True,
         help="Close connections to other nodes.",
     ),
-    Command("logRotate", log_rotate, admin_only=True, help="Begin a new log file."),
+    Command("logRotate", log_rotate, admin_only=True, help="Rotate the log file."),
     Command(
         "shutdown",
         shutdown,

@@ -1,4 +1,4 @@
-"""Logging in and out: `saslStart`, `saslContinue`, `logout`, and what `hello` brings of them."""
+"""SASL authentication: `saslStart`, `saslContinue`, `logout`, and speculative login in `hello`."""
 
 from __future__ import annotations
 
@@ -18,17 +18,17 @@ from psdb_server.commands import certificates
 from psdb_server.dispatch.command import Command, Reply, Request
 
 _CONVERSATION: Final = 1
-"""The id of a connection's conversation: there is one at a time."""
+"""The conversation id. It is constant because a connection has one conversation at a time."""
 
 
 class Login:
-    """A login under way on a connection.
+    """The state of a SASL exchange on a connection.
 
     Attributes:
-        user: Who says to be there.
+        user: The claimed identity.
         stored: That user's document when the exchange began; empty for an unknown user.
-        proven: The client has shown it.
-
+        skips_end: The client sent `skipEmptyExchange`.
+        proven: The client's proof has been verified.
     """
 
     def __init__(
@@ -42,7 +42,6 @@ class Login:
 
 
 async def sasl_start(request: Request) -> Reply:
-    """Begin a login."""
     args = request.args
     mechanism = scram.MECHANISMS.get(args["mechanism"])
     if mechanism is None:
@@ -78,7 +77,6 @@ async def _begin(
 
 
 async def sasl_continue(request: Request) -> Reply:
-    """Go on with a login."""
     connection = request.connection
     login: Login | None = connection.login
     if login is None or request.args["conversationId"] != _CONVERSATION:
@@ -104,7 +102,7 @@ async def sasl_continue(request: Request) -> Reply:
 
 
 async def logout(request: Request) -> Reply:
-    """Forget who is at the other end."""
+    """Log out the connection's user, if the user belongs to the command's database."""
     account = request.connection.account
     if account is not None and account.name.db == request.db:
         request.connection.belongs_to(None)
@@ -112,48 +110,47 @@ async def logout(request: Request) -> Reply:
 
 
 async def invalidate_user_cache(request: Request) -> Reply:
-    """Have it looked up anew what users may do."""
     request.node.accounts.changed()
     return {}
 
 
-# -- within hello ------------------------------------------------------------------------------
+# -- authentication fields of hello ------------------------------------------------------------
 
 
 async def greeted(request: Request) -> Document:
-    """Return what a hello asks about logging in: mechanisms, and a login's first answer."""
+    """Return the `saslSupportedMechs` and `speculativeAuthenticate` fields of a `hello` reply."""
     body, node = request.body, request.node
-    answer: Document = {}
+    fields: Document = {}
     if "saslSupportedMechs" in body:
-        document = await node.accounts.document(_named(body["saslSupportedMechs"]))
+        document = await node.accounts.document(_parse_user(body["saslSupportedMechs"]))
         if document is not None:
-            answer["saslSupportedMechs"] = sorted(document["credentials"], reverse=True)
-    asked = body.get("speculativeAuthenticate")
-    if type(asked) is dict and asked.get("mechanism") == certificates.MECHANISM:
+            fields["saslSupportedMechs"] = sorted(document["credentials"], reverse=True)
+    speculative = body.get("speculativeAuthenticate")
+    if type(speculative) is dict and speculative.get("mechanism") == certificates.MECHANISM:
         with contextlib.suppress(MongoError):
-            answer["speculativeAuthenticate"] = await certificates.log_in_by(
-                request, asked.get("db", EXTERNAL), asked.get("user")
+            fields["speculativeAuthenticate"] = await certificates.log_in_by(
+                request, speculative.get("db", EXTERNAL), speculative.get("user")
             )
-    elif type(asked) is dict and "saslStart" in asked:
-        mechanism = scram.MECHANISMS.get(str(asked.get("mechanism")))
-        payload, db = asked.get("payload"), asked.get("db", "admin")
-        options = asked.get("options") or {}
-        known = mechanism is not None and type(db) is str
-        if known and isinstance(payload, bytes) and type(options) is dict:
+    elif type(speculative) is dict and "saslStart" in speculative:
+        mechanism = scram.MECHANISMS.get(str(speculative.get("mechanism")))
+        payload, db = speculative.get("payload"), speculative.get("db", "admin")
+        options = speculative.get("options") or {}
+        is_supported = mechanism is not None and type(db) is str
+        if is_supported and isinstance(payload, bytes) and type(options) is dict:
             assert mechanism is not None
-            with contextlib.suppress(MongoError):  # the client begins anew, and is told then
-                answer["speculativeAuthenticate"] = await _begin(
+            with contextlib.suppress(MongoError):  # the client falls back to saslStart
+                fields["speculativeAuthenticate"] = await _begin(
                     request,
                     mechanism,
                     db,
                     bytes(payload),
                     skips_end=bool(options.get("skipEmptyExchange")),
                 )
-    return answer
+    return fields
 
 
-def _named(user: Any) -> Name:
-    """Read the user whose mechanisms a hello asks for."""
+def _parse_user(user: Any) -> Name:
+    """Parse the user name in `saslSupportedMechs`."""
     if type(user) is dict:
         for name in ("user", "db"):
             if name not in user:
@@ -199,7 +196,7 @@ COMMANDS = (
         "invalidateUserCache",
         invalidate_user_cache,
         admin_only=True,
-        help="Look up anew what users may do.",
+        help="Invalidate cached users and roles.",
     ),
     Command("logout", logout, help="Log out."),
     Command(
@@ -209,7 +206,7 @@ COMMANDS = (
         strict=False,
         quiet=True,
         api_v1=True,
-        help="Go on with a login.",
+        help="Continue a SASL authentication.",
     ),
     Command(
         "saslStart",
@@ -218,6 +215,6 @@ COMMANDS = (
         api_v1=True,
         strict=False,
         quiet=True,
-        help="Begin a login.",
+        help="Start a SASL authentication.",
     ),
 )

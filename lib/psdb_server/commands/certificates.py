@@ -1,4 +1,4 @@
-"""Logging in by the certificate that a client has shown, and reading the server's own anew."""
+"""X.509 commands: `authenticate` with a client certificate, and `rotateCertificates`."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ MECHANISM: Final = "MONGODB-X509"
 
 
 async def authenticate(request: Request) -> Reply:
-    """Log in a user of `$external`, or a server of the cluster."""
+    """Authenticate a user of `$external`, or a server of the cluster."""
     mechanism = request.args["mechanism"]
     if mechanism != MECHANISM:
         reason = f"Received authentication for mechanism {mechanism} which is not enabled"
@@ -29,13 +29,9 @@ async def authenticate(request: Request) -> Reply:
 
 
 async def log_in_by(request: Request, db: Any, user: Any) -> Document:
-    """Log in by the connection's certificate.
+    """Authenticate with the connection's certificate.
 
-    Args:
-        request: The command.
-        db: Where the user is looked for.
-        user: Whom the client says to be; the certificate tells it as well.
-
+    `db` must be `$external`. `user`, if given, must equal the certificate's subject.
     """
     certificate = request.connection.certificate
     name = "" if certificate is None else name_of(certificate.subject)
@@ -55,7 +51,7 @@ async def log_in_by(request: Request, db: Any, user: Any) -> Document:
 
 
 def _is_member(request: Request, certificate: Certificate) -> bool:
-    """Tell whether a certificate is another server's, and take its connection for that."""
+    """Return whether the certificate is a cluster member's, and if so mark the connection."""
     tls = request.node.world.tls
     if tls is None or not tls.is_member(certificate.subject):
         return False
@@ -75,7 +71,7 @@ async def _log_in_user(request: Request, name: Name) -> None:
 
 
 async def rotate(request: Request) -> Reply:
-    """Read the certificates again; connections from now on have them."""
+    """Reload the certificate files for new connections."""
     tls = request.node.world.tls
     if tls is None:
         raise MongoError(Code.INVALID_SSL_CONFIGURATION, "no TLS is configured")
@@ -100,13 +96,13 @@ COMMANDS = (
         strict=False,
         quiet=True,
         api_v1=True,
-        help="Log in by certificate.",
+        help="Authenticate with an X.509 certificate.",
     ),
     Command(
         "rotateCertificates",
         rotate,
         (Field("message", "string"),),
         admin_only=True,
-        help="Read the server's certificates again.",
+        help="Reload the server's TLS certificates.",
     ),
 )

@@ -1,4 +1,4 @@
-"""The accepting side of the login between servers of a cluster; see `psdb_wire.handshake`."""
+"""The accepting side of key-file authentication between servers. See `psdb_wire.handshake`."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_wire.handshake import NONCE_BYTES, check_proofs, keys_of
 from psdb_wire.states import PeerKind
 
-_LOGGED_SECONDS: Final = 60.0
+_LOG_INTERVAL_SECONDS: Final = 60.0
 
 
 def claimed(request: Request) -> Document:
-    """Hear a hello that claims to be a server's; return the fields by which it is challenged."""
+    """Handle a `hello` with `internalClient`, and return the challenge fields for its reply."""
     world, connection = request.node.world, request.connection
     if not keys_of(world):
         by_certificate = world.tls is not None and world.tls.takes_membership
-        # Where users are asked for, whoever claims it would be above all of them.
+        # With access control on, an unverified claim would bypass all authorization.
         if not request.node.asks_users and not by_certificate:
             connection.greeted(PeerKind.SERVER)
         return {}
@@ -30,32 +30,32 @@ def claimed(request: Request) -> Document:
         return {}
     nonce = request.args.get("clusterNonce", b"")
     if len(nonce) != NONCE_BYTES:
-        return {}  # of an earlier release, or no server at all
+        return {}  # an older release, or not a server
     challenge = world.secrets(NONCE_BYTES)
     connection.challenge = bytes(nonce) + challenge
     return {"clusterNonce": Binary(challenge)}
 
 
 async def login(request: Request) -> Reply:
-    """Take the other side for a server of the cluster if it knows the key; 18 if it does not."""
+    """Mark the peer as a server if it proves a cluster key. Raises AuthenticationFailed (18)."""
     world, connection = request.node.world, request.connection
     proofs = [CHECKS["binary"](proof, "_psdbLogin.proofs") for proof in request.args["proofs"]]
     nonces, connection.challenge = connection.challenge, b""
-    own = check_proofs(keys_of(world), nonces, proofs) if nonces else None
-    if own is None:
+    server_proof = check_proofs(keys_of(world), nonces, proofs) if nonces else None
+    if server_proof is None:
         one_key = not keys_of(world) or not proofs
         reason = "only one of the two servers has a key" if one_key else "the servers' keys differ"
-        _log(request, reason)
+        _log_rejection(request, reason)
         raise MongoError(Code.AUTHENTICATION_FAILED, f"Authentication failed: {reason}")
     connection.greeted(PeerKind.SERVER)
-    return {"proof": Binary(own)}
+    return {"proof": Binary(server_proof)}
 
 
-def _log(request: Request, reason: str) -> None:
-    """Say who was refused; servers try again and again, one line a minute is enough."""
+def _log_rejection(request: Request, reason: str) -> None:
+    """Log a rejected peer, at most once a minute because servers retry continuously."""
     node, now = request.node, request.node.world.clock.monotonic()
     if now >= node.refusals_logged_again:
-        node.refusals_logged_again = now + _LOGGED_SECONDS
+        node.refusals_logged_again = now + _LOG_INTERVAL_SECONDS
         request.log.bind(component="ACCESS").warning(
             20249,
             "Authentication failed",
@@ -72,6 +72,6 @@ COMMANDS = (
         (Field("proofs", "array", required=True),),
         admin_only=True,
         quiet=True,
-        help="Internal: prove to be a server of the cluster.",
+        help="Internal: authenticate as a server of the cluster.",
     ),
 )

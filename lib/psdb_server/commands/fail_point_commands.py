@@ -1,6 +1,6 @@
-"""What tests want: fail points, faults of network and disk, a command outside the Stable API.
+"""Test commands: fail points, network and disk fault injection, and `testVersion2`.
 
-There only with `enableTestCommands`.
+They exist only when `enableTestCommands` is set.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from psdb_server.dispatch.command import Command, Reply, Request
 
 
 async def configure_fail_point(request: Request) -> Reply:
-    """Switch a fail point on or off; return how often it fired so far."""
+    """Enable or disable a fail point, and return how often it has fired."""
     node, args = request.node, request.args
     data = args.get("data")
     count = node.fail_points.configure(request.target, args.get("mode"), data)
@@ -27,7 +27,7 @@ async def configure_fail_point(request: Request) -> Reply:
 
 
 async def wait_for_fail_point(request: Request) -> Reply:
-    """Answer when a fail point has fired `timesEntered` times; 50 after `maxTimeMS`."""
+    """Wait until a fail point has fired `timesEntered` times. Raises MaxTimeMSExpired (50)."""
     wanted = CHECKS["count"](request.args["timesEntered"], "waitForFailPoint.timesEntered")
     if not request.generic.max_time_ms:
         raise MongoError(
@@ -44,17 +44,21 @@ async def wait_for_fail_point(request: Request) -> Reply:
     return {"timesEntered": Int64(point.entered)}
 
 
-async def order_faults(request: Request) -> Reply:
-    """Cut this server off from others, delay that, fill its disk, slow it; or end that."""
+async def inject_faults(request: Request) -> Reply:
+    """Set this server's faults: partitions, network delay, a full disk and slow syncs.
+
+    Each call replaces the previous settings, so a call without arguments clears them.
+    """
     faults = request.node.world.faults
     if faults is None:
         raise MongoError(
-            Code.ILLEGAL_OPERATION, "this server was started without --faults: it takes no orders"
+            Code.ILLEGAL_OPERATION,
+            "this server was started without --faults, so it cannot inject faults",
         )
     args = request.args
-    addresses = [CHECKS["string"](one, "cutOff") for one in args.get("cutOff", [])]
+    addresses = [CHECKS["string"](address, "cutOff") for address in args.get("cutOff", [])]
     faults.change(
-        cut_off=frozenset(split_address(one) for one in addresses),
+        cut_off=frozenset(split_address(address) for address in addresses),
         delay_seconds=args.get("delayMS", 0) / 1000,
         disk_full=args.get("diskFull", False),
         sync_seconds=args.get("syncMS", 0) / 1000,
@@ -63,14 +67,14 @@ async def order_faults(request: Request) -> Reply:
 
 
 async def test_version_2(request: Request) -> Reply:  # noqa: ARG001
-    """Answer; no version of the Stable API that is published has this command."""
+    """Do nothing. Driver tests use this as a command outside every published Stable API version."""
     return {}
 
 
 COMMANDS = (
     Command(
         "_psdbFaults",
-        order_faults,
+        inject_faults,
         (
             Field("cutOff", "array"),
             Field("delayMS", "count"),
@@ -79,7 +83,7 @@ COMMANDS = (
         ),
         admin_only=True,
         test_only=True,
-        help="Order faults of network and disk (tests only).",
+        help="Inject network and disk faults (tests only).",
     ),
     Command(
         "configureFailPoint",
@@ -89,7 +93,7 @@ COMMANDS = (
         admin_only=True,
         test_only=True,
         write_concern=True,
-        help="Order a fault (tests only).",
+        help="Configure a fail point (tests only).",
     ),
     Command(
         "waitForFailPoint",
@@ -98,12 +102,12 @@ COMMANDS = (
         target="string",
         admin_only=True,
         test_only=True,
-        help="Wait for a fault to happen (tests only).",
+        help="Wait for a fail point to fire (tests only).",
     ),
     Command(
         "testVersion2",
         test_version_2,
         test_only=True,
-        help="Be refused with apiStrict (tests only).",
+        help="Do nothing, or fail under apiStrict (tests only).",
     ),
 )

@@ -1,4 +1,4 @@
-"""What `fsync` takes on every role; a member makes a checkpoint, a router asks its shards."""
+"""Arguments of `fsync`, shared by members, which checkpoint, and routers, which forward it."""
 
 from __future__ import annotations
 
@@ -20,6 +20,6 @@ LOCKED_INFO: Final[Document] = {
 
 
 def lock_timeout_ms(request: Request) -> int:
-    """Return how long `fsync` with lock waits for writes in progress."""
+    """Return how long `fsync` with `lock` waits for writes in progress."""
     timeout: int = request.args.get("fsyncLockAcquisitionTimeoutMillis", 0)
     return timeout if timeout > 0 else LOCK_TIMEOUT_MS

@@ -1,8 +1,7 @@
-"""`hello` and its legacy spelling `isMaster`, awaitable and streaming.
+"""The `hello` handshake and its legacy name `isMaster`, including awaitable and streaming forms.
 
-A client that sends back the `topologyVersion` it knows waits until the topology changes or
-`maxAwaitTimeMS` is over; with exhaustAllowed the answers come as a stream (drivers' "Server
-Monitoring" specification).
+A request with a `topologyVersion` waits until the topology changes or `maxAwaitTimeMS` elapses.
+With the exhaustAllowed flag, replies are streamed (the drivers' "Server Monitoring" specification).
 """
 
 from __future__ import annotations
@@ -38,23 +37,23 @@ async def hello(request: Request) -> Reply:
         _check_balanced(request)
     challenge = cluster_login.claimed(request) if "internalClient" in request.args else {}
     if "client" in request.args:
-        _take_metadata(request)
+        _store_client_metadata(request)
     login = await authentication.greeted(request) if _LOGIN & request.body.keys() else {}
     if "compression" in request.args:
         enabled = node.options.get("net", {}).get("compressors", DEFAULT_ENABLED)
         connection.compressors = negotiate(request.args["compression"], enabled)
-    known = _known_version(request)
-    if known is None:
+    client_version = _client_topology_version(request)
+    if client_version is None:
         return _describe(request) | challenge | login
     wait = request.args["maxAwaitTimeMS"] / 1000
     if request.message.flags & EXHAUST_ALLOWED:
-        return StreamReply(_stream(request, known, wait))
-    await _changed(node, known, wait)
+        return StreamReply(_stream(request, client_version, wait))
+    await _wait_for_change(node, client_version, wait)
     return _describe(request)
 
 
 def _check_balanced(request: Request) -> None:
-    """Refuse a driver that would look for its cursors on other connections ("Load Balancers")."""
+    """Reject a driver outside load-balanced mode, which would not pin cursors to connections."""
     state = request.connection.state
     if not (request.args.get("loadBalanced") or "loadBalanced" in state):
         raise MongoError(
@@ -65,8 +64,8 @@ def _check_balanced(request: Request) -> None:
     state["loadBalanced"] = True
 
 
-def _known_version(request: Request) -> tuple[ObjectId, int] | None:
-    """Return the topology version the client knows, when it wants to wait for a newer one."""
+def _client_topology_version(request: Request) -> tuple[ObjectId, int] | None:
+    """Return the client's `topologyVersion`, or None if the request is not awaitable."""
     version = request.args.get("topologyVersion")
     if version is None:
         if "maxAwaitTimeMS" in request.args:
@@ -82,9 +81,11 @@ def _known_version(request: Request) -> tuple[ObjectId, int] | None:
     return process, counter
 
 
-async def _changed(node: Node, known: tuple[ObjectId, int], seconds: float) -> None:
-    """Return when the topology differs from what the client knows, or after `seconds`."""
-    if known[0] != node.process_id or known[1] != node.topology_counter:
+async def _wait_for_change(
+    node: Node, client_version: tuple[ObjectId, int], seconds: float
+) -> None:
+    """Wait until the topology version differs from the client's, for at most `seconds`."""
+    if client_version[0] != node.process_id or client_version[1] != node.topology_counter:
         return
     event = node.topology_changed
     try:
@@ -95,18 +96,18 @@ async def _changed(node: Node, known: tuple[ObjectId, int], seconds: float) -> N
 
 
 async def _stream(
-    request: Request, known: tuple[ObjectId, int], seconds: float
+    request: Request, client_version: tuple[ObjectId, int], seconds: float
 ) -> AsyncIterator[Document]:
     while not request.connection.closed:
-        await _changed(request.node, known, seconds)
+        await _wait_for_change(request.node, client_version, seconds)
         document = _describe(request)
         yield document
         version = document["topologyVersion"]
-        known = version["processId"], version["counter"]
+        client_version = version["processId"], version["counter"]
 
 
 def _describe(request: Request) -> Document:
-    """Build the reply, in MongoDB's order; 91 from a server that is stopping."""
+    """Build the reply in MongoDB's field order. Raises ShutdownInProgress (91) when stopping."""
     node, connection = request.node, request.connection
     if node.stopping:
         raise shutting_down({"remainingQuiesceTimeMillis": Int64(0)})
@@ -136,8 +137,8 @@ def _describe(request: Request) -> Document:
     return document
 
 
-def _take_metadata(request: Request) -> None:
-    """Check and keep the client's description of itself (drivers' "Handshake")."""
+def _store_client_metadata(request: Request) -> None:
+    """Validate and store the client metadata (the drivers' "Handshake" specification)."""
     client = request.args["client"]
     if request.connection.client:
         raise MongoError(
@@ -204,10 +205,6 @@ COMMANDS = (
         quiet=True,
         help="Describe this server's role and limits.",
     ),
-    Command(
-        "isMaster", hello, _FIELDS, strict=False, quiet=True, help="The legacy spelling of hello."
-    ),
-    Command(
-        "ismaster", hello, _FIELDS, strict=False, quiet=True, help="The legacy spelling of hello."
-    ),
+    Command("isMaster", hello, _FIELDS, strict=False, quiet=True, help="The legacy name of hello."),
+    Command("ismaster", hello, _FIELDS, strict=False, quiet=True, help="The legacy name of hello."),
 )

@@ -1,4 +1,4 @@
-"""What a server tells about itself: build, host, status, logs, the list of its commands."""
+"""Informational commands: `ping`, `buildInfo`, `hostInfo`, `getLog`, `listCommands` and others."""
 
 from __future__ import annotations
 
@@ -22,12 +22,11 @@ _PONG: Final = RawReply(b"")
 
 
 async def ping(_request: Request) -> Reply:
-    """Answer."""
     return _PONG
 
 
 async def build_info(_request: Request) -> Reply:
-    """Tell the MongoDB version PSDB presents and its own."""
+    """Report the MongoDB version that PSDB emulates, and PSDB's own version."""
     return {
         "version": limits.MONGODB_VERSION,
         "gitVersion": "psdb",
@@ -47,7 +46,6 @@ async def build_info(_request: Request) -> Reply:
 
 
 async def host_info(request: Request) -> Reply:
-    """Describe the machine."""
     now = DatetimeMS(request.node.world.clock.now_ms())
     return machine.host_info(now, request.node.host)
 
@@ -75,20 +73,19 @@ async def get_log(request: Request) -> Reply:
 
 
 async def whats_my_uri(request: Request) -> Reply:
-    """Tell the client its own address."""
     return {"you": request.connection.peer_name}
 
 
 async def connection_status(request: Request) -> Reply:
-    """Tell who has logged in, and what that allows."""
+    """Report the connection's authenticated user, roles and privileges."""
     account = await current_account(request.node, request.connection)
     info: Document = {"authenticatedUsers": [], "authenticatedUserRoles": []}
     if account is not None:
         info["authenticatedUsers"] = [{"user": account.name.name, "db": account.name.db}]
         info["authenticatedUserRoles"] = role_documents(account.effective.roles)
     if request.args.get("showPrivileges"):
-        own = {} if account is None else account.effective.privileges
-        info["authenticatedUserPrivileges"] = describe(own)
+        privileges = {} if account is None else account.effective.privileges
+        info["authenticatedUserPrivileges"] = describe(privileges)
     state = request.connection.state
     if "uuid" not in state:
         state["uuid"] = request.node.world.random.uuid()
@@ -96,7 +93,6 @@ async def connection_status(request: Request) -> Reply:
 
 
 async def list_commands(request: Request) -> Reply:
-    """List the commands this role answers."""
     commands: Document = {}
     tests = request.node.parameters["enableTestCommands"]
     for name, row in request.node.table.items():
@@ -113,24 +109,24 @@ async def list_commands(request: Request) -> Reply:
 
 
 async def features(_request: Request) -> Reply:
-    """Answer the shell's legacy probe."""
+    """Reply to the legacy shell's feature probe."""
     return {"js": {}, "oidMachine": 0}
 
 
 COMMANDS = (
-    Command("buildInfo", build_info, help="Tell version and build."),
+    Command("buildInfo", build_info, help="Report version and build information."),
     Command(
         "connectionStatus",
         connection_status,
         (Field("showPrivileges", "safe bool"),),
         api_v1=False,
-        help="Tell which users are authenticated on this connection.",
+        help="Report the users authenticated on this connection.",
     ),
-    Command("features", features, (Field("oidReset", "safe bool"),), help="Legacy probe."),
+    Command("features", features, (Field("oidReset", "safe bool"),), help="Legacy feature probe."),
     Command("getCmdLineOpts", get_cmd_line_opts, admin_only=True, help="Return the command line."),
     Command("getLog", get_log, target="text", admin_only=True, help="Return recent log lines."),
     Command("hostInfo", host_info, help="Describe the machine."),
     Command("listCommands", list_commands, strict=False, help="List the commands."),
-    Command("ping", ping, api_v1=True, help="Answer."),
-    Command("whatsmyuri", whats_my_uri, strict=False, help="Tell the client its address."),
+    Command("ping", ping, api_v1=True, help="Check that the server responds."),
+    Command("whatsmyuri", whats_my_uri, strict=False, help="Return the client's address."),
 )

@@ -1,4 +1,4 @@
-"""`currentOp`, `killOp`, and the rows of `$currentOp`."""
+"""The `currentOp` and `killOp` commands, and the documents that `$currentOp` returns."""
 
 from __future__ import annotations
 
@@ -26,18 +26,15 @@ if TYPE_CHECKING:
 
 OWN_FIELDS: Final = frozenset({"currentOp", "$all", "$ownOps"})
 _COMMAND_BYTES_MAX: Final = 1000
-"""With `truncateOps` a command that takes more is shown as the beginning of its text."""
+"""With `truncateOps`, a larger command is reported as a prefix of its text."""
 
 
 def operation_rows(node: Node, options: Document, *, forwarded: bool = True) -> list[Document]:
-    """Return the rows of `$currentOp`: operations, then what is idle and asked for.
+    """Return the documents of `$currentOp`: running operations, then the requested idle entries.
 
     Args:
-        node: The node to tell of.
-        options: The stage's options: `idleConnections`, `idleCursors`, `idleSessions`,
-            `truncateOps`. Without users all operations are everybody's.
-        forwarded: With what a router has shards run, which have rows of it too.
-
+        options: The stage's `idleConnections`, `idleCursors`, `idleSessions` and `truncateOps`.
+        forwarded: Include operations that a router forwarded to shards, which also report them.
     """
     running = node.operations.running.values()
     rows = [describe(node, op) for op in running if forwarded or not op.forwarded]
@@ -60,7 +57,7 @@ def operation_rows(node: Node, options: Document, *, forwarded: bool = True) -> 
 
 
 def describe(node: Node, op: Operation) -> Document:
-    """Return the row of a running operation, with what the role knows of its plan."""
+    """Describe a running operation, including its plan details."""
     row = op.describe(node.host)
     row |= node.slow_fields(op)
     return row
@@ -122,7 +119,7 @@ def _truncate(row: Document) -> None:
 
 
 def filtered(request: Request, rows: list[Document]) -> list[Document]:
-    """Return the rows that the further fields of a `currentOp` command choose."""
+    """Filter the rows by the remaining fields of a `currentOp` command."""
     spec = {
         name: value
         for name, value in request.body.items()
@@ -136,12 +133,12 @@ def filtered(request: Request, rows: list[Document]) -> list[Document]:
 
 
 def stage_options(body: Document) -> Document:
-    """Return the options of `$currentOp` that a `currentOp` command stands for."""
+    """Translate a `currentOp` command into the options of `$currentOp`."""
     return {"idleConnections": bool(body.get("$all")), "truncateOps": True}
 
 
 async def current_op(request: Request) -> Reply:
-    """List running operations; further fields are a filter over the rows."""
+    """List running operations. Unrecognized command fields form a filter."""
     node = request.node
     rows = own_rows(
         request.op.grants,
@@ -153,7 +150,7 @@ async def current_op(request: Request) -> Reply:
 
 
 def check_opid(given: Any) -> int:
-    """Return the number that `killOp` is given, which has 32 bits."""
+    """Validate and return the 32-bit operation id given to `killOp`."""
     if given is MISSING:
         raise MongoError(Code.NO_SUCH_KEY, 'Missing expected field "op"')
     if not is_number(given):
@@ -168,7 +165,7 @@ def check_opid(given: Any) -> int:
 
 
 async def kill_op(request: Request) -> Reply:
-    """Ask an operation to stop; succeeds also when it has ended already."""
+    """Interrupt an operation. Succeeds even if the operation has already ended."""
     opid = check_opid(request.body.get("op", MISSING))
     if opid == request.op.opid:
         raise MongoError(Code.ILLEGAL_OPERATION, "an operation cannot kill itself")
@@ -178,5 +175,5 @@ async def kill_op(request: Request) -> Reply:
 
 COMMANDS = (
     Command("currentOp", current_op, admin_only=True, help="List running operations."),
-    Command("killOp", kill_op, admin_only=True, help="Ask an operation to stop."),
+    Command("killOp", kill_op, admin_only=True, help="Interrupt an operation."),
 )

@@ -1,4 +1,4 @@
-"""`getParameter` and `setParameter`."""
+"""The `getParameter` and `setParameter` commands."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def _shown(row: Parameter, value: Any, *, details: bool) -> Any:
 
 
 def _set_at(row: Parameter, when: str | None) -> bool:
-    """Tell whether a parameter is one of those that `setAt` chooses."""
+    """Return whether a parameter matches the `setAt` filter."""
     if when not in (None, "runtime", "startup"):
         raise MongoError(
             Code.BAD_VALUE,
@@ -42,7 +42,7 @@ def _set_at(row: Parameter, when: str | None) -> bool:
 
 
 async def get_parameter(request: Request) -> Reply:
-    """Return all parameters (`"*"`) or those named as further fields."""
+    """Return all parameters (`"*"`), or those that the command names as fields."""
     target = request.target
     options = _OPTIONS.parse(target) if type(target) is dict else {}
     everything = target == "*" or options.get("allParameters", False)
@@ -60,7 +60,7 @@ async def get_parameter(request: Request) -> Reply:
 
 
 async def set_parameter(request: Request) -> Reply:
-    """Change parameters at run time; returns what the first of them `was`."""
+    """Change parameters at run time. `was` in the reply is the old value of the first one."""
     names = [name for name in request.body if name != "setParameter" and name not in GENERIC_FIELDS]
     if not names:
         raise MongoError(

@@ -1,4 +1,4 @@
-"""Commands on search indexes: answered as MongoDB answers them where no search server runs."""
+"""Search index commands. They fail as they do on a MongoDB deployment without a search server."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ from psdb_server.dispatch.command import Command, Reply, Request
 
 
 async def refuse(_request: Request) -> Reply:
-    """Refuse with 31082 SearchNotEnabled."""
+    """Raise SearchNotEnabled (31082)."""
     from psdb_query.stages.table import SEARCH_MISSING
 
     raise MongoError(*SEARCH_MISSING)
 
 
-_HELP = "Refused: search indexes need a search server."
-_WHICH = (Field("id", "string"), Field("name", "string"))
+_HELP = "Not supported: search indexes require a search server."
+_SELECTOR = (Field("id", "string"), Field("name", "string"))
 
 COMMANDS = (
     Command(
@@ -25,12 +25,12 @@ COMMANDS = (
         target="string",
         help=_HELP,
     ),
-    Command("dropSearchIndex", refuse, _WHICH, target="string", help=_HELP),
-    Command("listSearchIndexes", refuse, _WHICH, target="string", help=_HELP),
+    Command("dropSearchIndex", refuse, _SELECTOR, target="string", help=_HELP),
+    Command("listSearchIndexes", refuse, _SELECTOR, target="string", help=_HELP),
     Command(
         "updateSearchIndex",
         refuse,
-        (*_WHICH, Field("definition", "object", required=True)),
+        (*_SELECTOR, Field("definition", "object", required=True)),
         target="string",
         help=_HELP,
     ),

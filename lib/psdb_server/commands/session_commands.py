@@ -1,4 +1,4 @@
-"""Commands about logical sessions."""
+"""Logical session commands: start, refresh, end and kill sessions."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _PATHS: Final = {
     "killSessions": "KillSessionsCmd.killSessions",
     "refreshSessions": "refreshSessions.refreshSessionsFromClient",
 }
-"""What MongoDB calls the list in its messages."""
+"""The field path that MongoDB's error messages use for each command's array."""
 
 _USER: Final = (Field("user", "string", required=True), Field("db", "string", required=True))
 _USERS: Final = FieldSet(_PATHS["killAllSessions"], _USER)
@@ -51,7 +51,7 @@ _PATTERN_ROLES: Final = FieldSet(
 
 
 def _listed(request: Request) -> list[Document]:
-    """Return the documents of a command that takes a list of them."""
+    """Return the array of documents in the command's first field."""
     path = _PATHS[request.command.name]
     if request.target is None:
         if path.endswith("FromClient"):
@@ -69,57 +69,57 @@ def _sessions(request: Request) -> list[SessionId]:
 
 
 async def start_session(request: Request) -> Reply:
-    """Make a session id."""
     lsid = SessionId(request.node.world.random.uuid())
     request.node.sessions.touch(lsid)
     return {"id": lsid.document, "timeoutMinutes": 30}
 
 
 async def end_sessions(request: Request) -> Reply:
-    """End sessions and kill what they have open."""
+    """End sessions and release their cursors and transactions."""
     for lsid in _sessions(request):
         await request.node.end_session(lsid)
     return {}
 
 
 async def refresh_sessions(request: Request) -> Reply:
-    """Note that sessions are in use."""
     for lsid in _sessions(request):
         request.node.sessions.touch(lsid)
     return {}
 
 
 async def kill_sessions(request: Request) -> Reply:
-    """Kill the operations and cursors of sessions; an empty list means all of them."""
+    """Kill the listed sessions. An empty list means all sessions of the current user."""
     account = request.connection.account
-    own = set() if account is None else {account.digest}
-    await kill_sessions_of(request, _sessions(request) or _of_users(request.node, own))
+    digests = set() if account is None else {account.digest}
+    await kill_sessions_of(request, _sessions(request) or _of_users(request.node, digests))
     return {}
 
 
 async def kill_all_sessions(request: Request) -> Reply:
-    """Kill the operations and cursors of users' sessions; without users these are everybody's."""
+    """Kill the sessions of the listed users. An empty list means all users."""
     digests = users_digests([_USERS.parse(user) for user in _listed(request)])
     await kill_sessions_of(request, _of_users(request.node, digests))
     return {}
 
 
 def users_digests(users: list[Document]) -> set[bytes]:
-    """Return what stands for these users in the ids of their sessions."""
+    """Return the digests that identify these users in session ids."""
     return {digest_of(user["user"], user["db"]) for user in users}
 
 
 def _of_users(node: Node, digests: set[bytes]) -> list[SessionId]:
-    """Return the sessions of some users, of all without any."""
+    """Return the sessions of these users, or all sessions if `digests` is empty."""
     return [lsid for lsid in node.sessions.last_use if not digests or lsid.uid in digests]
 
 
 async def kill_all_sessions_by_pattern(request: Request) -> Reply:
-    """Kill the sessions that one of the patterns matches; no pattern matches all."""
-    known = list(request.node.sessions.last_use)
+    """Kill the sessions that match any pattern. An empty list matches all sessions."""
+    active = list(request.node.sessions.last_use)
     patterns = [_parse_pattern(pattern) for pattern in _listed(request)]
     chosen = [
-        lsid for lsid in known if not patterns or any(_matches(one, lsid) for one in patterns)
+        lsid
+        for lsid in active
+        if not patterns or any(_matches(pattern, lsid) for pattern in patterns)
     ]
     await kill_sessions_of(request, chosen)
     return {}
@@ -149,7 +149,7 @@ def _matches(pattern: Document, lsid: SessionId) -> bool:
 
 
 async def kill_sessions_of(request: Request, lsids: list[SessionId]) -> None:
-    """Kill the operations, but for this one, and the cursors of sessions."""
+    """Kill the sessions' transactions, cursors and operations, sparing the calling operation."""
     for lsid in lsids:
         if lsid != request.generic.lsid:
             request.node.operations.kill_session(lsid)
@@ -158,13 +158,7 @@ async def kill_sessions_of(request: Request, lsids: list[SessionId]) -> None:
 
 
 def session_rows(node: Node, options: Any = None) -> list[Document]:
-    """Return the rows of `$listLocalSessions`: the sessions that this node knows.
-
-    Args:
-        node: Which.
-        options: The stage's: `users` chooses those of some users.
-
-    """
+    """Return the documents of `$listLocalSessions`, filtered by the stage's `users` option."""
     digests = users_digests((options or {}).get("users", []))
     clock = node.world.clock
     now, now_ms = clock.monotonic(), clock.now_ms()
@@ -187,8 +181,6 @@ COMMANDS = (
         help="Kill the sessions that patterns match.",
     ),
     Command("killSessions", kill_sessions, strict=False, help="Kill sessions' operations."),
-    Command(
-        "refreshSessions", refresh_sessions, api_v1=True, help="Note that sessions are in use."
-    ),
-    Command("startSession", start_session, strict=False, help="Make a session id."),
+    Command("refreshSessions", refresh_sessions, api_v1=True, help="Keep sessions from expiring."),
+    Command("startSession", start_session, strict=False, help="Start a logical session."),
 )

@@ -1,4 +1,4 @@
-"""Fields of the commands on settings of the cluster: routers and members check the same."""
+"""Field definitions of the cluster settings commands, shared by routers and members."""
 
 from __future__ import annotations
 

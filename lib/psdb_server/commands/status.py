@@ -1,8 +1,8 @@
-"""`serverStatus`: a table of sections, each a function of the node; a role adds its own.
+"""The `serverStatus` command, built from a table of sections that each server role extends.
 
-Monitoring programs read it every second (`mongostat`, the drivers, exporters for Prometheus), so
-a section only reads counters. What has no meaning in PSDB is left out; a figure of something that
-cannot happen here yet is 0.
+Monitoring tools such as `mongostat` and Prometheus exporters poll it every second, so a section
+only reads counters. Metrics that have no meaning in PSDB are omitted, and counters of events that
+cannot occur are 0.
 """
 
 from __future__ import annotations
@@ -26,16 +26,16 @@ if TYPE_CHECKING:
     from psdb_server.node import Node
 
 BY_REQUEST: Final = frozenset({"mirroredReads"})
-"""Sections that are left out unless they are asked for by name."""
+"""Sections that are omitted unless requested by name."""
 
 
 async def server_status(request: Request) -> Reply:
-    """Report counters and state; `{section: 0}` leaves a section out."""
+    """Report counters and state. `{section: 0}` omits a section."""
     return _status(request.node, request.body)
 
 
 async def diagnostic_data(request: Request) -> Reply:
-    """Return what exporters for Prometheus poll: the state of this moment, not a stored sample."""
+    """Return the data that Prometheus exporters poll. It is current, not a stored FTDC sample."""
     node = request.node
     start = DatetimeMS(node.world.clock.now_ms())
     data: Document = {"start": start}
@@ -61,15 +61,15 @@ def _status(node: Node, wanted: Document) -> Document:
         "localTime": DatetimeMS(node.world.clock.now_ms()),
     }
     everything = is_true(wanted.get("all"))
-    own = node.status_sections()
-    for name in sorted({*_SECTIONS, *own}):
+    role_sections = node.status_sections()
+    for name in sorted({*_SECTIONS, *role_sections}):
         if is_true(wanted[name]) if name in wanted else everything or name not in BY_REQUEST:
             common = _SECTIONS[name](node) if name in _SECTIONS else {}
-            document[name] = common | own.get(name, {})
+            document[name] = common | role_sections.get(name, {})
     return document
 
 
-# -- sections of every role ------------------------------------------------------------------------
+# -- sections common to all roles ------------------------------------------------------------------
 
 
 def _connections(node: Node) -> Document:
@@ -81,12 +81,12 @@ def _connections(node: Node) -> Document:
         "exhaustIsMaster": Int64(0),
         "exhaustHello": Int64(0),
         "awaitingTopologyChanges": Int64(max(0, hello)),
-        "loadBalanced": Int64(sum(one.is_balanced for one in connections)),
+        "loadBalanced": Int64(sum(connection.is_balanced for connection in connections)),
     }
 
 
 def _load(node: Node) -> Document:
-    """Tell whether this process, which has one core, is the limit: since the last look at it."""
+    """Report CPU use since the last sample, and whether this single-core process is saturated."""
     counters, used = node.operations.counters, process_info.resources()
     now = node.world.clock.monotonic() - node.started
     seconds = (used["user_time_us"] + used["system_time_us"]) / 1_000_000
@@ -105,7 +105,7 @@ _BUSY_SHARE = 0.9
 
 
 def _global_lock(node: Node) -> Document:
-    """Tell how many operations run, and how many of them wait for a lock, as `mongostat` shows."""
+    """Report the numbers of active and lock-waiting operations, which `mongostat` displays."""
     uptime = node.world.clock.monotonic() - node.started
     running = [op for op in node.operations.running.values() if op.connection is not None]
     return {
@@ -127,7 +127,7 @@ def _sessions(node: Node) -> Document:
 
 
 def _network(node: Node) -> Document:
-    """Tell what went through the sockets; what stays within the process went through none."""
+    """Report socket traffic. In-process connections are not counted."""
     traffic = None if node.server is None else node.server.traffic
     if traffic is None:
         names = ("bytesIn", "bytesOut", "physicalBytesIn", "physicalBytesOut", "numRequests")
@@ -187,7 +187,7 @@ def _metrics(node: Node) -> Document:
 
 
 def _transactions(_node: Node) -> Document:
-    """Tell of transactions: there are none yet."""
+    """Return zeroed transaction counters, which a role overrides with its own."""
     names = (
         "currentActive",
         "currentInactive",
@@ -225,7 +225,7 @@ COMMANDS = (
         diagnostic_data,
         strict=False,
         admin_only=True,
-        help="Return the state of this moment for monitoring.",
+        help="Return current diagnostic data for monitoring.",
     ),
     Command("serverStatus", server_status, strict=False, help="Report counters and state."),
 )

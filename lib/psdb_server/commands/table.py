@@ -1,4 +1,4 @@
-"""The commands of every role, and the names MongoDB has and PSDB has not yet."""
+"""The command table common to all server roles, with placeholders for unsupported commands."""
 
 from __future__ import annotations
 
@@ -80,7 +80,10 @@ _NOT_YET: Final = (
 NOT_YET: Final = tuple(
     Command(name, None, help="MongoDB has this command; PSDB does not yet.") for name in _NOT_YET
 )
-"""Rows without a handler: they answer 238 NotImplemented, where an unknown name answers 59."""
+"""Entries without a handler, unless a role overrides them.
+
+They fail with NotImplemented (238), whereas an unknown name fails with CommandNotFound (59).
+"""
 
 COMMON: Final = (
     *admin_commands.COMMANDS,

@@ -1,4 +1,4 @@
-"""What a node did since its start: the figures behind `serverStatus`."""
+"""Operation counters since startup, as reported by `serverStatus`."""
 
 from __future__ import annotations
 
@@ -12,32 +12,31 @@ from psdb_base.values import Document
 
 READS: Final = frozenset({"aggregate", "count", "distinct", "find", "getMore"})
 WRITES: Final = frozenset({"bulkWrite", "delete", "findAndModify", "insert", "update"})
-"""By what `opLatencies` and `latencyStats` call reads and writes; all others are commands."""
+"""The commands that `opLatencies` and `latencyStats` count as reads and as writes."""
 
 _QUERIES: Final = ("aggregate", "find")
 _BY_STATEMENT: Final = ("bulkWrite", "delete", "insert", "update")
-"""Of these the `opcounters` tell the statements, not the commands."""
+"""For these commands, `opcounters` counts statements instead of commands."""
 
 
 class Counters:
-    """The figures; internal operations, which no client asked for, are in none of them.
+    """A node's counters. Internal operations are not counted.
 
     Attributes:
-        begun: Commands by name.
-        failed: Those of them that ended with an error.
-        micros: The time they took.
-        statements: Inserted documents, statements of updates and of deletes.
+        begun: Started commands, by name.
+        failed: Failed commands, by name.
+        micros: Total execution time, by command name.
+        statements: Insert attempts, update statements and delete statements.
         documents: Documents `deleted`, `inserted`, `returned` and `updated`.
-        errors: Errors that clients were told, by code.
-        keys: Index keys that queries looked at.
-        docs: Documents that they looked at.
-        express: Requests that were answered by a precedent.
-        busy: When the process was last looked at, its processor time then, and its share of a core.
-
+        errors: Errors returned to clients, by code.
+        keys: Index keys examined by queries.
+        docs: Documents examined by queries.
+        fast_path: Requests served by the fast path.
+        cpu_sample: The last CPU sample: uptime, CPU seconds and the fraction of a core used.
     """
 
     def __init__(self) -> None:
-        # Every request adds to these, which is slower with a `Counter`.
+        # Every request updates these, and a `defaultdict` is faster than a `Counter`.
         self.begun: defaultdict[str, int] = defaultdict(int)
         self.failed: Counter[str] = Counter()
         self.micros: defaultdict[str, int] = defaultdict(int)
@@ -48,12 +47,12 @@ class Counters:
         self.busy = (0.0, 0.0, 0.0)
 
     def inserted(self, tried: int, count: int) -> None:
-        """Count the documents that an insert came to, and those that it inserted."""
+        """Count an insert that attempted `tried` documents and inserted `count`."""
         self.statements["insert"] += tried
         self.documents["inserted"] += count
 
     def updated(self, modified: int, *, upserted: bool) -> None:
-        """Count what a statement of an update changed."""
+        """Count the result of one update statement."""
         self.documents["updated"] += modified
         self.documents["inserted"] += upserted
 
@@ -83,7 +82,7 @@ class Counters:
         }
 
     def asserts(self) -> Document:
-        """Return the `asserts`: what users were told, and what went wrong here (`regular`)."""
+        """Return the `asserts` section: `regular` counts internal errors, `user` all others."""
         internal = self.errors[Code.INTERNAL_ERROR]
         return {
             "regular": internal,
@@ -96,7 +95,7 @@ class Counters:
 
 
 def kind_of(command: str) -> str:
-    """Return the class of a command's latency."""
+    """Return the latency category of a command."""
     if command in READS:
         return "reads"
     return "writes" if command in WRITES else "commands"

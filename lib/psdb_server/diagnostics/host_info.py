@@ -1,4 +1,4 @@
-"""The reply of `hostInfo`: the machine, as the operating system tells of it."""
+"""The reply of `hostInfo`: hardware and operating system information."""
 
 from __future__ import annotations
 
@@ -19,7 +19,6 @@ _VERSION: Final = Path("/proc/version")
 
 
 def host_info(now: DatetimeMS, host: str) -> Document:
-    """Return the reply of `hostInfo`."""
     page = os.sysconf("SC_PAGE_SIZE")
     pages = os.sysconf("SC_PHYS_PAGES")
     cpus = _cpus()
@@ -34,8 +33,10 @@ def host_info(now: DatetimeMS, host: str) -> Document:
             "memLimitMB": Int64(min(pages * page, memory_total_bytes()) // 2**20),
             "numCores": os.cpu_count() or 1,
             "numCoresAvailableToProcess": cores_available(),
-            "numPhysicalCores": _different(cpus, "physical id", "core id") or os.cpu_count() or 1,
-            "numCpuSockets": _different(cpus, "physical id") or 1,
+            "numPhysicalCores": _count_distinct(cpus, "physical id", "core id")
+            or os.cpu_count()
+            or 1,
+            "numCpuSockets": _count_distinct(cpus, "physical id") or 1,
             "cpuArch": platform.machine(),
             "numaEnabled": nodes > 1,
             "numNumaNodes": nodes,
@@ -64,7 +65,7 @@ def _text(path: Path) -> str:
 
 
 def _cpus() -> list[dict[str, str]]:
-    """Return what Linux says of each processor; other systems say nothing here."""
+    """Return the entries of `/proc/cpuinfo`, or an empty list on other systems than Linux."""
     return [
         {
             name.strip(): value.strip()
@@ -75,6 +76,6 @@ def _cpus() -> list[dict[str, str]]:
     ]
 
 
-def _different(cpus: list[dict[str, str]], *names: str) -> int:
-    """Count the different values of some fields; 0 where the processors have them not."""
+def _count_distinct(cpus: list[dict[str, str]], *names: str) -> int:
+    """Count the distinct combinations of these fields. Returns 0 if the fields are absent."""
     return len({tuple(cpu[name] for name in names) for cpu in cpus if names[-1] in cpu})

@@ -1,4 +1,4 @@
-"""Facts about this process and machine, read from the operating system when asked."""
+"""Memory, CPU and resource usage of this process, read from the operating system on demand."""
 
 from __future__ import annotations
 
@@ -15,7 +15,6 @@ CPU_QUOTA: Final = Path("/sys/fs/cgroup/cpu.max")
 
 
 def process_id() -> int:
-    """Return this process's id."""
     return os.getpid()
 
 
@@ -64,7 +63,7 @@ def resources() -> Document:
 
 
 def _memory_bytes() -> tuple[int, int]:
-    """Return what is resident and what is mapped; at the limit of open files the peak and 0."""
+    """Return the resident and virtual size, or the peak size and 0 if `/proc` cannot be read."""
     try:
         fields = Path("/proc/self/statm").read_text(encoding="ascii").split()
     except OSError:
@@ -77,7 +76,7 @@ def _memory_bytes() -> tuple[int, int]:
 
 
 def memory_total_bytes() -> int:
-    """Return the machine's memory, or what this process's container may use of it."""
+    """Return the physical memory, or the container's memory limit if that is lower."""
     total = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
     for name in ("/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"):
         limit = Path(name)
@@ -87,7 +86,7 @@ def memory_total_bytes() -> int:
 
 
 def cores_available() -> int:
-    """Return how many cores this process, or its container, may keep busy; at least 1."""
+    """Return the number of cores that CPU affinity and the container's quota allow, at least 1."""
     affinity = getattr(os, "sched_getaffinity", None)
     cores = len(affinity(0)) if affinity is not None else os.cpu_count() or 1
     if CPU_QUOTA.exists():

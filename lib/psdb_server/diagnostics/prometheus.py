@@ -1,7 +1,7 @@
-"""Figures in Prometheus' text format, under the names of Percona's `mongodb_exporter`.
+"""Metrics in the Prometheus text format, named as in Percona's `mongodb_exporter`.
 
-A name is the figure's path in `serverStatus` or `replSetGetStatus`, with a few parts shortened.
-Where the last part of a path is one of a kind, it is a label.
+A metric's name is its path in `serverStatus` or `replSetGetStatus`, with the first component
+abbreviated. Under some paths, the last component becomes a label.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from bson.timestamp import Timestamp
 from psdb_base.values import Document
 
 _SHORT: Final = {"serverStatus": "ss", "replSetGetStatus": "rs"}
-_KINDS: Final = {
+_LABELED_PATHS: Final = {
     "serverStatus.asserts": "assert_type",
     "serverStatus.connections": "conn_type",
     "serverStatus.globalLock.currentQueue": "count_type",
@@ -26,7 +26,7 @@ _KINDS: Final = {
     "serverStatus.opcounters": "legacy_op_type",
     "serverStatus.opcountersRepl": "legacy_op_type",
 }
-"""Paths whose parts are labels of one figure."""
+"""Paths whose children form one metric, and the label that distinguishes the children."""
 _LATENCIES: Final = "serverStatus.opLatencies"
 _SPECIAL: Final = re.compile(r"[^a-zA-Z0-9]+")
 
@@ -34,32 +34,31 @@ Labels = Mapping[str, str]
 
 
 def exposition(data: Document, labels: Labels) -> str:
-    """Return the text of a scrape.
+    """Return the body of a scrape response.
 
     Args:
-        data: `serverStatus` and what else there is, by these names.
-        labels: What every figure gets.
-
+        data: Command replies, keyed by command name, such as `serverStatus`.
+        labels: Labels added to every metric.
     """
     lines: dict[str, list[str]] = {"mongodb_up": [_line("mongodb_up", labels, 1.0)]}
-    for path, value, found in _figures("", data, labels):
-        name, label = _named(path)
+    for path, value, found in _samples("", data, labels):
+        name, label = _metric_of(path)
         lines.setdefault(name, []).append(_line(name, {**found, **label}, value))
     return "".join(
         f"# TYPE {name} untyped\n" + "".join(rows) for name, rows in sorted(lines.items())
     )
 
 
-def _figures(path: str, document: Document, labels: Labels) -> Iterator[tuple[str, float, Labels]]:
+def _samples(path: str, document: Document, labels: Labels) -> Iterator[tuple[str, float, Labels]]:
     for name, value in document.items():
         inner = f"{path}.{name}" if path else name
         if type(value) is dict:
-            yield from _figures(inner, value, labels)
+            yield from _samples(inner, value, labels)
         elif type(value) is list:
-            for one in value:
-                if type(one) is dict and "name" in one:
-                    member = {"member_idx": one["name"], "member_state": one.get("stateStr", "")}
-                    yield from _figures(inner, one, {**labels, **member})
+            for item in value:
+                if type(item) is dict and "name" in item:
+                    member = {"member_idx": item["name"], "member_state": item.get("stateStr", "")}
+                    yield from _samples(inner, item, {**labels, **member})
         else:
             number = _number(value)
             if number is not None:
@@ -74,11 +73,11 @@ def _number(value: Any) -> float | None:
     return None
 
 
-def _named(path: str) -> tuple[str, Labels]:
-    """Return the exporter's name of a figure, and the label that its path stands for."""
+def _metric_of(path: str) -> tuple[str, Labels]:
+    """Return the metric name for a path, and the label derived from the path."""
     outer, _, last = path.rpartition(".")
-    if outer in _KINDS:
-        return _name(outer), {_KINDS[outer]: last}
+    if outer in _LABELED_PATHS:
+        return _name(outer), {_LABELED_PATHS[outer]: last}
     if outer.startswith(f"{_LATENCIES}."):
         return _name(f"{_LATENCIES}.{last}"), {"op_type": outer.rpartition(".")[2]}
     return _name(path), {}
@@ -90,7 +89,7 @@ def _name(path: str) -> str:
 
 
 def _line(name: str, labels: Labels, value: float) -> str:
-    text = ",".join(f'{key}="{_escaped(one)}"' for key, one in sorted(labels.items()))
+    text = ",".join(f'{key}="{_escaped(one)}"' for key, item in sorted(labels.items()))
     number = int(value) if value.is_integer() else value
     return f"{name}{{{text}}} {number}\n" if text else f"{name} {number}\n"
 

@@ -1,6 +1,6 @@
-"""`logComponentVerbosity`: a tree of MongoDB's components, and what they are called in the log.
+"""The `logComponentVerbosity` parameter: a log level for each node of MongoDB's component tree.
 
--1 means: as the component above it, and for the outermost ones as `logLevel`.
+A level of -1 inherits from the parent component. The root's level is `logLevel`.
 """
 
 from __future__ import annotations
@@ -74,20 +74,20 @@ _IN_LOG: Final = {
     "storage": "STORAGE",
     "storage.recovery": "RECOVERY",
 }
-"""The components that write lines here."""
+"""The components that PSDB logs under, and their names in the log."""
 VERBOSITY_MAX: Final = 5
 FIELD: Final = "verbosity"
 
 
-def _fresh(tree: Document, level: int) -> Document:
-    return {FIELD: level, **{name: _fresh(inner, -1) for name, inner in tree.items()}}
+def _default_levels(tree: Document, level: int) -> Document:
+    return {FIELD: level, **{name: _default_levels(inner, -1) for name, inner in tree.items()}}
 
 
-DEFAULTS: Final = _fresh(_TREE, 0)
+DEFAULTS: Final = _default_levels(_TREE, 0)
 
 
 def merged(settings: Document, spec: Document, path: str = "") -> Document:
-    """Return settings with those of a command in their place; 2 for what cannot be."""
+    """Return `settings` with `spec` applied. Raises BadValue (2) for an invalid name or level."""
     out = dict(settings)
     for name, value in spec.items():
         where = f"{path or 'default'}.{name}"
@@ -121,17 +121,17 @@ def _level(value: Any, where: str) -> int:
 
 
 def apply(settings: Document, log: Logger) -> None:
-    """Have the process's log write what the settings want."""
+    """Apply the settings to the process's logger."""
     log.set_verbosity("", settings[FIELD])
     for path, level in _levels(settings, settings[FIELD], ""):
         if path in _IN_LOG:
             log.set_verbosity(_IN_LOG[path], level)
 
 
-def _levels(settings: Document, above: int, path: str) -> Iterator[tuple[str, int]]:
-    """Give each component's level as it comes out."""
+def _levels(settings: Document, inherited: int, path: str) -> Iterator[tuple[str, int]]:
+    """Yield each component's effective level."""
     for name, inner in settings.items():
         if name != FIELD:
-            level = inner[FIELD] if inner[FIELD] >= 0 else above
+            level = inner[FIELD] if inner[FIELD] >= 0 else inherited
             yield path + name, level
             yield from _levels(inner, level, f"{path}{name}.")

@@ -1,8 +1,8 @@
-"""Map-reduce for member and router alike: the functions, what they gave, and where it goes.
+"""Execution of `mapReduce`, shared by members and routers.
 
-Batches of the input go to the script thread, where they are mapped, and values of one key are
-reduced as soon as they are many, so memory follows the keys and not the input. Results come in
-the order of their keys.
+Input batches are mapped on the script thread. The values of a key are reduced as soon as there are
+more than `VALUES_MAX`, so memory use grows with the number of keys, not with the input. Results are
+produced in key order.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from psdb_server.dispatch.operations import Operation
 from psdb_server.execution.scripting import Scripts
 
 VALUES_MAX: Final = 100
-"""Values of one key that are kept before they are reduced."""
+"""The number of values that a key accumulates before they are reduced."""
 MEMORY_BYTES_MAX: Final = 100 * 1024 * 1024
 CALLS: Final = 256
 _INTERNAL: Final = ("admin", "config", "local")
@@ -36,7 +36,7 @@ _KINDS: Final = ("normal", "replace", "merge", "reduce", "inline")
 
 
 class Output(Struct, frozen=True):
-    """Where results go: `kind` is `inline`, `replace`, `merge` or `reduce`."""
+    """The destination of the results. `kind` is `inline`, `replace`, `merge` or `reduce`."""
 
     kind: str
     database: str = ""
@@ -45,10 +45,7 @@ class Output(Struct, frozen=True):
 
 
 def parse_output(spec: Any, db: str) -> Output:
-    """Check the `out` field.
-
-    Raises MongoError 13606, 13522, 15895, 72, 73, 115.
-    """
+    """Parse the `out` field. Raises MongoDB's error for an invalid or forbidden destination."""
     if type(spec) is str:
         return Output("replace", db, check_collection_name(db, spec))
     if type(spec) is not dict:
@@ -103,7 +100,7 @@ def _source_of(args: Document, name: str) -> str | None:
 
 
 class Job:
-    """The functions, and the values that stand so far, by key."""
+    """One map-reduce run: its JavaScript functions and the intermediate values by key."""
 
     def __init__(self, scripts: Scripts, op: Operation, args: Document, collation: Any) -> None:
         self._scripts = scripts
@@ -123,7 +120,7 @@ class Job:
             await self.take(batch)
 
     async def take(self, batch: Batch) -> None:
-        """Map a batch; reduce what has become much."""
+        """Map a batch, then reduce the keys that have too many values."""
         scripts, source, scope = self._scripts, self._map, self._scope
         for start in range(0, len(batch), CALLS):
             part = batch[start : start + CALLS]
@@ -165,7 +162,7 @@ class Job:
                 self._values[key] = [result]
 
     async def results(self) -> AsyncIterator[Batch]:
-        """Give `{_id, value}` documents in the order of their keys, finalized."""
+        """Yield finalized `{_id, value}` documents in key order."""
         await self._reduce_keys([key for key, values in self._values.items() if len(values) > 1])
         for keys in _parts(sorted(self._values)):
             yield await self._finish([(self._keys[key], self._values[key][0]) for key in keys])
@@ -181,7 +178,7 @@ class Job:
         ]
 
     async def join(self, batch: Batch, old: dict[bytes, Any]) -> Batch:
-        """Reduce results with the values that a target holds already (`out: {reduce}`)."""
+        """Reduce results with the values already in the target collection (`out: {reduce}`)."""
         scripts, source, scope = self._scripts, self._reduce, self._scope
         keys = [order.key(document["_id"]) for document in batch]
         calls = [
@@ -209,7 +206,7 @@ def _parts(keys: list[bytes]) -> Iterator[list[bytes]]:
 
 
 def pipeline_of(args: Document) -> list[Document]:
-    """Return the stages that choose the input."""
+    """Return the pipeline that selects the input documents."""
     spec: list[Document] = [{"$match": args.get("query") or {}}]
     if args.get("sort"):
         spec.append({"$sort": args["sort"]})
@@ -219,7 +216,7 @@ def pipeline_of(args: Document) -> list[Document]:
 
 
 class Target(MergePorts, Protocol):
-    """Where results are written."""
+    """The operations needed to write results to a collection."""
 
     async def out(self, target: Any, batches: AsyncIterator[Batch]) -> None:
         """Replace a collection."""
@@ -228,12 +225,12 @@ class Target(MergePorts, Protocol):
     def matching(
         self, database: str, collection: str, spec: Document, env: Env
     ) -> AsyncIterator[Batch]:
-        """Read what a filter matches of a collection."""
+        """Read the documents of a collection that match a filter."""
         ...
 
 
 async def write_results(job: Job, output: Output, target: Target, env: Env) -> Document:
-    """Write the results; return the command's reply."""
+    """Write the results and return the command's reply."""
     if output.kind == "replace":
         await target.out(OutTarget(output.database, output.collection), job.results())
     else:
@@ -251,13 +248,13 @@ async def write_results(job: Job, output: Output, target: Target, env: Env) -> D
 
 
 async def _joined(job: Job, output: Output, target: Target, env: Env) -> AsyncIterator[Batch]:
-    """Give the results reduced with what the target holds."""
+    """Yield the results, reduced with the target's existing values."""
     async for batch in job.results():
         yield await job.join(batch, await _existing(target, output, batch, env))
 
 
 async def _existing(target: Target, output: Output, batch: Batch, env: Env) -> dict[bytes, Any]:
-    """Return the values that the target holds for the keys of a batch."""
+    """Return the target's existing values for the keys of a batch."""
     spec: Document = {"_id": {"$in": [document["_id"] for document in batch]}}
     found: dict[bytes, Any] = {}
     async for documents in target.matching(output.database, output.collection, spec, env):

@@ -1,12 +1,13 @@
-"""JavaScript of one operation: `$where`, `$function`, `$accumulator`, `mapReduce`.
+"""JavaScript execution for one operation: `$where`, `$function`, `$accumulator` and `mapReduce`.
 
-Scripts run in a process (`psdb_world.ports.ScriptHost`). Whoever evaluates something that may
-call one hands the whole evaluation to `Scripts.run`: it runs on the slot's thread, which blocks
-in the calls while the loop serves others, and `maxTimeMS`, `killOp` and a closed connection end
-the process. An evaluation that stands in the middle of a write cannot leave the loop; its calls
-are answered within `HERE_SECONDS` or fail. (Updates are evaluated before they are written.)
+Scripts run in a separate process (`psdb_world.ports.ScriptHost`). Any evaluation that may call a
+script is passed whole to `Scripts.run`, which executes it on a worker thread so that the event loop
+stays free. `maxTimeMS`, `killOp` and a client disconnect kill the script process.
 
-Invariant: `run` is given work that reads nothing that may change meanwhile (documents do not).
+An evaluation in the middle of a write cannot leave the event loop, so each of its calls must finish
+within `HERE_SECONDS`. Updates avoid this by being evaluated before the write starts.
+
+Invariant: work passed to `run` reads only immutable state, such as stored documents.
 """
 
 from __future__ import annotations
@@ -34,16 +35,15 @@ CALL_SECONDS: Final = 60.0
 """MongoDB's `internalQueryJavaScriptFnTimeoutMillis`."""
 HERE_SECONDS: Final = 1.0
 _KILL_SECONDS: Final = 0.1
-"""Between two attempts at ending a script's process."""
+"""The interval between attempts to kill a script process."""
 HEAP_BYTES: Final = 128 * 1024 * 1024
 
 
 class Scripts:
-    """The script engine of one operation (and of the cursor it leaves).
+    """The script engine of one operation and of the cursor that it opens.
 
     Attributes:
-        used: A script was compiled with it: what was compiled should be evaluated by `run`.
-
+        used: A script has been compiled, so evaluation should go through `run`.
     """
 
     def __init__(self, host: Callable[[], ScriptHost]) -> None:
@@ -54,12 +54,12 @@ class Scripts:
         self.used = False
 
     def compile_where(self, source: str, scope: Document | None) -> Callable[[Document, Env], bool]:
-        """Compile `$where`: an expression, a function's body or a function of `this`."""
+        """Compile `$where`: an expression, a function body, or a function that reads `this`."""
         self.used = True
         bound = None if scope is None else to_script(scope)
 
         def match(document: Document, _env: Env) -> bool:
-            answer: bool = self._ask("where", source, [[to_script(document), []]], bound)[0]
+            answer: bool = self._call("where", source, [[to_script(document), []]], bound)[0]
             return answer
 
         return match
@@ -69,7 +69,7 @@ class Scripts:
         self.used = True
 
         def call(arguments: list[Any]) -> Any:
-            return from_script(self._ask("fn", source, [[None, to_script(arguments)]])[0])
+            return from_script(self._call("fn", source, [[None, to_script(arguments)]])[0])
 
         return call
 
@@ -78,26 +78,23 @@ class Scripts:
     ) -> list[Any]:
         """Call a function once for each list of arguments."""
         bound = None if scope is None else to_script(scope)
-        asked = [[None, to_script(arguments)] for arguments in calls]
-        return [from_script(one) for one in self._ask("fn", source, asked, bound)]
+        invocations = [[None, to_script(arguments)] for arguments in calls]
+        return [from_script(result) for result in self._call("fn", source, invocations, bound)]
 
     def map_many(
         self, source: str, documents: list[Document], scope: Document | None = None
     ) -> list[tuple[Any, Any]]:
-        """Run a map function over documents; return the pairs it emitted."""
+        """Run a map function over documents and return the emitted pairs."""
         bound = None if scope is None else to_script(scope)
-        asked = [[to_script(document), []] for document in documents]
+        invocations = [[to_script(document), []] for document in documents]
         return [
             (from_script(key), from_script(value))
-            for emitted in self._ask("map", source, asked, bound)
+            for emitted in self._call("map", source, invocations, bound)
             for key, value in emitted
         ]
 
     async def run(self, op: Operation, work: Callable[[], T]) -> T:
-        """Run an evaluation on a thread of its own.
-
-        Raises MongoError 50, 11601, 279 as a checkpoint of the operation would.
-        """
+        """Run an evaluation on a worker thread. Raises the errors of `Operation.check`."""
         host = self._open()
         slot = await host.acquire()
         self._slot = slot
@@ -110,25 +107,25 @@ class Scripts:
         finally:
             op.away = False
             if done.done():
-                self._give_back(host, slot, done)
-            else:  # who is cancelled now leaves, and the work is ended all the same
+                self._release(host, slot, done)
+            else:  # stop the work even if this task is cancelled again
                 await asyncio.shield(self._end(host, slot, done))
-            del done  # it keeps its error, whose traceback refers to this frame
+            del done  # avoid a reference cycle through the exception's traceback
 
     async def _end(self, host: ScriptHost, slot: ScriptSlot, done: asyncio.Future[Any]) -> None:
-        """Have work end, and give the slot back."""
+        """Kill the running script and release its slot."""
         ended = asyncio.Event()
         done.add_done_callback(lambda _: ended.set())
-        while not done.done():  # while its process starts there is none to be killed
+        while not done.done():  # repeat: a process that is still starting cannot be killed
             slot.kill()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(_KILL_SECONDS):
                     await ended.wait()
-        self._give_back(host, slot, done)
+        self._release(host, slot, done)
 
-    def _give_back(self, host: ScriptHost, slot: ScriptSlot, done: asyncio.Future[Any]) -> None:
+    def _release(self, host: ScriptHost, slot: ScriptSlot, done: asyncio.Future[Any]) -> None:
         if not done.cancelled():
-            done.exception()  # whoever has left does not ask for it
+            done.exception()  # retrieve it, so that asyncio does not log it
         self._slot = None
         host.release(slot)
 
@@ -138,8 +135,8 @@ class Scripts:
             self._session = self._host.session()
         return self._host
 
-    def _ask(self, kind: str, source: str, calls: list[Any], scope: Any = None) -> list[Any]:
-        """Call the script process; raise 139 for what the script throws."""
+    def _call(self, kind: str, source: str, calls: list[Any], scope: Any = None) -> list[Any]:
+        """Call the script process. Raises JSInterpreterFailure (139) if the script throws."""
         slot, seconds = self._slot, CALL_SECONDS
         if slot is None:
             slot, seconds = self._open().here(), HERE_SECONDS
@@ -162,10 +159,10 @@ class Scripts:
 
 
 def interrupted(reason: str) -> MongoError:
-    """Return MongoError 11601, as MongoDB ends scripts; drivers do not send those again."""
+    """Return Interrupted (11601), which MongoDB uses for scripts and drivers do not retry."""
     return MongoError(Code.INTERRUPTED, f"JavaScript execution interrupted: {reason}")
 
 
 def _code_of(message: str) -> int:
-    """Return the error code of what a script threw."""
+    """Return the error code for a script's exception message."""
     return 17279 if "exceeded depth limit" in message else Code.JS_INTERPRETER_FAILURE

@@ -1,4 +1,4 @@
-"""Temporary storage for stages that hold more than memory allows (`allowDiskUse`)."""
+"""Temporary files for pipeline stages that exceed their memory limit (`allowDiskUse`)."""
 
 from __future__ import annotations
 
@@ -9,12 +9,9 @@ if TYPE_CHECKING:
 
 
 class Spill:
-    """An open file that is written at its end, read anywhere, and closed once.
+    """An append-only temporary file with random reads.
 
-    Args:
-        disk: The port.
-        file: A file of this one's own; a router, which has no dbpath, takes one without a name.
-
+    The object owns `file`. A router has no data directory and passes an anonymous file.
     """
 
     def __init__(self, disk: Disk, file: DiskFile) -> None:
@@ -22,15 +19,14 @@ class Spill:
         self._file = file
 
     async def append(self, data: bytes) -> int:
-        """Add bytes at the end; return their offset."""
+        """Append bytes and return their offset."""
         offset = self._file.size()
         await self._disk.submit("spill", lambda: self._file.write(data))
         return offset
 
     async def read(self, offset: int, size_bytes: int) -> bytes:
-        """Read back what was appended."""
         return await self._disk.submit("spill", lambda: self._file.read_at(offset, size_bytes))
 
     async def close(self) -> None:
-        """Give the space back."""
+        """Close the file, which frees its disk space."""
         self._file.close()

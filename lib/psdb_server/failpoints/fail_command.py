@@ -1,8 +1,8 @@
-"""The fail point `failCommand`: a command fails, is held up, or loses its connection.
+"""The `failCommand` fail point: fail a command, delay it, or close its connection.
 
-It is looked at twice: before a command runs (`blockConnection`, `closeConnection`, `errorCode`,
-in this order), and, where the data hold `writeConcernError`, after it ran. `errorLabels` in its
-data replace the labels the server would have given.
+It is evaluated before the command runs (`blockConnection`, `closeConnection` and `errorCode`, in
+that order) and again afterward (`writeConcernError`). `errorLabels` in its data replaces the labels
+that the server would add.
 """
 
 from __future__ import annotations
@@ -28,14 +28,14 @@ if TYPE_CHECKING:
 _NEVER_FAIL: Final = frozenset({"configureFailPoint"})
 
 
-class ConnectionEnded(Exception):  # noqa: N818 -- no error of ours: a test asked for it
-    """The fail point closed the connection: there is no reply."""
+class ConnectionEnded(Exception):  # noqa: N818 -- control flow, not an error
+    """The fail point closed the connection, so no reply is sent."""
 
 
 async def answer(
     node: Node, connection: Connection, message: Message, body: Document
 ) -> bytes | Stream | None:
-    """Answer a command while fail points are on; see `Node.answer`."""
+    """Run a command while any fail point is enabled."""
     try:
         await before(node, connection, body)
         node.fail_points.on_time_limit(body)
@@ -53,12 +53,11 @@ async def answer(
 
 
 async def before(node: Node, connection: Connection, body: Document) -> None:
-    """Raise what the fail point has for a command that is about to run.
+    """Apply the effects that precede a command.
 
     Raises:
-        MongoError: `errorCode`, with its labels.
-        ConnectionEnded: `closeConnection`.
-
+        MongoError: The configured `errorCode`, with its labels.
+        ConnectionEnded: `closeConnection` is set.
     """
     data = _fire(node, connection, body, ("blockConnection", "closeConnection", "errorCode"))
     if data is None:
@@ -113,14 +112,14 @@ def _with_write_concern_error(
 
 
 def is_sent_again(body: Document) -> bool:
-    """Tell whether a driver sends a command again by itself; of a transaction only its end."""
+    """Return whether drivers retry this command: a retryable write, a commit or an abort."""
     return "txnNumber" in body and ("autocommit" not in body or next(iter(body)) in ENDING)
 
 
 def _fire(
     node: Node, connection: Connection, body: Document, effects: tuple[str, ...]
 ) -> Document | None:
-    """Return the data when the fail point has one of these effects on this command."""
+    """Return the fail point's data if it applies one of `effects` to this command."""
     name = _canonical(next(iter(body), ""))
     target = body.get(next(iter(body), ""))
     if name == "getMore":
@@ -128,18 +127,18 @@ def _fire(
     db = body.get("$db", "admin")
     ns = f"{db}.{target}" if type(target) is str else f"{db}.$cmd"
 
-    def holds(data: Document) -> bool:
+    def matches(data: Document) -> bool:
         return (
             any(data.get(effect) not in (None, False) for effect in effects)
-            and _names(data, name)
+            and _selects(data, name)
             and concerns(data, connection, ns, body.get("client"))
         )
 
-    return node.fail_points.fire("failCommand", holds)
+    return node.fail_points.fire("failCommand", matches)
 
 
-def _names(data: Document, name: str) -> bool:
-    """Tell whether the data name a command, by any of its spellings."""
+def _selects(data: Document, name: str) -> bool:
+    """Return whether the fail point's data selects this command, under any of its aliases."""
     if name in _NEVER_FAIL:
         return False
     if data.get("failAllCommands"):

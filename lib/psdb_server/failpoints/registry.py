@@ -1,8 +1,8 @@
-"""Fail points: faults that a test orders, as mongod's with `enableTestCommands`.
+"""The registry of fail points: named faults that tests enable with `configureFailPoint`.
 
-A fail point is configured by name with a mode and data. `active` is false as long as none is on,
-so that a server without them pays for one attribute. A fail point with conditions in its data is
-evaluated only where they hold: only then `times` and `skip` count.
+Each fail point has a mode and a data document. `FailPoints.active` is false while all are off, so a
+normal request pays for one attribute read. If the data contains conditions, only matching requests
+count toward `times` and `skip`.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ NAMES: Final = (
     "rsSyncApplyStop",
     "stopReplProducer",
 )
-"""Sorted. A name that is not here is refused, so that no test runs without its fault."""
+"""The supported fail points. Other names are rejected, so no test silently misses its fault."""
 ENDS: Final = "ended by a fail point"
-"""In a connection's `state`: it is closed instead of the answer to the command in work."""
+"""A key in `Connection.state`: close the connection instead of replying to the current command."""
 _COUNT_MAX: Final = 2**31 - 1
 
 
@@ -41,7 +41,7 @@ def _always(_data: Document) -> bool:
 
 
 class FailPoint:
-    """One fail point: whether it is on, how often it still fires, how often it fired."""
+    """The state of one fail point: its mode, remaining count and number of activations."""
 
     __slots__ = ("changed", "count", "data", "entered", "mode", "probability")
 
@@ -54,7 +54,7 @@ class FailPoint:
         self.changed = asyncio.Event()
 
     def fire(self, source: Random) -> bool:
-        """Count one evaluation; tell whether the fault happens."""
+        """Count one evaluation and return whether the fault occurs."""
         if self.mode == "off":
             return False
         if self.mode == "skip" and self.count > 0:
@@ -73,12 +73,7 @@ class FailPoint:
 
 
 class FailPoints:
-    """The fail points of one node.
-
-    Attributes:
-        active: Whether any is on.
-
-    """
+    """The fail points of one node. `active` is true while any of them is enabled."""
 
     def __init__(self, random: Random) -> None:
         self.active = False
@@ -86,20 +81,19 @@ class FailPoints:
         self._points = {name: FailPoint() for name in NAMES}
 
     def point(self, name: str) -> FailPoint:
-        """Return a fail point; 266 for an unknown name."""
+        """Return a fail point. Raises FailPointSetFailed (266) for an unknown name."""
         point = self._points.get(name)
         if point is None:
             raise MongoError(Code.FAIL_POINT_SET_FAILED, f"{name} not found")
         return point
 
     def configure(self, name: str, mode: Any, data: Any) -> int:
-        """Set a fail point; return how often it fired before.
+        """Configure a fail point and return how often it has fired so far.
 
         Args:
             name: One of `NAMES`.
             mode: "off", "alwaysOn", `{times: n}`, `{skip: n}` or `{activationProbability: p}`.
-            data: What the fault is and when; depends on the fail point.
-
+            data: The fault's parameters and conditions, specific to the fail point.
         """
         point = self.point(name)
         kind, count, probability = _parse_mode(mode)
@@ -110,34 +104,30 @@ class FailPoints:
         before = point.entered
         point.mode, point.count, point.probability = kind, count, probability
         point.data = data or {}
-        self._look()
+        self._update_active()
         return before
 
-    def _look(self) -> None:
-        """See whether any is on."""
+    def _update_active(self) -> None:
         self.active = any(point.mode != "off" for point in self._points.values())
 
     def fire(self, name: str, condition: Callable[[Document], bool] = _always) -> Document | None:
-        """Return a fail point's data when it happens here and now, None when not."""
+        """Evaluate a fail point. Return its data if it fires, and None otherwise."""
         point = self._points[name]
         if point.mode == "off" or not condition(point.data):
             return None
         if not point.fire(self._random):
             return None
-        self._look()
+        self._update_active()
         return point.data
 
     def on_get_more(self, connection: Connection, ns: str, *, has_time_limit: bool = False) -> None:
-        """Let a getMore fail whose cursor was found (`failGetMoreAfterCursorCheckout`).
+        """Evaluate the fail points of a `getMore` that has checked out its cursor.
 
-        Args:
-            connection: The client's.
-            ns: The cursor's namespace.
-            has_time_limit: Its command has left it a time limit (`maxTimeAlwaysTimeOut`).
+        `has_time_limit` means that the cursor inherited a `maxTimeMS` from its original command.
 
         Raises:
-            MongoError: `errorCode` of the data, or InternalError.
-
+            MongoError: MaxTimeMSExpired (50) for `maxTimeAlwaysTimeOut`. For
+                `failGetMoreAfterCursorCheckout`, the configured `errorCode` or InternalError (1).
         """
         if has_time_limit and self.fire("maxTimeAlwaysTimeOut") is not None:
             raise MongoError(Code.MAX_TIME_MS_EXPIRED, "operation exceeded time limit")
@@ -156,21 +146,21 @@ class FailPoints:
         )
 
     def on_time_limit(self, body: Document) -> None:
-        """Let a command with a time limit have run out of it (`maxTimeAlwaysTimeOut`)."""
+        """Evaluate `maxTimeAlwaysTimeOut`, which fails any command that has a time limit."""
         if body.get("maxTimeMS") and self.fire("maxTimeAlwaysTimeOut") is not None:
             raise MongoError(Code.MAX_TIME_MS_EXPIRED, "operation exceeded time limit")
 
     def on_transactional_write(self, connection: Connection, shown: str) -> None:
-        """Let a retryable write's statement fail (`onPrimaryTransactionalWrite`).
+        """Evaluate `onPrimaryTransactionalWrite` for one statement of a retryable write.
 
-        The connection is lost unless the data say otherwise; the write itself happens, unless
-        the data hold `failBeforeCommitExceptionCode`.
+        The connection is closed unless the data disables `closeConnection`. The write takes effect
+        unless the data contains `failBeforeCommitExceptionCode`.
         """
         data = self.fire("onPrimaryTransactionalWrite")
         if data is None:
             return
         if data.get("closeConnection", True):
-            connection.state[ENDS] = True  # the command's other statements run all the same
+            connection.state[ENDS] = True  # the remaining statements still run
         code = data.get("failBeforeCommitExceptionCode")
         if code is not None:
             raise MongoError(
@@ -180,14 +170,9 @@ class FailPoints:
 
 
 def concerns(data: Document, connection: Connection, ns: str, greeting: Any = None) -> bool:
-    """Tell whether a client and a namespace are among those that the data name.
+    """Return whether a connection and namespace match the conditions in a fail point's data.
 
-    Args:
-        data: Of the fail point.
-        connection: The client's.
-        ns: What its command is about.
-        greeting: How a client describes itself in the very command, a hello.
-
+    `greeting` is the client metadata in the current command, if that is the first `hello`.
     """
     if connection.kind is PeerKind.SERVER and not data.get("failInternalCommands"):
         return False
@@ -203,7 +188,7 @@ def concerns(data: Document, connection: Connection, ns: str, greeting: Any = No
 
 
 def _parse_mode(mode: Any) -> tuple[str, int, float]:
-    """Return mode, count and probability."""
+    """Return the mode, count and probability."""
     if mode is None:
         raise MongoError(
             Code.ILLEGAL_OPERATION, "When setting a failpoint, you must supply a 'mode'"

@@ -1,10 +1,11 @@
-"""Cursors: results that are fetched in batches.
+"""Server-side cursors and their registry.
 
-A cursor's `source` yields raw documents in batches; it is made by a find or an aggregate and
-survives concurrent writes by itself. The registry knows who may use a cursor, when it times
-out, and kills it with its session. A cursor is in use by at most one getMore at a time (143).
-While it is in use its source belongs to that getMore: whoever kills the cursor kills the getMore,
-which closes the source when it ends.
+A cursor's `source` yields batches of raw BSON documents and is itself responsible for tolerating
+concurrent writes. The registry checks ownership, expires idle cursors, and kills a cursor with its
+session.
+
+At most one `getMore` uses a cursor at a time, and it owns the source while it runs. Killing a
+cursor that is in use therefore kills the `getMore`, which closes the source as it ends.
 """
 
 from __future__ import annotations
@@ -22,31 +23,31 @@ from psdb_world.ports import Clock, Random
 
 
 class Source(Protocol):
-    """Where a cursor's documents come from."""
+    """The producer of a cursor's documents."""
 
     async def fetch(self, op: Operation, count: int) -> list[bytes]:
-        """Return up to `count` raw documents (0: no limit).
+        """Return up to `count` raw documents, where 0 means no limit.
 
-        Fewer come at the end, and when they are more bytes than a reply takes. The empty list
-        means that there is no more, now or (tailable) for the moment.
+        The batch is shorter at the end of the results or when it exceeds the reply size limit. An
+        empty list means the end, or for a tailable cursor that no document is available yet.
         """
         ...
 
     @property
     def exhausted(self) -> bool:
-        """True when no further document will come."""
+        """Whether the source will never return another document."""
         ...
 
     async def close(self) -> None:
-        """Give up what the source holds."""
+        """Release the source's resources."""
         ...
 
 
 class AwaitSource(Source, Protocol):
-    """A source to which more may come: its cursor can wait for that."""
+    """The source of an `awaitData` cursor, which can wait for new documents."""
 
     async def wait(self, op: Operation, milliseconds: int) -> bool:
-        """Return True when more may have come, False after the time or at the end."""
+        """Return True if new documents may be available, or False on timeout or at the end."""
         ...
 
 
@@ -61,11 +62,9 @@ class BatchSource:
 
     @property
     def exhausted(self) -> bool:
-        """True when the iterator has ended and nothing is held back."""
         return self._ended and not self._rest
 
     async def fetch(self, op: Operation, count: int) -> list[bytes]:
-        """Return up to `count` documents, fewer when they are many bytes."""
         rest = self._rest
         while (
             not self._ended
@@ -88,7 +87,6 @@ class BatchSource:
         return rest[:count]
 
     async def close(self) -> None:
-        """Close the iterator."""
         self._ended = True
         self._rest = []
         closer = getattr(self._batches, "aclose", None)
@@ -97,31 +95,30 @@ class BatchSource:
 
 
 class EndedSource:
-    """What a cursor has that gives nothing more."""
+    """An empty source, which replaces that of an invalidated cursor."""
 
     exhausted = True
 
     async def fetch(self, op: Operation, count: int) -> list[bytes]:  # noqa: ARG002
-        """Return nothing."""
         return []
 
     async def close(self) -> None:
-        """Nothing is held."""
+        """There is nothing to release."""
 
 
 class Cursor:
     """An open cursor.
 
     Attributes:
-        seconds_left: What its command's `maxTimeMS` leaves for all its getMores together.
-        committed: Its command reads nothing but what is committed.
-        snapshot: What its command reads instead of the latest state; see `Operation`.
-        txn_number: Of the transaction that it was opened in, None outside of one.
-        user: The getMore that uses it now.
-        failure: What the next getMore is told: the collection is no longer there.
-        interrupt: Ends what the getMore that uses it waits for, where killing that is not enough.
-        outlives: It goes on when its collection is dropped, and tells of that.
-
+        seconds_left: The remainder of the original `maxTimeMS`, shared by all `getMore` calls.
+        committed: The original command reads only committed data.
+        snapshot: The snapshot that the original command reads; see `Operation`.
+        txn_number: The transaction in which the cursor was opened, or None.
+        user: The `getMore` that has the cursor checked out.
+        failure: The error for the next `getMore`, set when the collection is dropped or renamed.
+        interrupt: Wakes a `getMore` whose wait does not end when its operation is killed.
+        outlives: The cursor survives a drop of its collection and reports it, as a change stream
+            does.
     """
 
     __slots__ = (
@@ -171,11 +168,10 @@ class Cursor:
 
     @property
     def in_use(self) -> bool:
-        """Whether a getMore fetches from it now."""
         return self.user is not None
 
     async def batch(self, op: Operation, count: int) -> list[bytes]:
-        """Fetch the next batch: up to `count` documents (0: by size alone), at most 16 MiB."""
+        """Fetch the next batch: at most `count` documents (0 for no limit) and 16 MiB."""
         documents = self.pending
         self.pending = []
         if not count or len(documents) < count:
@@ -193,7 +189,7 @@ class Cursor:
         return documents[:taken]
 
     async def close(self) -> None:
-        """Give up what it holds."""
+        """Release the snapshot and close the source."""
         snapshot, self.snapshot = self.snapshot, None
         if snapshot is not None:
             snapshot.let_go()
@@ -201,12 +197,11 @@ class Cursor:
 
     @property
     def exhausted(self) -> bool:
-        """True when nothing is left to return."""
         return not self.pending and self.source.exhausted
 
 
 def batch_size_of(cursor: Document, default: int = FIRST_BATCH_COUNT) -> int:
-    """Return the checked `batchSize` of a command's `cursor` option."""
+    """Return the validated `batchSize` of a command's `cursor` option."""
     for name in cursor:
         if name != "batchSize":
             raise MongoError(40415, f"BSON field 'cursor.{name}' is an unknown field.")
@@ -235,7 +230,7 @@ def _fitting(documents: list[bytes], count: int) -> int:
 
 
 def _check_transaction(cursor: Cursor, txn_number: int | None) -> None:
-    """Raise where a cursor is used outside of its transaction, or within another one."""
+    """Raise unless the cursor is used in the same transaction in which it was opened, if any."""
     opened_in = cursor.txn_number
     if opened_in == txn_number:
         return
@@ -259,7 +254,7 @@ def _check_transaction(cursor: Cursor, txn_number: int | None) -> None:
 
 
 class Cursors:
-    """The open cursors of a node."""
+    """The registry of a node's open cursors."""
 
     def __init__(self, clock: Clock, random: Random) -> None:
         self._clock = clock
@@ -269,7 +264,7 @@ class Cursors:
         self.timed_out = 0
 
     def register(self, ns: str, source: Source, lsid: SessionId | None) -> Cursor:
-        """Open a cursor under a fresh id."""
+        """Open a cursor with an unused random id."""
         cursor_id = self._random.cursor_id()
         while cursor_id in self.open:
             cursor_id = self._random.cursor_id()
@@ -288,12 +283,12 @@ class Cursors:
         op: Operation,
         txn_number: int | None = None,
     ) -> Cursor:
-        """Take a cursor for the getMore `op`; `checkin` or `end` gives it back.
+        """Check out a cursor for the `getMore` operation `op`. `checkin` or `end` releases it.
 
         Raises:
-            MongoError: 43 not found, 13 another namespace or session, 143 in use, 175 when its
-                collection was dropped or renamed.
-
+            MongoError: CursorNotFound (43), Unauthorized (13) for another namespace, 50738 for
+                another session, CursorInUse, or QueryPlanKilled (175) if the collection was dropped
+                or renamed.
         """
         cursor = self.open.get(cursor_id)
         if cursor is None:
@@ -321,18 +316,18 @@ class Cursors:
         return cursor
 
     def checkin(self, cursor: Cursor) -> None:
-        """Give a cursor back after a getMore that others may follow."""
+        """Release a cursor that remains open."""
         cursor.user = None
         cursor.last_use = self._clock.monotonic()
 
     async def end(self, cursor: Cursor) -> None:
-        """Give a cursor back that is at its end, or whose getMore failed, and close it."""
+        """Release and close a cursor that is exhausted or whose `getMore` failed."""
         cursor.user = None
         self.open.pop(cursor.id, None)
         await cursor.close()
 
     async def kill(self, cursor_id: int) -> bool:
-        """Close a cursor; False when there is none. A getMore that uses it ends with 237."""
+        """Kill a cursor and return whether it existed. Its `getMore` gets CursorKilled (237)."""
         cursor = self.open.pop(cursor_id, None)
         if cursor is None:
             return False
@@ -351,16 +346,16 @@ class Cursors:
                 await self.kill(cursor.id)
 
     async def fail(self, ns: str, error: MongoError) -> None:
-        """Let the cursors of a namespace give nothing more, only this error.
+        """Invalidate the cursors of a namespace.
 
-        Who uses one learns at the next getMore why it has ended, as from MongoDB.
+        As in MongoDB, they stay registered so that the next `getMore` receives `error`.
         """
         for cursor in list(self.open.values()):
             if cursor.ns != ns or cursor.failure is not None or cursor.outlives:
                 continue
             cursor.failure = error
             if cursor.user is None:
-                # It may stay open for long, and must not keep what the collection held.
+                # The cursor may stay registered for long, so release the collection's data now.
                 cursor.pending = []
                 await cursor.close()
                 cursor.source = EndedSource()
@@ -368,9 +363,9 @@ class Cursors:
                 cursor.user.kill(error)
 
     async def expire(self, idle_seconds: float = CURSOR_IDLE_SECONDS_MAX) -> None:
-        """Close cursors without a session that nobody used for so long.
+        """Close idle cursors that have no session.
 
-        The others live as long as their session, whatever `noCursorTimeout` says.
+        A cursor with a session lives as long as the session, regardless of `noCursorTimeout`.
         """
         horizon = self._clock.monotonic() - idle_seconds
         for cursor in list(self.open.values()):

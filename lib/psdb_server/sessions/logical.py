@@ -1,7 +1,6 @@
-"""Logical sessions: which are known, when they were used last, when they end.
+"""The registry of active logical sessions and their last use.
 
-Retryable-write histories are the storage engine's (they are part of the log); this registry
-only knows that a session lives.
+The history of retryable writes is not kept here: it is part of the storage engine's log.
 """
 
 from __future__ import annotations
@@ -13,15 +12,13 @@ from psdb_world.ports import Clock
 
 
 class LogicalSessions:
-    """The sessions in use."""
-
     def __init__(self, clock: Clock, most: int = SESSIONS_MAX) -> None:
         self._clock = clock
         self._most = most
         self.last_use: dict[SessionId, float] = {}
 
     def touch(self, lsid: SessionId) -> None:
-        """Note a use of the session; 261 when too many live."""
+        """Record a use of the session. Raises TooManyLogicalSessions (261) at the session limit."""
         if lsid not in self.last_use and len(self.last_use) >= self._most:
             raise MongoError(
                 Code.TOO_MANY_LOGICAL_SESSIONS,
@@ -31,7 +28,7 @@ class LogicalSessions:
         self.last_use[lsid] = self._clock.monotonic()
 
     def renew(self, lsid: SessionId | None) -> bool:
-        """Note a use of a session, if there is one; False for one that has to be admitted first."""
+        """Record a use of a registered session. Return False if `touch` must register it first."""
         if lsid is not None:
             if lsid not in self.last_use:
                 return False
@@ -39,11 +36,10 @@ class LogicalSessions:
         return True
 
     def note(self, lsid: SessionId) -> None:
-        """Note a use that another node of this process has admitted."""
+        """Record a use of a session that another node in this process has already admitted."""
         self.last_use[lsid] = self._clock.monotonic()
 
     def end(self, lsid: SessionId) -> None:
-        """Forget a session."""
         self.last_use.pop(lsid, None)
 
     def expired(self) -> list[SessionId]:

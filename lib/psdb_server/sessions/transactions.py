@@ -1,8 +1,8 @@
-"""What a command says of the transaction that it is part of, as every role checks it.
+"""Validation of the transaction arguments of a command, shared by routers and members.
 
-A statement of a transaction has `lsid`, `txnNumber` and `autocommit: false`; the first one has
-`startTransaction: true` as well. What fails here has not reached the transaction, and leaves it
-as it was (drivers' "Transactions" specification).
+Each statement of a transaction has `lsid`, `txnNumber` and `autocommit: false`, and the first also
+has `startTransaction: true`. A command rejected here never reaches the transaction and does not
+abort it (the drivers' "Transactions" specification).
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ ENDING: Final = frozenset(
         "coordinateCommitTransaction",
     }
 )
-"""The commands that end a transaction, those between servers among them."""
+"""The commands that end a transaction, including the internal ones."""
 ALLOWED: Final = ENDING | {
     "_shardsvrFindForWrite",
     "aggregate",
@@ -40,7 +40,7 @@ ALLOWED: Final = ENDING | {
     "killCursors",
     "update",
 }
-"""The commands that may be part of one."""
+"""The commands that may run in a transaction."""
 _WITHOUT_SESSION: Final = frozenset(
     {
         "buildInfo",
@@ -61,11 +61,11 @@ _LEVELS: Final = (None, "local", "majority", "snapshot")
 
 
 def check_statement(generic: Generic, name: str, body: Document) -> None:
-    """Check the arguments that make a command part of a transaction, and whether it may be.
+    """Validate a command's transaction arguments, and check that it may run in a transaction.
 
     Raises:
-        MongoError: 72 for arguments that do not go together, 263 for what has no place in one.
-
+        MongoError: InvalidOptions (72) for inconsistent arguments, or
+            OperationNotSupportedInTransaction (263).
     """
     if generic.txn_number is None and generic.autocommit is not None:
         raise _invalid("'autocommit' field requires a transaction number to also be specified")
@@ -73,7 +73,7 @@ def check_statement(generic: Generic, name: str, body: Document) -> None:
         raise _invalid("'startTransaction' field requires 'autocommit' field to also be specified")
     if name not in ALLOWED:
         raise not_supported(_refusal(name))
-    _check_place(name, body)
+    _check_namespace(name, body)
     if generic.start_transaction and name in _NOT_FIRST:
         raise not_supported(_NOT_FIRST[name])
     if generic.read_concern:
@@ -93,7 +93,7 @@ def _invalid(message: str) -> MongoError:
 
 
 def not_supported(message: str) -> MongoError:
-    """Return the error for what a transaction may not do."""
+    """Return an OperationNotSupportedInTransaction (263) error."""
     return MongoError(Code.OPERATION_NOT_SUPPORTED_IN_TRANSACTION, message)
 
 
@@ -109,8 +109,8 @@ def _refusal(name: str) -> str:
     return refusal
 
 
-def _check_place(name: str, body: Document) -> None:
-    """Refuse the databases and collections that are the server's own."""
+def _check_namespace(name: str, body: Document) -> None:
+    """Reject access to internal databases and system collections."""
     db, target = body.get("$db"), next(iter(body.values()))
     if db == "config":
         raise not_supported("Cannot run command against the config database in a transaction.")
