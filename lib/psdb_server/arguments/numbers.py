@@ -87,7 +87,7 @@ def whole(value: Any, path: str) -> int:
 
 
 def exact(value: Any, path: str) -> int:
-    """Accept an integral number that fits 64 bits. Raises FailedToParse (9) or TypeMismatch (14).
+    """Accept an integral 64-bit number. Raises FailedToParse (9) or TypeMismatch (14)."""
     """
     if not is_number(value):
         raise _not_a_number(value, path)

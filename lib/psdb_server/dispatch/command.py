@@ -1,8 +1,9 @@
-"""What a command is: a row of a table with declared properties.
+"""Core types of command dispatch: `Command` table entries, `Request` and `Reply`.
 
-The dispatcher, the router and `listCommands` read these properties and never a name.
-A handler takes a `Request` and returns a `Reply`: a document, or a `RawReply` whose elements
-are BSON already. The node adds `ok`, `$clusterTime` and `operationTime`.
+A command is an entry in a table with declared properties. The dispatcher, the router and
+`listCommands` act on these properties, never on the command's name. A handler receives a `Request`
+and returns a document, or a `RawReply` of encoded BSON elements. The dispatcher adds `ok`,
+`$clusterTime` and `operationTime`.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ T = TypeVar("T")
 
 @dataclass(slots=True)
 class RawReply:
-    """A reply whose body is given as encoded BSON elements, without `ok` if not said otherwise."""
+    """A reply given as encoded BSON elements. `ok` is appended unless `has_ok` is set."""
 
     elements: bytes
     has_ok: bool = False
@@ -47,7 +48,7 @@ class RawReply:
 
 @dataclass(slots=True)
 class StreamReply:
-    """Replies of one exhaust command, each a document (streaming `hello`)."""
+    """The stream of reply documents of an exhaust command (streaming `hello`)."""
 
     documents: AsyncIterator[Document]
 
@@ -56,11 +57,13 @@ Reply: TypeAlias = Document | RawReply | StreamReply
 
 
 class Request(Struct, typing.Generic[NodeT_co]):
-    """One command on its way: parsed fields, generic arguments, the operation that runs it.
+    """A parsed command and the operation that executes it.
 
-    `args` holds the command's checked fields; `target` is the value of the first field
-    (the collection's name for most commands); `sequences` are the raw documents of kind-1
-    sections by name: those of an `insert`, and those that `bson_codec.decode_at_once` has decoded.
+    Attributes:
+        target: The value of the first field, which for most commands is the collection name.
+        args: The validated command fields.
+        sequences: The raw documents of OP_MSG document sequences, by name. Kept only for `insert`
+            and for sequences that were decoded as one batch.
     """
 
     node: NodeT_co
@@ -91,7 +94,7 @@ class Request(Struct, typing.Generic[NodeT_co]):
 
     @property
     def log(self) -> Logger:
-        """The log of commands; lines tell the connection that sent this one."""
+        """The command logger, bound to this request's connection."""
         return self.node.log.bind(ctx=self.connection.context)
 
 
@@ -100,30 +103,29 @@ Handler: TypeAlias = Callable[[Any], Coroutine[Any, Any, Any]]
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """A row of the command table.
+    """An entry of the command table.
 
     Attributes:
-        name: As clients send it.
-        run: The handler; None for a command that MongoDB has and PSDB has not yet.
-        fields: Fields beside the generic arguments, in the manual's order. For a command in
+        run: The handler, or None for a MongoDB command that PSDB does not implement.
+        fields: The fields other than the generic arguments, in the manual's order. For a command in
             `ARGUMENTS`, this, `target` and `strict` come from there.
-        target: Kind of the first field: `string` for a collection name, else a row of `CHECKS`.
-        admin_only: Runs on the admin database only (13 Unauthorized elsewhere).
-        writes: Needs the primary and changes data.
-        read_concern: Takes a read concern other than local.
-        write_concern: Takes a write concern.
+        target: The kind of the first field, a key of `CHECKS`.
+        admin_only: Raises Unauthorized (13) on any database other than `admin`.
+        writes: Changes data and requires the primary.
+        read_concern: Supports read concern levels other than `local`.
+        write_concern: Supports a write concern.
         api_v1: Belongs to Stable API version 1.
-        secondary_ok: May run on a secondary without the client asking for it.
-        retryable: Takes a transaction number outside a transaction.
-        strict: Unknown fields are refused (MongoDB's IDL commands); a few are lenient there.
-        test_only: There only with `enableTestCommands`.
-        quiet: Not shown in the slow-query log.
-        forwarded: A router sends it on: its fields are checked where it goes.
-        passes_lock: `fsync` with lock does not hold it back: `writes` is for its answer's sake,
-            which waits for the log; it only reads, or enters the gate itself before it writes.
-        help: One line for `listCommands`.
-        rule: The privileges that it requires; by default its row in `psdb_server.auth.rule_table`.
-
+        secondary_ok: May run on a secondary regardless of the read preference.
+        retryable: Accepts `txnNumber` outside a transaction.
+        strict: Rejects unknown fields, as most MongoDB commands do.
+        test_only: Exists only with `enableTestCommands`.
+        quiet: Is omitted from the slow-query log.
+        forwarded: A router forwards it, and the receiving shard validates its fields.
+        passes_lock: Is not blocked by the `fsync` lock. Such a command sets `writes` only so that
+            its reply waits for the log: it either just reads, or checks the lock itself before
+            writing.
+        help: A one-line description for `listCommands`.
+        rule: The required privileges. Defaults to the entry in `psdb_server.auth.rule_table`.
     """
 
     name: str
@@ -161,7 +163,8 @@ CommandTable: TypeAlias = dict[str, Command]
 
 
 def make_table(*groups: tuple[Command, ...]) -> CommandTable:
-    """Merge groups of commands into one table sorted by name; a later group overrides."""
+    """Merge groups of commands into one table sorted by name. Later groups override earlier ones.
+    """
     merged = {command.name: command for group in groups for command in group}
     return {name: merged[name] for name in sorted(merged)}
 
@@ -184,11 +187,11 @@ ALIASES: Final[dict[str, str]] = {
     "removeshard": "removeShard",
     "shardcollection": "shardCollection",
 }
-"""Other spellings that drivers and shells send."""
+"""Alternative command names that drivers and shells send."""
 
 
 def in_own_spelling(name: str, body: Document) -> Document:
-    """Return a command's body with its name as the table spells it."""
+    """Return the command body with an alias replaced by the canonical command name."""
     own = ALIASES.get(name, name)
     if own == name:
         return body

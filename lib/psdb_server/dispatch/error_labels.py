@@ -1,7 +1,7 @@
-"""Error labels: what a driver may do about an error.
+"""Error labels, which tell a driver whether it may retry a write, transaction or change stream.
 
-A driver sends a retryable write again only after it lost the connection, or when the error says so
-by its label; the server adds the label, a router included (drivers' "Retryable Writes").
+A driver retries a write only after a network error or an error with the `RetryableWriteError`
+label. Both members and routers must add it (the drivers' "Retryable Writes" specification).
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ RETRYABLE_CODES: Final = frozenset(
         int(Code.SOCKET_EXCEPTION),
     }
 )
-"""After these a write may have been carried out or not, and sending it again is safe and useful."""
+"""Errors after which the outcome of a write is unknown and a retry is safe and may succeed."""
 STATE_CHANGE_CODES: Final = frozenset(
     {
         int(Code.INTERRUPTED_AT_SHUTDOWN),
@@ -41,12 +41,12 @@ STATE_CHANGE_CODES: Final = frozenset(
         int(Code.SHUTDOWN_IN_PROGRESS),
     }
 )
-"""With these goes the `topologyVersion`: a client learns whether it knows of the change already."""
+"""Errors that include `topologyVersion`, so that a driver can recognize a stale error."""
 ORDERED_CHANGE_CODES: Final = STATE_CHANGE_CODES - {
     int(Code.INTERRUPTED_AT_SHUTDOWN),
     int(Code.SHUTDOWN_IN_PROGRESS),
 }
-"""Those with which it goes when `failCommand` has made the error."""
+"""The subset that includes `topologyVersion` when `failCommand` injected the error."""
 
 
 TRANSIENT_TRANSACTION_ERROR: Final = "TransientTransactionError"
@@ -65,7 +65,7 @@ _TRANSIENT_CODES: Final = frozenset(
 
 
 def is_transient(code: int) -> bool:
-    """Tell whether a transaction that failed by an error may do well when it is run again."""
+    """Return whether a transaction that failed with this code may succeed if it is rerun."""
     return code in _TRANSIENT_CODES or code in RETRYABLE_CODES
 
 
@@ -87,7 +87,7 @@ _RESUMABLE_CODES: Final = RETRYABLE_CODES | {
 
 
 def with_stream_label(error: MongoError) -> MongoError:
-    """Return an error of a change stream with the label that tells whether it may be resumed."""
+    """Label a change stream's error as resumable or non-resumable, if its code is either."""
     if error.code in _LOST_CODES:
         label = _LOST_CHANGE_STREAM
     elif error.code in _RESUMABLE_CODES:
@@ -108,7 +108,7 @@ def _is_change_stream(body: Document) -> bool:
 
 
 def _label(code: int, body: Document) -> str | None:
-    """Return the label that an error of a command gets."""
+    """Return the write or transaction label for an error code, or None."""
     if "txnNumber" not in body:
         return None
     if "autocommit" not in body:
@@ -119,16 +119,16 @@ def _label(code: int, body: Document) -> str | None:
 
 
 def labelled(error: Exception, body: Document) -> Exception:
-    """Return an error with the label that tells a driver what it may do; most are as they are.
+    """Return the error with the label that applies to this command, if any.
 
-    The error given is left alone: several requests may have failed by the same one.
+    The argument is never modified, because several requests may fail with the same error object.
     """
     if not isinstance(error, MongoError):
         return error
     if "aggregate" in body and _is_change_stream(body):
         return with_stream_label(error)
     if error.code == Code.NO_SUCH_TRANSACTION and "writeConcernError" in error.extra:
-        return error  # another primary may have committed it: it must not be run again
+        return error  # another primary may have committed it, so a rerun is unsafe
     label = _label(error.code, body)
     return error if label is None or label in error.labels else _with_label(error, label)
 

@@ -1,7 +1,7 @@
-"""Exhaust cursors: one getMore whose answers follow each other until the cursor is at its end.
+"""Exhaust cursors: a single `getMore` that streams all remaining batches.
 
-A client that sets exhaustAllowed takes all further batches without asking for each (drivers'
-OP_MSG specification). The batches come of ordinary getMores, made here on its behalf.
+A client that sets the exhaustAllowed flag receives further batches without requesting them (the
+drivers' OP_MSG specification). The server produces each batch by running an ordinary `getMore`.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _UINT32: Final = struct.Struct("<I")
 
 
 def single(message: Message) -> Message:
-    """Return a message that asks for one answer only."""
+    """Return a copy of the message without the exhaustAllowed flag."""
     flags = message.flags & ~EXHAUST_ALLOWED
     raw = message.raw
     raw = raw[:_FLAGS_AT] + _UINT32.pack(flags) + raw[_FLAGS_AT + 4 :]
@@ -33,13 +33,12 @@ async def batches(
     next_batch: Callable[[], Awaitable[bytes]],
     give_up: Callable[[int], Awaitable[None]],
 ) -> AsyncIterator[bytes]:
-    """Yield replies until the cursor is at its end; all but the last say that more comes.
+    """Yield replies until the cursor is exhausted, setting moreToCome on all but the last.
 
     Args:
-        connection: The client; when it goes away the cursor is closed.
-        next_batch: Answers one getMore.
-        give_up: Closes a cursor by its id.
-
+        connection: The client's connection. The cursor is closed if the client disconnects.
+        next_batch: Runs one `getMore` and returns its reply.
+        close_cursor: Closes a cursor, given its id.
     """
     open_id = 0
     try:

@@ -33,7 +33,7 @@ def nested_request(outer: RequestT, db: str, body: Document) -> RequestT:
 
 
 def explained_request(request: RequestT) -> RequestT:
-    """Parse the command that `explain` is about."""
+    """Parse the command wrapped by `explain`."""
     body = request.target
     if body.get("$db", request.db) != request.db:
         raise MongoError(Code.INVALID_NAMESPACE, "Mismatched $db in explain command.")

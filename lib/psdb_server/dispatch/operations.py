@@ -1,9 +1,9 @@
-"""Operations: what runs now, for how long, and how it is stopped.
+"""Running operations: their registry, time limits, interruption and cooperative yielding.
 
-Every command runs as an `Operation`. Long work calls `checkpoint(n)` after n documents; there
-the loop gets a turn, and `maxTimeMS`, `killOp` and a closed connection take effect. The count
-that triggers a turn is `limits.YIELD_DOCUMENTS`, never elapsed time: in virtual time work
-costs nothing.
+Every command runs as an `Operation`. Long-running work calls `checkpoint(n)` after processing n
+documents. The checkpoint yields to the event loop and applies `maxTimeMS`, `killOp` and client
+disconnects. It yields every `limits.YIELD_DOCUMENTS` documents, never after elapsed time, because
+CPU work takes no time in the simulator.
 """
 
 from __future__ import annotations
@@ -26,10 +26,10 @@ from psdb_server.diagnostics.counters import Counters
 
 
 class Execution(Protocol):
-    """What an operation knows of a plan that it runs."""
+    """The execution statistics of a query plan."""
 
     def examined(self) -> tuple[int, int]:
-        """Return how many keys and documents were looked at so far."""
+        """Return the numbers of keys and documents examined so far."""
         ...
 
 
@@ -56,7 +56,7 @@ _CHECK_SECONDS: Final = 0.1
 
 @dataclass(slots=True)
 class Statement:
-    """What one statement of a profiled update or delete did; times in microseconds."""
+    """The profile of one statement of an `update` or `delete` command."""
 
     command: Document
     result: Document
@@ -78,17 +78,19 @@ INTERRUPTION_CODES: Final = frozenset(
         int(Code.WRITE_CONFLICT),
     }
 )
-"""What `check` raises, and what ends a transaction for the sake of others: a command of several
-statements ends with it, it is not one statement's."""
+"""Errors that fail a whole multi-statement command instead of becoming one statement's error.
+
+They are raised by `Operation.check`, or abort a transaction in favor of another.
+"""
 STEPS_MAX: Final = 2_000_000
-"""Steps of loops inside expressions between two turns of the event loop: about two seconds."""
+"""The limit on loop steps in expressions between two yields. It takes about two seconds."""
 
 
 _NO_COMMAND: Final[Document] = {}
 
 
 def _hear(done: asyncio.Future[Any]) -> None:
-    """Take in the end of what nobody waits for any more: else its error is reported as lost."""
+    """Retrieve the exception of an abandoned future, so that asyncio does not log it."""
     if not done.cancelled():
         done.exception()
 
@@ -96,34 +98,34 @@ def _hear(done: asyncio.Future[Any]) -> None:
 class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
     """One running command.
 
-    The type parameters name classes of higher layers; each role defines an alias that fills them.
+    The type parameters are classes of higher layers. Each server role defines an alias for them.
 
     Attributes:
-        opid: Number shown by `currentOp` and taken by `killOp`.
-        grants: What it may open on behalf of its user; None if it is not restricted.
-        away: What it evaluates now is evaluated on another thread than the event loop's.
-        deadline: Monotonic seconds after which `check` raises 50, None without limit.
-        progress: `{msg, done, total}` of an index build or the like, for `currentOp`.
-        waiting: It waits for a lock.
-        execution: The plan it runs, or ran last.
-        by_id: It looked one document up by `_id`, without a plan.
-        counted: It told the number of all documents, without a plan.
-        returned: Documents in its reply, None for a command that returns none.
-        origin: The command that opened the cursor of a getMore.
-        committed: It reads nothing but what is committed.
-        snapshot: What it reads instead of the latest state: a transaction's, or one of the past.
-        transaction: On a router: the one that it is a part of.
-        forwarded: A shard runs it, as a whole; the router waits.
-        profiled: Its statements are to be noted.
-        statements: What they did.
-        report: Returns more fields of its row of `currentOp`, or others in their place.
-        on_kill: Called when it is killed, for what waits and looks at nothing meanwhile.
-        moment: What `$$NOW` and `$$CLUSTER_TIME` are throughout the command, once it was asked; a
-            router tells the shards that it sends parts to.
-
+        opid: The id that `currentOp` reports and `killOp` accepts.
+        grants: The access granted to its user, or None if it is unrestricted.
+        off_loop: It is currently evaluating on a thread other than the event loop's.
+        deadline: The monotonic time at which `maxTimeMS` expires, or None.
+        progress: `{msg, done, total}` of a long task such as an index build, for `currentOp`.
+        waiting: It is waiting for a lock.
+        execution: Its current or most recent query plan.
+        by_id: It looked up one document by `_id`, without a plan.
+        counted: It returned the collection's document count, without a plan.
+        returned: The number of documents in its reply, or None if the command returns none.
+        origin: For a `getMore`, the command that opened the cursor.
+        committed: It reads only committed data.
+        snapshot: The transaction or historical snapshot that it reads, or None for the latest
+            state.
+        transaction: On a router, the enclosing transaction.
+        forwarded: A router has forwarded the whole command to a shard.
+        profiled: Its statements are recorded for the profiler.
+        statements: The recorded statements.
+        report: Returns fields that extend or override its `currentOp` entry.
+        on_kill: Called when it is killed, to wake a wait that does not call `check`.
+        moment: The values of `$$NOW` and `$$CLUSTER_TIME`, fixed on first use. A router passes them
+            to the shards.
     """
 
-    # What most operations never set stands here: one is made for every command.
+    # Class-level defaults make construction cheap, and every command constructs an operation.
     ns: str
     lsid: SessionId | None = None
     grants: Grants | None = None
@@ -164,12 +166,12 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         self.started = clock.monotonic()
 
     def limit(self, max_time_ms: int) -> None:
-        """Set the deadline of `maxTimeMS`, counted from the operation's start; 0 is none."""
+        """Set the deadline to `max_time_ms` after the start. 0 means no limit."""
         if max_time_ms:
             self.deadline = self.started + max_time_ms / 1000
 
     def kill(self, error: MongoError | None = None) -> None:
-        """Make the next `check` raise 11601, or another error."""
+        """Make the next `check` raise `error`, by default Interrupted (11601)."""
         if self._killed is None:
             self._killed = error or MongoError(Code.INTERRUPTED, "operation was interrupted")
             if self.on_kill is not None:
@@ -177,11 +179,11 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
 
     @property
     def killed(self) -> MongoError | None:
-        """What it was killed with."""
+        """The error with which it was killed, or None."""
         return self._killed
 
     def check(self) -> None:
-        """Raise when the operation was killed, ran out of time, or lost its client."""
+        """Raise if the operation was killed, exceeded its deadline, or lost its client."""
         if self._killed is not None:
             raise self._killed.copy()
         if self.deadline is not None and self._clock.monotonic() >= self.deadline:
@@ -190,9 +192,10 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
             raise MongoError(Code.CLIENT_DISCONNECT, "operation was interrupted")
 
     def spend(self, steps: int) -> None:
-        """Count steps of loops inside one evaluation; see `psdb_query.steps`.
+        """Account for loop steps within one expression evaluation; see `psdb_query.steps`.
 
-        Raises what `check` does, and 11601 when the event loop stood still for too many.
+        Raises the errors of `check`, and Interrupted (11601) if the event loop is blocked for more
+        than `STEPS_MAX` steps.
         """
         self.check()
         self._steps += steps
@@ -204,7 +207,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
             )
 
     async def checkpoint(self, documents: int) -> None:
-        """Count `documents` of work; give the loop a turn when enough were done."""
+        """Account for processed documents, and periodically yield and check for interruption."""
         self._countdown -= documents
         if self._countdown <= 0:
             self._countdown = YIELD_DOCUMENTS
@@ -214,16 +217,13 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
             self.check()
 
     async def watch(self, done: asyncio.Future[T]) -> T:
-        """Wait for what happens elsewhere, looking at the limits now and then.
-
-        Raises what `check` does; the future goes on then.
-        """
+        """Wait for a future, periodically calling `check`. An interruption does not cancel it."""
         try:
             while True:
                 left = self.remaining_seconds()
                 patience = _CHECK_SECONDS if left is None else min(_CHECK_SECONDS, max(left, 0.001))
                 try:
-                    # Not `asyncio.wait_for`, whose frame has the future in a variable.
+                    # Not `asyncio.wait_for`: its frame would keep a reference to the future.
                     async with asyncio.timeout(patience):
                         return await asyncio.shield(done)
                 except TimeoutError:
@@ -233,10 +233,10 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         finally:
             if not done.done():
                 done.add_done_callback(_hear)
-            del done  # it keeps its error, whose traceback refers to this frame
+            del done  # avoid a reference cycle through the exception's traceback
 
     async def wait(self, work: Coroutine[Any, Any, T]) -> T:
-        """Do work that waits for others; it is cancelled when a limit is reached."""
+        """Run a coroutine, and cancel it if the operation is interrupted."""
         task = asyncio.get_running_loop().create_task(work)
         try:
             return await self.watch(task)
@@ -246,10 +246,10 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
                 await asyncio.gather(task, return_exceptions=True)
             raise
         finally:
-            del task  # it keeps its error, whose traceback refers to this frame
+            del task  # avoid a reference cycle through the exception's traceback
 
     def ran(self, execution: ExecutionT) -> None:
-        """Note that a plan is run from here on."""
+        """Make `execution` the current plan, keeping the statistics of the previous one."""
         earlier = self.execution
         if earlier is not None and earlier is not execution:
             keys, docs = earlier.examined()
@@ -258,28 +258,26 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         self.execution = execution
 
     def examined(self) -> tuple[int, int]:
-        """Return how many keys and documents its plans looked at."""
+        """Return the numbers of keys and documents examined by all its plans."""
         if self.execution is None:
             return self._keys + self.by_id, self._docs + self.by_id
         keys, docs = self.execution.examined()
         return self._keys + keys, self._docs + docs
 
     def remaining_seconds(self) -> float | None:
-        """Seconds left until the deadline (not below 0), None without one."""
+        """Return the seconds until the deadline, at least 0, or None without a deadline."""
         if self.deadline is None:
             return None
         return max(0.0, self.deadline - self._clock.monotonic())
 
     def elapsed_seconds(self) -> float:
-        """Seconds since the start."""
         return self._clock.monotonic() - self.started
 
     def elapsed_ms(self) -> int:
-        """Milliseconds since the start."""
         return int((self._clock.monotonic() - self.started) * 1000)
 
     def describe(self, host: str) -> Document:
-        """Return the operation's row of `currentOp`."""
+        """Return the operation's `currentOp` entry."""
         micros = int((self._clock.monotonic() - self.started) * 1_000_000)
         row: Document = {
             "type": "op",
@@ -343,13 +341,12 @@ def _iso(now_ms: int) -> str:
 
 
 class Operations:
-    """All running operations of a node.
+    """The registry of a node's running operations.
 
     Attributes:
-        counters: What ran since the start.
-        wait_elsewhere: What is killed mostly waits for other servers, and does not look whether it
-            was: its task is cancelled, as when its client goes away.
-
+        counters: Operation counters since startup.
+        cancels_on_kill: Killing an operation also cancels its task. A router needs this because its
+            operations mostly wait for shards and do not call `check`.
     """
 
     def __init__(self, clock: Clock) -> None:
@@ -360,23 +357,23 @@ class Operations:
         self.counters = Counters()
 
     def begin(self, connection: Connection | None, name: str, db: str) -> Operation:
-        """Register an operation; the caller ends it with `end`."""
+        """Count and register an operation. The caller must call `end`."""
         if connection is not None:
             self.counters.begun[name] += 1
         return self.show(connection, name, db)
 
     def show(self, connection: Connection | None, name: str, db: str) -> Operation:
-        """Register an operation that the caller counts itself."""
+        """Register an operation without counting it."""
         self._next += 1
         op = Operation(self._next, self._clock, connection, name, db)
         self.running[self._next] = op
         return op
 
     def end(self, op: Operation, micros: int | None = None) -> None:
-        """Forget a finished operation, which took so long.
+        """Unregister a finished operation and account for its duration.
 
-        Timers and tasks that it began have its context, and with that the operation, for as long as
-        they last; its command may be large.
+        Its large fields are cleared, because timers and tasks that it started keep it alive through
+        their context.
         """
         self.running.pop(op.opid, None)
         if op.connection is not None:
@@ -386,7 +383,7 @@ class Operations:
         op.command, op.execution, op.statements, op.report = _NO_COMMAND, None, (), None
 
     def kill(self, opid: int) -> bool:
-        """Kill an operation by number; False when there is none."""
+        """Kill an operation by id, and return whether it exists."""
         op = self.running.get(opid)
         if op is None:
             return False
@@ -400,7 +397,7 @@ class Operations:
             task.cancel()
 
     def kill_all(self, error: MongoError) -> None:
-        """Have every running operation end with this error at its next yield."""
+        """Make every running operation fail with this error at its next checkpoint."""
         for op in list(self.running.values()):
             op.kill(error)
 
@@ -411,12 +408,12 @@ class Operations:
                 self._interrupt(op)
 
     def describe(self, host: str, *, skip: Operation | None = None) -> list[Document]:
-        """Rows for `currentOp`, oldest first."""
+        """Return the `currentOp` entries, oldest first."""
         return [op.describe(host) for op in self.running.values() if op is not skip]
 
 
 def shutting_down(extra: Document | None = None) -> MongoError:
-    """Return what those are told whose server stops, with more fields for the reply."""
+    """Return a ShutdownInProgress (91) error, with `extra` as additional reply fields."""
     return MongoError(
         Code.SHUTDOWN_IN_PROGRESS, "The server is in quiesce mode and will shut down", extra=extra
     )

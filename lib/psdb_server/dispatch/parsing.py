@@ -1,4 +1,4 @@
-"""The first two steps of the road: a message becomes a request, its session and operation begin."""
+"""Request parsing: validate a decoded command, register its session and begin its operation."""
 
 from __future__ import annotations
 
@@ -97,13 +97,13 @@ def _validate(
 
 
 _LATE: Final = frozenset({"maxTimeMS", "readConcern", "txnNumber", "writeConcern"})
-"""Generic arguments whose values MongoDB looks at when it has checked a command's own fields."""
+"""Generic arguments that MongoDB validates after the command's own fields."""
 _TIMED_FIRST: Final = frozenset({"count", "distinct"})
 
 
 def _check_first(command: Command, body: Document) -> None:
-    """Raise for what is told before a bad value of a late generic argument, if there is any."""
-    if command.name in _TIMED_FIRST or "autocommit" in body:  # which needs its `txnNumber`
+    """Raise any error that MongoDB reports before an invalid argument in `_VALIDATED_LATE`."""
+    if command.name in _TIMED_FIRST or "autocommit" in body:  # `autocommit` needs its `txnNumber`
         return
     before = list(body)
     if command.name == "find" and "maxTimeMS" in body:
@@ -118,7 +118,7 @@ def _check_first(command: Command, body: Document) -> None:
 
 
 def _take_sequences(command: Command, body: Document, message: Message) -> dict[str, list[bytes]]:
-    """Bring kind-1 sections into the body; raw where the command keeps bytes."""
+    """Move document sequences into the body, and return those that are also kept as raw BSON."""
     sequences: dict[str, list[bytes]] = {}
     for name, documents in message.sequences:
         if name in body:

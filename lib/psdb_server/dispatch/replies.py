@@ -1,7 +1,7 @@
-"""Replies: the one place where results and errors become reply documents.
+"""Encoding of results and errors as reply messages.
 
-A reply's body is built as BSON elements, so that documents read from the store are slices of
-the answer and are never encoded again.
+A reply is assembled from encoded BSON elements, so documents read from storage are copied into it
+without being encoded again.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _BEFORE_OPERATION_TIME: Final = b"\0\0\x11operationTime\0"
 _TIMES: Final = struct.Struct("<31sQ26s20s7sQ17sQ")
 _OK_BEFORE_TIME: Final = OK_ELEMENT + _BEFORE_TIME
 _END: Final = struct.Struct("<43sQ26s20s7sQ17sQx")
-"""How a success ends: `ok`, the times, and the end of the body."""
+"""The tail of a successful reply: `ok`, the cluster and operation times, and the terminator."""
 _EMPTY_SUCCESS_BYTES: Final = _INT32.size + _END.size
 
 
@@ -44,18 +44,16 @@ def cursor_elements(
     resume_token: str | None = None,
     invalidated: bool = False,
 ) -> bytes:
-    """Return the `cursor` element of a find, aggregate or getMore reply.
+    """Return the `cursor` element of a `find`, `aggregate` or `getMore` reply.
 
     Args:
-        cursor_id: 0 when the cursor is exhausted.
-        ns: Namespace `db.collection`.
-        batch: Raw documents.
+        cursor_id: 0 if the cursor is exhausted.
+        batch: Raw BSON documents.
         batch_name: `b"firstBatch"` or `b"nextBatch"`.
-        partial: Shards that could not be reached were left out.
-        at: The cluster time that a snapshot read was for.
-        resume_token: From where a change stream goes on.
-        invalidated: A change stream has ended with what it was about.
-
+        partial: Unreachable shards were skipped.
+        at: The cluster time of a snapshot read.
+        resume_token: A change stream's `postBatchResumeToken`.
+        invalidated: A change stream has ended with an `invalidate` event.
     """
     name = ns.encode()
     body = b"".join(
@@ -113,7 +111,7 @@ def read_cursor(reply_body: bytes, first: int = 4) -> tuple[int, str] | None:
 
 
 def time_elements(cluster_time: int, operation_time: int, proof: Proof) -> bytes:
-    """Return the `$clusterTime` and `operationTime` elements of a reply, of times as numbers."""
+    """Return the `$clusterTime` and `operationTime` elements, given the times as integers."""
     return _TIMES.pack(
         _BEFORE_TIME,
         cluster_time,
@@ -127,9 +125,10 @@ def time_elements(cluster_time: int, operation_time: int, proof: Proof) -> bytes
 
 
 def read_cluster_time(raw: bytes) -> int:
-    """Read the cluster time of a reply that ends with `time_elements`, 0 of any other.
+    """Return the cluster time of a reply that ends with `time_elements`, and 0 for any other.
 
-    The number holds seconds and increment in 32 bits each, so that times compare as numbers.
+    The integer has the seconds in its upper 32 bits and the increment in the lower, so it orders
+    like the timestamp.
     """
     start = len(raw) - _TIMES.size - 1
     if start < 0 or not raw.startswith(_BEFORE_TIME, start):
@@ -141,7 +140,7 @@ def read_cluster_time(raw: bytes) -> int:
 def success(
     request_id: int, elements: bytes, cluster_time: int, operation_time: int, proof: Proof
 ) -> bytes:
-    """Return the whole message that answers a request with some elements, `ok`, and the times."""
+    """Return a complete OP_MSG reply: `elements`, `ok`, and the cluster and operation times."""
     size = len(elements) + _EMPTY_SUCCESS_BYTES
     return (
         _HEAD.pack(size + BODY_AT, request_id, request_id, OP_MSG, size)
@@ -160,21 +159,20 @@ def success(
 
 
 def close_body(elements: bytes) -> bytes:
-    """Make a document of elements."""
+    """Wrap encoded elements in a BSON document."""
     return _INT32.pack(len(elements) + 5) + elements + b"\x00"
 
 
 def document_elements(document: Document) -> bytes:
-    """Encode a document and return its elements without length and end."""
+    """Encode a document and return its elements, without the length prefix and terminator."""
     return bson_codec.encode(document)[4:-1]
 
 
 def error_document(error: BaseException) -> Document:
-    """Turn any exception into the fields of an error reply.
+    """Convert any exception to an error reply, and release its traceback.
 
-    Anything that is not a `MongoError` is our bug; it becomes InternalError without its text's
-    details lost (the caller logs it loudly). With that the error is dealt with: see
-    `without_frames`.
+    An exception other than `MongoError` is a bug in PSDB. It becomes InternalError (1) with only
+    the exception's type in the message, and the caller logs the details.
     """
     without_frames(error)
     if isinstance(error, MongoError):
@@ -199,7 +197,7 @@ def error_document(error: BaseException) -> Document:
 
 
 def write_error(index: int, error: MongoError) -> Document:
-    """Return one row of `writeErrors`; the error is dealt with."""
+    """Convert an error to an entry of `writeErrors`, and release its traceback."""
     without_frames(error)
     row: Document = {"index": index, "code": error.code}
     row |= error.extra
