@@ -80,7 +80,7 @@ def as_server(world: World) -> Greeting:
         if keys_of(world):
             hello["clusterKey"] = True
         answer = answer_of((yield message_of(1, hello)))
-        if world.tls is not None and world.tls.shows_membership:
+        if world.tls is not None and world.tls.sends_x509:
             login = {"authenticate": 1, "mechanism": "MONGODB-X509"}
             answer_of((yield message_of(2, login, "$external")))
             return answer
@@ -102,7 +102,7 @@ def as_server(world: World) -> Greeting:
 
 def keys_of(world: World) -> tuple[bytes, ...]:
     """Return the keys for internal authentication; none if only certificates are accepted."""
-    return () if world.tls is not None and not world.tls.takes_keys else world.cluster_keys
+    return () if world.tls is not None and not world.tls.accepts_key_file else world.cluster_keys
 
 
 def check_proofs(keys: tuple[bytes, ...], nonces: bytes, proofs: list[bytes]) -> bytes | None:

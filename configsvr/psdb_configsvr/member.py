@@ -38,4 +38,4 @@ class ConfigMember(Member):
         await super().start()
         self.spawn(self.balancer.run())
         self.spawn(shard_hosts.follow(self.cluster, self.replication))
-        self.spawn(routing.forget_outcomes(self.cluster.store, self.replication))
+        self.spawn(routing.prune_outcomes(self.cluster.store, self.replication))

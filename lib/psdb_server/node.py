@@ -138,7 +138,7 @@ class Node:
         self.has_users = False
         self.proofs = TimeProofs(world)
         self._login_secret = b""
-        self.refusals_logged_again = 0.0
+        self.next_rejection_log = 0.0
         self.held_grants = HeldGrants()
         self._tasks: list[asyncio.Task[None]] = []
         self.compose(MiddlewareStack())

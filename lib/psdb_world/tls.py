@@ -107,22 +107,22 @@ class Tls:
         return self._outgoing if self.options.mode in ("preferTLS", "requireTLS") else None
 
     @property
-    def takes_plain(self) -> bool:
+    def accepts_plaintext(self) -> bool:
         """Whether clients may connect without TLS."""
         return self.options.mode != "requireTLS"
 
     @property
-    def shows_membership(self) -> bool:
+    def sends_x509(self) -> bool:
         """Whether this server authenticates to other servers with its certificate."""
         return self.options.membership in ("sendX509", "x509")
 
     @property
-    def takes_keys(self) -> bool:
+    def accepts_key_file(self) -> bool:
         """Whether other servers may authenticate with the cluster's key file."""
         return self.options.membership != "x509"
 
     @property
-    def takes_membership(self) -> bool:
+    def accepts_x509(self) -> bool:
         """Whether other servers may authenticate with their certificates."""
         return self.options.membership != "keyFile"
 
@@ -167,7 +167,7 @@ def _context(
         # Without a callback, OpenSSL would prompt for a password on the terminal.
         context.load_cert_chain(key_file, password=lambda: password or "")
     except (OSError, ValueError) as error:
-        raise TlsError(f"cannot use the certificate and key in {shown}: {error}") from None
+        raise TlsError(f"cannot use the certificate and key in {key_file}: {error}") from None
     for path in (authorities, options.crl_file):
         if path is not None:
             try:

@@ -93,7 +93,7 @@ class TlsListener:
                     return
                 client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 secure = first[:-1] == _HANDSHAKE and first[-1] != 0
-                if not secure and not self._tls.takes_plain:
+                if not secure and not self._tls.accepts_plaintext:
                     raise ssl.SSLError("the server is configured to only allow SSL connections")
                 await asyncio.get_running_loop().connect_accepted_socket(
                     self._factory, client, ssl=self._tls.incoming if secure else None

@@ -150,7 +150,7 @@ async def _serve(
     servers.set_port(port)
     _announce(log, options, port)
     if options.command == "up" and stdout is not None:
-        suffix = "" if world.tls is None or world.tls.takes_plain else "/?tls=true"
+        suffix = "" if world.tls is None or world.tls.accepts_plaintext else "/?tls=true"
         stdout.write(f"PSDB is ready: mongodb://127.0.0.1:{port}{suffix}")
     trimming = asyncio.create_task(_trim_memory(world))
     await dashboard.serve_until(stopped, options, f"127.0.0.1:{port}")

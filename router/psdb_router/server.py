@@ -77,7 +77,7 @@ class Router(Node):
     ) -> None:
         super().__init__(world, table, options)
         self.clock = clock = clock or self.clock
-        self.operations.wait_elsewhere = True
+        self.operations.cancels_on_kill = True
         self._foreign_writes: dict[bytes, int] = {}
         self.routing = routing = RoutingTable(config, connect, self._foreign_database)
         self.accounts: RoutedAccounts = RoutedAccounts(config, world.clock, self.parameters)

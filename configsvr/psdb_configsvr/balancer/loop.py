@@ -102,7 +102,7 @@ class Balancer:
         return sum(results)
 
     def _placement_of(self, row: Document) -> Placement:
-        """Return a collection's placement, reusing the cached chunks if its version is unchanged."""
+        """Return a collection's placement, reusing the cached chunks if they are current."""
         ns = row["_id"]
         chunk_map = chunks.Map(self.cluster.store, row)
         placement = self._placements[ns] = Placement(

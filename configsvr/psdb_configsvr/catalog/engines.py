@@ -27,7 +27,7 @@ def login_of(args: Document) -> Document:
     return {name: args[name] for name in ("user", "pwd", "authSource") if name in args}
 
 
-async def recognise(peers: ClusterPeers, host: str, args: Document) -> Document | None:
+async def detect_engine(peers: ClusterPeers, host: str, args: Document) -> Document | None:
     """Identify the engine at a host. Returns None for PSDB, unless it is added as foreign."""
     login = login_of(args)
     force_foreign = bool(args.get("foreign") or login)
@@ -60,7 +60,7 @@ async def recognise(peers: ClusterPeers, host: str, args: Document) -> Document 
     return None
 
 
-async def keep_login(store: CatalogStore, host: str, login: Document) -> None:
+async def store_login(store: CatalogStore, host: str, login: Document) -> None:
     """Store a host's credentials, separately from the widely readable `config.shards`."""
     await store.catalog.create_quietly("config", LOGINS, {})
     await store.ready(LOGINS)
@@ -79,7 +79,7 @@ def _host(store: CatalogStore, row: Document) -> str:
     return client_host(row["host"], stored.get("login", {}))
 
 
-def way_to(cluster: ClusterContext, row: Document) -> Peer:
+def shard_peer(cluster: ClusterContext, row: Document) -> Peer:
     """Return the connection to a native or foreign shard."""
     return cluster.peers.peer(_host(cluster.store, row))
 

@@ -27,7 +27,7 @@ def pending_drop(store: CatalogStore, ns: str) -> bool:
     return row is not None and row["op"] == "drop"
 
 
-async def drop_ended(store: CatalogStore, ns: str) -> None:
+async def wait_for_drop(store: CatalogStore, ns: str) -> None:
     """Wait for a pending drop. Raises ConflictingOperationInProgress (117) after five seconds."""
     for _ in range(_DROP_POLLS):
         if not pending_drop(store, ns):
@@ -84,7 +84,7 @@ async def fence(store: CatalogStore, identifier: Binary) -> str:
     return decided
 
 
-async def forget_outcomes(store: CatalogStore, role: ReplicationRole) -> None:
+async def prune_outcomes(store: CatalogStore, role: ReplicationRole) -> None:
     """Periodically delete the oldest outcome records.
 
     A shard that asks after that can infer the outcome from chunk ownership. Recent records are kept

@@ -49,7 +49,7 @@ def existing_shard(store: CatalogStore, host: str, name: str | None) -> Document
     return None
 
 
-def check_strange(store: CatalogStore, host: str) -> None:
+def check_new_servers(store: CatalogStore, host: str) -> None:
     """Check that no server of a new shard belongs to an existing shard."""
     for row in store.documents("shards"):
         for address in addresses(host):
@@ -57,7 +57,7 @@ def check_strange(store: CatalogStore, host: str) -> None:
             if address in addresses(row["host"]) and not address.endswith(":0"):
                 raise MongoError(
                     Code.ILLEGAL_OPERATION,
-                    f"'{one}' is already a member of the existing shard '{row['host']}' "
+                    f"'{address}' is already a member of the existing shard '{row['host']}' "
                     f"({row['_id']}).",
                 )
 

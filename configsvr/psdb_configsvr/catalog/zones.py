@@ -89,7 +89,7 @@ def check_overlap(
             )
 
 
-def cut_at_zones(store: CatalogStore, ns: str) -> None:
+def split_at_zones(store: CatalogStore, ns: str) -> None:
     """Split the chunks that cross a zone boundary. The caller must await `store.ready` first."""
     chunk_map = chunks.map_of(store, ns)
     for row in Zones(store, chunk_map).rows:

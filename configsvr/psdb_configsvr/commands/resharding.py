@@ -1,4 +1,4 @@
-"""`reshardCollection`, `moveCollection`, `unshardCollection` and their abort and commit commands."""
+"""Commands that start, abort and commit a resharding, a collection move or an unsharding."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ async def reshard(request: Request[ConfigMember]) -> Reply:
     for name, fields in _ROWS.items():
         if name in args:
             options[name] = [fields.parse(row) for row in args[name]]
-    return await lay_out_anew(request, options)
+    return await start_resharding(request, options)
 
 
 async def to_one_shard(request: Request[ConfigMember]) -> Reply:
@@ -67,10 +67,10 @@ async def to_one_shard(request: Request[ConfigMember]) -> Reply:
     if "toShard" in request.args:
         shard = receiving_shard(request.node.cluster.store, request.args["toShard"])
         options["shardDistribution"] = [{"shard": shard["_id"]}]
-    return await lay_out_anew(request, options)
+    return await start_resharding(request, options)
 
 
-async def lay_out_anew(request: Request[ConfigMember], options: Document) -> Document:
+async def start_resharding(request: Request[ConfigMember], options: Document) -> Document:
     """Start a resharding, or join an identical one.
 
     Raises ReshardCollectionInProgress (338) if one with different options is running.
@@ -140,7 +140,7 @@ async def commit(request: Request[ConfigMember]) -> Reply:
 
 
 async def clean_up(request: Request[ConfigMember]) -> Reply:
-    """Succeed unless a resharding is running. A finished one has already cleaned up after itself."""
+    """Succeed unless a resharding is running. A finished one leaves nothing to clean up."""
     if _running_resharding(request) is not None:
         raise MongoError(
             Code.RESHARD_COLLECTION_IN_PROGRESS, f"{request.target} is being resharded"
@@ -162,7 +162,10 @@ def _command(name: str, run: Handler, text: str, *fields: Field) -> Command:
 
 
 COMMANDS = (
-    *(_command(name, abort, f"Abort a running {what}.") for name, operation in _ABORTS.items()),
+    *(
+        _command(name, abort, f"Abort a running {operation}.")
+        for name, operation in _ABORTS.items()
+    ),
     _command("cleanupReshardCollection", clean_up, "Verify that no resharding state remains."),
     _command("commitReshardCollection", commit, "Block writes and finish a resharding."),
     _command(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_configsvr.catalog import chunks
-from psdb_configsvr.catalog.routing import OUTCOMES, drop_ended, fence, outcome_row, replacement
+from psdb_configsvr.catalog.routing import OUTCOMES, fence, outcome_row, replacement, wait_for_drop
 from psdb_configsvr.foreign.leases import LEASE_SECONDS, WAIT_SECONDS
 from psdb_configsvr.member import ConfigMember
 from psdb_server.arguments.fields import Field
@@ -41,7 +41,7 @@ async def get_ownership(request: Request[ConfigMember]) -> Reply:
     """Return a shard's owned ranges, the database's metadata, and the outcome of change `id`."""
     cluster, args = request.node.cluster, request.args
     ns = args["ns"]
-    await drop_ended(cluster.store, ns)
+    await wait_for_drop(cluster.store, ns)
     row = cluster.store.find("collections", ns)
     outcome = cluster.store.find(OUTCOMES, args["id"]) if "id" in args else None
     return {
@@ -70,7 +70,8 @@ async def commit_migration(request: Request[ConfigMember]) -> Reply:
     chunk_map = chunks.map_of(cluster.store, args["ns"])
     if chunk_map.row["uuid"] != args["uuid"]:
         raise MongoError(
-            Code.CONFLICTING_OPERATION_IN_PROGRESS, f"{found.ns} was replaced during the migration"
+            Code.CONFLICTING_OPERATION_IN_PROGRESS,
+            f"{chunk_map.ns} was replaced during the migration",
         )
     chunks.check_may_migrate(chunk_map.row)
     if cluster.store.find("shards", args["toShard"]) is None:

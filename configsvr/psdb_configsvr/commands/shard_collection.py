@@ -9,7 +9,7 @@ from psdb_base.namespaces import check_database_name
 from psdb_base.shard_keys import KeyPattern, check_pattern
 from psdb_base.values import Document
 from psdb_configsvr.catalog import chunks, sharding_catalog, zones
-from psdb_configsvr.commands.resharding import lay_out_anew
+from psdb_configsvr.commands.resharding import start_resharding
 from psdb_configsvr.ddl.shard_collection import SHARD_COLLECTION, prepare
 from psdb_configsvr.member import ConfigMember
 from psdb_configsvr.shard_keys import time_series
@@ -59,7 +59,7 @@ async def _shard_moved(request: Request[ConfigMember], chunk_map: chunks.Map) ->
     cluster, args = request.node.cluster, request.args
     await prepare(cluster, chunk_map.ns, KeyPattern(args["key"]), args, chunk_map.owners[0])
     options = {name: value for name, value in args.items() if name in _RESHARDED_BY}
-    await lay_out_anew(
+    await start_resharding(
         request,
         {
             **options,

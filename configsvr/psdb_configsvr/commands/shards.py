@@ -12,7 +12,7 @@ from psdb_configsvr.catalog.sharding_catalog import (
     CONFIG_SHARD,
     INTERNAL_DATABASES,
     check_databases,
-    check_strange,
+    check_new_servers,
     create_database,
     existing_shard,
     register,
@@ -48,7 +48,7 @@ async def add_shard(request: Request[ConfigMember]) -> Reply:
     if not host or not all(addresses(host)):
         raise MongoError(Code.FAILED_TO_PARSE, f"'{host}' names no host of a shard")
     is_new = existing_shard(cluster.store, host, name) is None
-    engine, login = await engines.recognise(cluster.peers, host, args), engines.login_of(args)
+    engine, login = await engines.detect_engine(cluster.peers, host, args), engines.login_of(args)
     peer = cluster.peers.peer(host if engine is None else client_host(host, login))
     try:
         hello = await peer.command("admin", {"hello": 1})
@@ -60,7 +60,7 @@ async def add_shard(request: Request[ConfigMember]) -> Reply:
     _check_server(host, hello)
     names = [row["name"] for row in listed["databases"] if row["name"] not in INTERNAL_DATABASES]
     if is_new:
-        check_strange(cluster.store, host)
+        check_new_servers(cluster.store, host)
         check_databases(cluster.store, host, names)
     if engine is None:
         added = await register(cluster.store, peer.follow() or host, name)
@@ -69,11 +69,11 @@ async def add_shard(request: Request[ConfigMember]) -> Reply:
             {
                 "_shardsvrSetIdentity": 1,
                 "shardName": added,
-                "configsvrConnectionString": own_host(request.node, args.get("configdb")),
+                "configsvrConnectionString": config_host_string(request.node, args.get("configdb")),
             },
         )
     else:
-        await engines.keep_login(cluster.store, host, login)
+        await engines.store_login(cluster.store, host, login)
         added = await register(cluster.store, host, name, engine)
     if is_new:
         for database in names:
@@ -85,7 +85,7 @@ async def add_shard(request: Request[ConfigMember]) -> Reply:
 async def become_shard(request: Request[ConfigMember]) -> Reply:
     """`transitionFromDedicatedConfigServer`: let the config servers also hold user data."""
     cluster = request.node.cluster
-    host = own_host(request.node, request.args.get("configdb"))
+    host = config_host_string(request.node, request.args.get("configdb"))
     await cluster.peers.peer(host).command(
         "admin",
         {"_shardsvrSetIdentity": 1, "shardName": CONFIG_SHARD, "configsvrConnectionString": host},
@@ -117,7 +117,7 @@ def _check_server(host: str, hello: Document) -> None:
         unknown = [address for address in addresses(host) if address not in members]
         if unknown:
             problem = (
-                f"in seed list {host}, host {strange[0]} does not belong to replica set {name}"
+                f"in seed list {host}, host {unknown[0]} does not belong to replica set {name}"
             )
     if problem is not None:
         raise MongoError(Code.OPERATION_FAILED, problem)
@@ -174,7 +174,7 @@ async def report_router(request: Request[ConfigMember]) -> Reply:
     return {"analyzers": key_analysis.analyzers(cluster.store)}
 
 
-def own_host(node: ConfigMember, configdb: str | None = None) -> str:
+def config_host_string(node: ConfigMember, configdb: str | None = None) -> str:
     """Return the config servers' host string. `configdb` is the one a router was started with."""
     replica_set = node.replica_set
     if replica_set is not None and replica_set.config is not None:

@@ -23,7 +23,7 @@ async def add_shard_to_zone(request: Request[ConfigMember]) -> Reply:
 
 
 async def remove_shard_from_zone(request: Request[ConfigMember]) -> Reply:
-    """Remove a shard from a zone. Raises ZoneStillInUse if the zone's ranges would have no shard."""
+    """Remove a shard from a zone, unless that leaves the zone's ranges without a shard."""
     cluster, name, zone = request.node.cluster, str(request.target), request.args["zone"]
     await cluster.store.ready("shards")
     row = required_shard(cluster.store, name)

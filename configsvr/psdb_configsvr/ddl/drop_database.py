@@ -72,7 +72,7 @@ async def _drop(change: Coordinator[ClusterContext]) -> None:
     if primary is not None and engines.is_foreign(cluster.store, primary):
         async with leases.sealed(cluster, db):
             identifier = await change.new_attempt()
-            peer = engines.way_to(cluster, shard_row(cluster.store, primary, any_engine=True))
+            peer = engines.shard_peer(cluster, shard_row(cluster.store, primary, any_engine=True))
             await peer.command(db, {"dropDatabase": 1})
             await _commit(change, identifier)
     else:

@@ -15,7 +15,7 @@ from psdb_configsvr.catalog.store import COORDINATORS
 from psdb_configsvr.shards.participants import (
     block,
     check_not_fenced,
-    check_there,
+    check_registered,
     command_on,
     refresh,
     shard_row,
@@ -55,7 +55,7 @@ async def _clone(change: Coordinator[ClusterContext]) -> None:
     )
     await cluster.store.ready("databases", routing.OUTCOMES)
     check_not_fenced(cluster.store, identifier)
-    check_there(cluster.store, [target["_id"]])
+    check_registered(cluster.store, [target["_id"]])
     change.end_phase(routing.moved_database(cluster.store, db, target["_id"], identifier))
 
 

@@ -38,7 +38,7 @@ async def _is_new(change: Coordinator[ClusterContext]) -> bool:
         raise MongoError(
             Code.INVALID_OPTIONS,
             f"refineCollectionShardKey shard key {text_of(pattern.spec)} must extend "
-            f"the current shard key {text_of(found.pattern.spec)}",
+            f"the current shard key {text_of(chunk_map.pattern.spec)}",
         )
     time_series.check_key(pattern, chunk_map.row.get("timeseriesFields"))
     checked = chunk_map.row["unique"] and change.document["enforceUniquenessCheck"]

@@ -23,7 +23,7 @@ from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase
 async def _is_new(change: Coordinator[ClusterContext]) -> bool:
     if change.context.store.find(routing.OUTCOMES, change.document["id"]) is not None:
         return False
-    await routing.drop_ended(change.context.store, change.document["to"])
+    await routing.wait_for_drop(change.context.store, change.document["to"])
     source = await _validated_source(change)
     if source.primary not in source.parts:  # the primary shard emits the change event
         await source.make_part(source.primary)
@@ -80,7 +80,7 @@ async def _commit(change: Coordinator[ClusterContext]) -> None:
     )
     await participants.check_upgraded(change)
     for section in _sections(change):
-        await participants.close_sections(change, *section)
+        await participants.enter_critical_sections(change, *section)
     source = await _validated_source(change)
     await cluster.store.ready("chunks", "collections", "tags", routing.OUTCOMES)
     changes: Changes = []
@@ -103,7 +103,7 @@ async def _commit(change: Coordinator[ClusterContext]) -> None:
 
 async def _open(change: Coordinator[ClusterContext]) -> None:
     for section in _sections(change):
-        await participants.open_sections(change, *section)
+        await participants.exit_critical_sections(change, *section)
 
 
 RENAME = Kind(

@@ -21,7 +21,7 @@ from psdb_configsvr.shard_keys.key_indexes import index_for, usable_index
 from psdb_configsvr.shards.participants import (
     block,
     check_not_fenced,
-    check_there,
+    check_registered,
     command_on,
     refresh,
     shard_row,
@@ -60,8 +60,8 @@ def _check_same(existing: Document, pattern: KeyPattern, args: Document) -> None
     if not same or existing["unique"] != bool(args.get("unique", False)):
         raise MongoError(
             Code.ALREADY_INITIALIZED,
-            f"sharding already enabled for collection {known['_id']} with options "
-            f"{{ key: {text_of(known['key'])}, unique: {text_of(known['unique'])} }}",
+            f"sharding already enabled for collection {existing['_id']} with options "
+            f"{{ key: {text_of(existing['key'])}, unique: {text_of(existing['unique'])} }}",
         )
 
 
@@ -119,7 +119,7 @@ async def _commit(change: Coordinator[ClusterContext]) -> None:
     part = await command_on(cluster, primary, {"_shardsvrDescribePart": 1, "ns": ns})
     if not part["exists"]:
         raise GivenUpError  # dropped concurrently
-    new_chunks = initial_chunks.first_chunks(
+    new_chunks = initial_chunks.initial_chunks_for(
         cluster.store, ns, pattern, args, primary, part["uuid"], is_empty=not part["count"]
     )
     shards = sorted({chunk["shard"] for chunk in new_chunks} - {primary})
@@ -148,7 +148,7 @@ async def _commit(change: Coordinator[ClusterContext]) -> None:
         row["timeseriesFields"] = part["options"]["timeseries"]
     await cluster.store.ready("chunks", "collections", "tags", routing.OUTCOMES)
     check_not_fenced(cluster.store, identifier)
-    check_there(cluster.store, [chunk["shard"] for chunk in new_chunks])
+    check_registered(cluster.store, [chunk["shard"] for chunk in new_chunks])
     change.end_phase(
         [
             ("collections", row),
@@ -157,7 +157,7 @@ async def _commit(change: Coordinator[ClusterContext]) -> None:
         ],
         shards=shards,
     )
-    zones.cut_at_zones(cluster.store, ns)
+    zones.split_at_zones(cluster.store, ns)
 
 
 async def _release(change: Coordinator[ClusterContext]) -> None:

@@ -38,7 +38,7 @@ class ForeignMove(Coordinator[ClusterContext]):
         from psdb_configsvr.foreign.copying import Side
 
         row = participants.shard_row(self.context.store, self.document[end], any_engine=True)
-        return Side(engines.way_to(self.context, row), self.ns)
+        return Side(engines.shard_peer(self.context, row), self.ns)
 
     async def is_possible(self) -> bool:
         """See that the database is whole on its shard, and that the other has none of its name."""
@@ -95,7 +95,7 @@ class ForeignMove(Coordinator[ClusterContext]):
             await participants.command_on(cluster, to, {"ping": 1})
         await cluster.store.ready("databases", engines.RETURNED, routing.OUTCOMES)
         participants.check_not_fenced(cluster.store, self.document["attempt"])
-        participants.check_there(cluster.store, [to])
+        participants.check_registered(cluster.store, [to])
         token = resume_tokens.high_water_mark(number_of(cluster.store.clock.tick()))
         self.end_phase(
             [
@@ -119,7 +119,7 @@ class ForeignMove(Coordinator[ClusterContext]):
         """Let writes go on at the new place; drop what is at the old one."""
         cluster, asked = self.context, self.document
         if "blocked" in asked:
-            await participants.open_sections(self, asked["attempt"], self.ns)
+            await participants.exit_critical_sections(self, asked["attempt"], self.ns)
         if not engines.is_foreign(cluster.store, asked["to"]):
             await participants.refresh(cluster, [asked["to"]], f"{self.ns}.")
         await self._drop("from")

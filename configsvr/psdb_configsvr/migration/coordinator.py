@@ -119,7 +119,8 @@ def chunk_by(chunk_map: chunks.Map, args: Document) -> Document:
     if chunk is None:
         raise MongoError(
             Code.BAD_VALUE,
-            f"no chunk of {found.ns} has the bounds {text_of(bounds[0])} and {text_of(bounds[1])}",
+            f"no chunk of {chunk_map.ns} has the bounds {text_of(bounds[0])} and "
+            f"{text_of(bounds[1])}",
         )
     return chunk
 

@@ -65,7 +65,7 @@ class Resharding(Coordinator[ClusterContext]):
     _state = "initializing"
 
     async def is_needed(self) -> bool:
-        """Validate the request. Returns False if the collection already has the requested layout."""
+        """Validate the request. Returns False if the collection already has this layout."""
         args, row = self.document, self.context.store.find("collections", self.ns)
         _check_kind(args["provenance"], self.ns, row)
         source = await Source.look_up(self.context, self.ns)
@@ -111,7 +111,7 @@ class Resharding(Coordinator[ClusterContext]):
         await self._follow(transfer)
         await transfer.give_sessions()  # copy most of them before writes are blocked
         self._enter("blocking-writes")
-        await participants.close_sections(self, attempt, self.ns)
+        await participants.enter_critical_sections(self, attempt, self.ns)
         await transfer.finish()
         now = await Source.look_up(cluster, self.ns)
         await cluster.store.ready("chunks", "collections", "tags", routing.OUTCOMES)
@@ -120,7 +120,7 @@ class Resharding(Coordinator[ClusterContext]):
         if any(part["building"] for part in now.parts.values()):
             raise GivenUpError
         participants.check_not_fenced(cluster.store, attempt)
-        participants.check_there(cluster.store, transfer.recipients)
+        participants.check_registered(cluster.store, transfer.recipients)
         self._enter("committing")
         self._commit(source, attempt, parts)
 
@@ -139,7 +139,7 @@ class Resharding(Coordinator[ClusterContext]):
         return definition
 
     async def _follow(self, transfer: Transfer) -> None:
-        """Copy until the recipients have caught up, or `commitReshardCollection` cuts that short."""
+        """Copy until the recipients have caught up, or until `commitReshardCollection`."""
         while True:
             self._enter("applying" if transfer.cloned else "cloning")
             caught_up = await transfer.step()
@@ -201,7 +201,7 @@ class Resharding(Coordinator[ClusterContext]):
             self._state = "aborting"
             await routing.fence(self.context.store, attempt)
             await participants.unblock(self)
-            await participants.tell_all(
+            await participants.run_on_all(
                 self, {"_shardsvrReshardDiscard": 1, "id": attempt, "ns": self.ns}
             )
 
@@ -209,8 +209,8 @@ class Resharding(Coordinator[ClusterContext]):
         """Have every shard swap in the temporary collection and release its critical section."""
         self._state = "committing"
         args = self.document
-        await participants.open_sections(self, args["attempt"], self.ns)
-        await self.context.store.note(f"{asked['provenance']}.end", self.ns, {"key": args["key"]})
+        await participants.exit_critical_sections(self, args["attempt"], self.ns)
+        await self.context.store.note(f"{args['provenance']}.end", self.ns, {"key": args["key"]})
 
     def describe(self) -> Document:
         """Return the resharding's fields for `currentOp`."""

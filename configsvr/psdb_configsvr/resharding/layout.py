@@ -32,7 +32,7 @@ async def lay_out(cluster: ClusterContext, source: Source, args: Document) -> li
         spans = _as_given(pattern, given, named)
         points = [low for low, _, _ in spans]
     else:
-        shards = named or initial_chunks.open_shards(cluster.store)
+        shards = named or initial_chunks.eligible_shards(cluster.store)
         if args.get("unsplittable") and not named:
             shards = [await _emptiest(cluster, shards)]
         spans = [(pattern.lowest, pattern.highest, shard) for shard in shards]
@@ -44,7 +44,7 @@ async def lay_out(cluster: ClusterContext, source: Source, args: Document) -> li
     parts: list[Part] = []
     for low, high in pairwise(sorted(bounds)):
         zone = next((tag["tag"] for tag in tags if key(tag["min"]) <= low < key(tag["max"])), None)
-        in_zone = initial_chunks.open_shards(cluster.store, zone)
+        in_zone = initial_chunks.eligible_shards(cluster.store, zone)
         fit = [
             item for start, end, item in spans if item in in_zone and key(start) <= low < key(end)
         ]

@@ -30,7 +30,7 @@ Part = tuple[Document, Document, str]
 """A chunk's lower bound, upper bound and shard."""
 
 
-def first_chunks(
+def initial_chunks_for(
     store: CatalogStore,
     ns: str,
     pattern: KeyPattern,
@@ -84,7 +84,7 @@ def check(
 
 def check_count(store: CatalogStore, count: int) -> None:
     """Raise InvalidOptions (72) if `count` exceeds the limit on initial chunks."""
-    most = _CHUNKS_MAX * len(open_shards(store))
+    most = _CHUNKS_MAX * len(eligible_shards(store))
     if count > most:
         raise MongoError(
             Code.INVALID_OPTIONS,
@@ -148,7 +148,7 @@ def _zones(store: CatalogStore, ns: str, pattern: KeyPattern) -> list[Document]:
     return sorted(rows, key=lambda row: pattern.bound_key(row["min"]))
 
 
-def open_shards(store: CatalogStore, zone: str | None = None) -> list[str]:
+def eligible_shards(store: CatalogStore, zone: str | None = None) -> list[str]:
     """Return the shards that are not draining, optionally only those of one zone."""
     return sorted(
         row["_id"]
@@ -159,7 +159,7 @@ def open_shards(store: CatalogStore, zone: str | None = None) -> list[str]:
 
 def _by_hash(store: CatalogStore, pattern: KeyPattern, count: int, primary: str) -> list[Part]:
     """Distribute the hash space evenly over all shards."""
-    shards = open_shards(store)
+    shards = eligible_shards(store)
     wanted = count or len(shards)
     owners = [shards[at * len(shards) // wanted] for at in range(wanted)]
     bounds = [pattern.lowest, *hash_bounds(pattern, pattern.lowest, wanted), pattern.highest]
@@ -188,7 +188,7 @@ def _by_zones(
 ) -> list[Part]:
     """Create each zone's chunks on its shards, and assign the gaps to all shards in rotation."""
     key = pattern.bound_key
-    gaps = cycle(open_shards(store))
+    gaps = cycle(eligible_shards(store))
     taken: dict[str, int] = {}
     shares = _shares(store, zones, args.get("numInitialChunks", 0))
     parts: list[Part] = []
@@ -196,7 +196,7 @@ def _by_zones(
     for row in zones:
         if key(at) < key(row["min"]):
             parts.append((at, row["min"], next(gaps)))
-        shards = open_shards(store, row["tag"])
+        shards = eligible_shards(store, row["tag"])
         if not shards:
             raise MongoError(Code.ZONE_NOT_FOUND, f"zone {row['tag']} has no shard")
         if args.get("presplitHashedZones"):
@@ -218,7 +218,7 @@ def _shares(store: CatalogStore, zones: list[Document], count: int) -> dict[str,
     """Return, for each shard, the number of chunks it receives of each of its zone ranges."""
     ranges: dict[str, int] = {}
     for row in zones:
-        for name in open_shards(store, row["tag"]):
+        for name in eligible_shards(store, row["tag"]):
             ranges[name] = ranges.get(name, 0) + 1
     each = -(-count // len(ranges)) if count and ranges else _CHUNKS_PER_ZONED_SHARD
     return {name: -(-each // number) for name, number in ranges.items()}

@@ -46,5 +46,5 @@ def check_same(requested: Document | None, existing: Document | None) -> None:
         raise MongoError(
             Code.INVALID_OPTIONS,
             "The `timeseries` options provided must match the ones of the existing collection. "
-            f"Requested {text_of(asked)} but found {text_of(there or {})}",
+            f"Requested {text_of(requested)} but found {text_of(existing or {})}",
         )

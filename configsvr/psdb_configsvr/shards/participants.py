@@ -54,7 +54,7 @@ async def command_on(cluster: ClusterContext, shard: str, command: Document) -> 
     return reply
 
 
-async def tell_all(change: Coordinator[ClusterContext], command: Document) -> None:
+async def run_on_all(change: Coordinator[ClusterContext], command: Document) -> None:
     """Run a command concurrently on all shards of the latest attempt that are still registered."""
     cluster = change.context
     replies = await asyncio.gather(
@@ -72,23 +72,27 @@ async def tell_all(change: Coordinator[ClusterContext], command: Document) -> No
 
 async def check_upgraded(change: Coordinator[ClusterContext]) -> None:
     """Raise CommandNotFound (59) if a shard's release is too old to swap collections on commit."""
-    await tell_all(change, {"_shardsvrTakeSessions": 1, "sessions": []})
+    await run_on_all(change, {"_shardsvrTakeSessions": 1, "sessions": []})
 
 
-async def close_sections(change: Coordinator[ClusterContext], identifier: Binary, ns: str) -> None:
+async def enter_critical_sections(
+    change: Coordinator[ClusterContext], identifier: Binary, ns: str
+) -> None:
     """Take a critical section on all shards of the latest attempt."""
-    await tell_all(change, {"_shardsvrBlock": 1, "id": identifier, "ns": ns})
+    await run_on_all(change, {"_shardsvrBlock": 1, "id": identifier, "ns": ns})
 
 
-async def open_sections(change: Coordinator[ClusterContext], identifier: Binary, ns: str) -> None:
+async def exit_critical_sections(
+    change: Coordinator[ClusterContext], identifier: Binary, ns: str
+) -> None:
     """Release a critical section on all shards of the latest attempt. Raises if any fails."""
-    await tell_all(change, {"_shardsvrUnblock": 1, "id": identifier, "ns": ns})
+    await run_on_all(change, {"_shardsvrUnblock": 1, "id": identifier, "ns": ns})
 
 
 async def block(change: Coordinator[ClusterContext], shards: list[str]) -> Binary:
     """Start an attempt by taking the critical section on `shards`, and return the attempt's id."""
     identifier = await change.new_attempt(blocked=shards)
-    await close_sections(change, identifier, change.ns)
+    await enter_critical_sections(change, identifier, change.ns)
     return identifier
 
 
@@ -129,7 +133,7 @@ def check_not_fenced(store: CatalogStore, identifier: Binary) -> None:
         raise GivenUpError
 
 
-def check_there(store: CatalogStore, shards: list[str]) -> None:
+def check_registered(store: CatalogStore, shards: list[str]) -> None:
     """Raise ShardNotFound (70) if any of these shards has been removed."""
     for shard in sorted(set(shards)):
         if store.find("shards", shard) is None:

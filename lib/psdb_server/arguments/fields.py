@@ -225,7 +225,7 @@ CHECKS: Final[dict[str, Check]] = {
     "exact": numbers.exact,
     "explain": _explain,
     "hint": _hint,
-    "int": numbers.taken,
+    "int": numbers.truncated,
     "long": _long,
     "longs": _longs,
     "number": _number,

@@ -79,16 +79,16 @@ class Generic:
     # Class-level defaults make construction cheap: most commands set only two or three.
     api_strict = False
     autocommit: bool | None = None
-    between_servers = ""
+    internal_field = ""
     cluster_time = 0
     lsid: SessionId | None = None
     max_time_ms = 0
     moment: tuple[DatetimeMS, Timestamp] | None = None
-    names_api = False
+    has_api_fields = False
     raw_data = False
     read_concern: Document = _ABSENT
     read_preference: Document | None = None
-    relies_on_versions = False
+    has_routing_versions = False
     routed: Routed | None = None
     start_transaction = False
     stmt_ids: list[int] | None = None
@@ -108,9 +108,9 @@ def parse_generic(command: Command, body: Document) -> Generic:
         value = body[name]
         if value is not None:
             _PARSERS[name](generic, value, command)
-    if generic.relies_on_versions:
+    if generic.has_routing_versions:
         generic.routed = _routed(body)
-    if generic.names_api:
+    if generic.has_api_fields:
         _check_api(generic, command, body)
     if generic.read_concern and generic.autocommit is None:
         _check_concern(generic.read_concern, command)
@@ -294,26 +294,26 @@ def _check_staleness(preference: Document, mode: str) -> None:
 
 
 def _api_strict(generic: Generic, value: Any, _command: Command) -> None:
-    generic.names_api = True
+    generic.has_api_fields = True
     generic.api_strict = CHECKS["bool"](value, "apiStrict")
 
 
 def _api_version(generic: Generic, _value: Any, _command: Command) -> None:
-    generic.names_api = True
+    generic.has_api_fields = True
 
 
 def _internal_field(name: str, *, versions: bool = False) -> _Parser:
     """Return the parser for a field that only servers may send."""
 
     def parse(generic: Generic, _value: Any, _command: Command) -> None:
-        generic.between_servers = name
-        generic.relies_on_versions = generic.relies_on_versions or versions
+        generic.internal_field = name
+        generic.has_routing_versions = generic.has_routing_versions or versions
 
     return parse
 
 
 def _runtime_constants(generic: Generic, value: Any, _command: Command) -> None:
-    generic.between_servers = "runtimeConstants"
+    generic.internal_field = "runtimeConstants"
     constants = CHECKS["object"](value, "runtimeConstants")
     now = constants.get("localNow")
     if type(now) is not DatetimeMS:
@@ -323,7 +323,7 @@ def _runtime_constants(generic: Generic, value: Any, _command: Command) -> None:
 
 
 def _api_deprecation_errors(generic: Generic, value: Any, _command: Command) -> None:
-    generic.names_api = True
+    generic.has_api_fields = True
     CHECKS["bool"](value, "apiDeprecationErrors")
 
 

@@ -39,7 +39,7 @@ def _not_a_number(value: Any, path: str) -> MongoError:
     )
 
 
-def taken(value: Any, path: str) -> int:
+def truncated(value: Any, path: str) -> int:
     """Truncate a number to a 64-bit integer. Raises TypeMismatch (14) for other types."""
     if type(value) is int:
         return value
@@ -64,7 +64,7 @@ def coerced(value: Any, bits: int) -> int:
 
 def at_least(least: int, value: Any, path: str) -> int:
     """Truncate a number to an integer. Raises BadValue (2) if it is below `least`."""
-    number = taken(value, path)
+    number = truncated(value, path)
     if number < least:
         raise MongoError(
             Code.BAD_VALUE,
@@ -88,7 +88,6 @@ def whole(value: Any, path: str) -> int:
 
 def exact(value: Any, path: str) -> int:
     """Accept an integral 64-bit number. Raises FailedToParse (9) or TypeMismatch (14)."""
-    """
     if not is_number(value):
         raise _not_a_number(value, path)
     number = as_integer(value)

@@ -61,7 +61,7 @@ def _parse_w(w: Any) -> Any:
         raise _parse_error(f"w has to be a number, string, or object; found: {type_name(w)}")
     if numbers.is_nan(w):
         raise _parse_error("w cannot be NaN")
-    number = numbers.taken(w, "WriteConcernOptions.w")
+    number = numbers.truncated(w, "WriteConcernOptions.w")
     if not 0 <= number <= _MEMBERS_MAX:
         raise _parse_error(
             "w has to be a non-negative number and not greater than "
@@ -80,7 +80,7 @@ def _tags(w: Document) -> Document:
                 f"{name}: {text_of(value)}"
             )
     return {
-        name: max(-_INT_MAX - 1, min(numbers.taken(value, name), _INT_MAX))
+        name: max(-_INT_MAX - 1, min(numbers.truncated(value, name), _INT_MAX))
         for name, value in w.items()
     }
 
@@ -89,7 +89,7 @@ def _timeout_ms(wtimeout: Any) -> int:
     """Parse `wtimeout`. A non-numeric or negative value means no limit."""
     if not numbers.is_number(wtimeout):
         return 0
-    milliseconds = numbers.taken(wtimeout, "WriteConcernOptions.wtimeout")
+    milliseconds = numbers.truncated(wtimeout, "WriteConcernOptions.wtimeout")
     if milliseconds > _INT_MAX:
         raise _parse_error("wtimeout must be a 32-bit integer")
     return max(0, milliseconds)

@@ -39,7 +39,7 @@ async def log_in(request: Request, name: Name, stored: Document) -> None:
     )
 
 
-def refused(request: Request, name: Name, reason: str) -> None:
+def log_failure(request: Request, name: Name, reason: str) -> None:
     """Log a failed authentication with its reason, which the client does not receive."""
     request.log.bind(component="ACCESS").info(
         5286307,

@@ -40,7 +40,7 @@ def _read_resource(row: Any, path: str) -> Resource:
     db, name = resource.get("db"), resource.get("collection")
     if type(db) is not str or type(name) is not str:
         missing = "db" if type(db) is not str else "collection' or 'systemBuckets"
-        raise MongoError(Code.BAD_VALUE, f"resource pattern must contain '{lacks}' specifier")
+        raise MongoError(Code.BAD_VALUE, f"resource pattern must contain '{missing}' specifier")
     return db, name
 
 

@@ -103,7 +103,7 @@ def credentials(
     }
 
 
-def nobody(mechanism: Mechanism, user: str, secret: bytes, iterations: int) -> Document:
+def mock_credentials(mechanism: Mechanism, user: str, secret: bytes, iterations: int) -> Document:
     """Return credentials for an unknown user: stable for the name, and matching no proof."""
     salt = hmac.digest(secret, user.encode(), "sha256")[: mechanism.salt_bytes]
     return {
@@ -163,7 +163,7 @@ class Conversation:
         if not found or fields.get("r") != self._nonce or fields.get("c") != self._binding:
             raise failed()
         mechanism = self._mechanism
-        auth_message = f"{self._said},{without_proof.decode()}".encode()
+        auth_message = f"{self._transcript},{without_proof.decode()}".encode()
         stored_key = b64decode(self._stored["storedKey"])
         signature = mechanism.mac(stored_key or self._nonce.encode(), auth_message)
         try:

@@ -13,7 +13,7 @@ from psdb_base.values import Document
 from psdb_server.arguments.fields import CHECKS, Field, type_name
 from psdb_server.auth import scram
 from psdb_server.auth.accounts import EXTERNAL, Name
-from psdb_server.auth.login import log_in, refused
+from psdb_server.auth.login import log_failure, log_in
 from psdb_server.commands import certificates
 from psdb_server.dispatch.command import Command, Reply, Request
 
@@ -69,7 +69,7 @@ async def _begin(
     stored = None if document is None else document["credentials"].get(mechanism.name)
     if stored is None:
         iterations = node.parameters[mechanism.parameter]
-        stored = scram.nobody(mechanism, name.identifier, node.login_secret, iterations)
+        stored = scram.mock_credentials(mechanism, name.identifier, node.login_secret, iterations)
     nonce = scram.new_nonce(node.world.secrets)
     conversation = scram.Conversation(mechanism, stored, payload, nonce)
     connection.login = Login(name, document or {}, conversation, skips_end=skips_end)
@@ -93,7 +93,7 @@ async def sasl_continue(request: Request) -> Reply:
         await log_in(request, login.user, login.stored)
     except MongoError as error:
         connection.login = None
-        refused(request, login.user, error.message)
+        log_failure(request, login.user, error.message)
         raise
     login.proven = True
     if login.skips_end:
@@ -117,7 +117,7 @@ async def invalidate_user_cache(request: Request) -> Reply:
 # -- authentication fields of hello ------------------------------------------------------------
 
 
-async def greeted(request: Request) -> Document:
+async def hello_fields(request: Request) -> Document:
     """Return the `saslSupportedMechs` and `speculativeAuthenticate` fields of a `hello` reply."""
     body, node = request.body, request.node
     fields: Document = {}
@@ -128,7 +128,7 @@ async def greeted(request: Request) -> Document:
     speculative = body.get("speculativeAuthenticate")
     if type(speculative) is dict and speculative.get("mechanism") == certificates.MECHANISM:
         with contextlib.suppress(MongoError):
-            fields["speculativeAuthenticate"] = await certificates.log_in_by(
+            fields["speculativeAuthenticate"] = await certificates.log_in_by_certificate(
                 request, speculative.get("db", EXTERNAL), speculative.get("user")
             )
     elif type(speculative) is dict and "saslStart" in speculative:

@@ -10,7 +10,7 @@ from psdb_base.values import Document
 from psdb_server.arguments.fields import Field
 from psdb_server.auth import scram
 from psdb_server.auth.accounts import EXTERNAL, Name
-from psdb_server.auth.login import log_in, refused
+from psdb_server.auth.login import log_failure, log_in
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_wire.states import PeerKind
 from psdb_world.tls import TlsError
@@ -23,12 +23,12 @@ async def authenticate(request: Request) -> Reply:
     mechanism = request.args["mechanism"]
     if mechanism != MECHANISM:
         reason = f"Received authentication for mechanism {mechanism} which is not enabled"
-        refused(request, Name(request.db, ""), reason)
+        log_failure(request, Name(request.db, ""), reason)
         raise scram.failed()
-    return await log_in_by(request, request.db, request.body.get("user"))
+    return await log_in_by_certificate(request, request.db, request.body.get("user"))
 
 
-async def log_in_by(request: Request, db: Any, user: Any) -> Document:
+async def log_in_by_certificate(request: Request, db: Any, user: Any) -> Document:
     """Authenticate with the connection's certificate.
 
     `db` must be `$external`. `user`, if given, must equal the certificate's subject.
@@ -45,7 +45,7 @@ async def log_in_by(request: Request, db: Any, user: Any) -> Document:
         if not _is_member(request, certificate):
             await _log_in_user(request, Name(EXTERNAL, name))
     except MongoError as error:
-        refused(request, Name(str(db), name), error.message)
+        log_failure(request, Name(str(db), name), error.message)
         raise
     return {"dbname": EXTERNAL, "user": name}
 
@@ -55,7 +55,7 @@ def _is_member(request: Request, certificate: Certificate) -> bool:
     tls = request.node.world.tls
     if tls is None or not tls.is_member(certificate.subject):
         return False
-    if not tls.takes_membership:
+    if not tls.accepts_x509:
         raise scram.failed()
     request.connection.greeted(PeerKind.SERVER)
     return True

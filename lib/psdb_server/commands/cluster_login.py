@@ -16,11 +16,11 @@ from psdb_wire.states import PeerKind
 _LOG_INTERVAL_SECONDS: Final = 60.0
 
 
-def claimed(request: Request) -> Document:
+def challenge_peer(request: Request) -> Document:
     """Handle a `hello` with `internalClient`, and return the challenge fields for its reply."""
     world, connection = request.node.world, request.connection
     if not keys_of(world):
-        by_certificate = world.tls is not None and world.tls.takes_membership
+        by_certificate = world.tls is not None and world.tls.accepts_x509
         # With access control on, an unverified claim would bypass all authorization.
         if not request.node.asks_users and not by_certificate:
             connection.greeted(PeerKind.SERVER)
@@ -54,8 +54,8 @@ async def login(request: Request) -> Reply:
 def _log_rejection(request: Request, reason: str) -> None:
     """Log a rejected peer, at most once a minute because servers retry continuously."""
     node, now = request.node, request.node.world.clock.monotonic()
-    if now >= node.refusals_logged_again:
-        node.refusals_logged_again = now + _LOG_INTERVAL_SECONDS
+    if now >= node.next_rejection_log:
+        node.next_rejection_log = now + _LOG_INTERVAL_SECONDS
         request.log.bind(component="ACCESS").warning(
             20249,
             "Authentication failed",

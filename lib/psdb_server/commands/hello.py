@@ -35,10 +35,10 @@ async def hello(request: Request) -> Reply:
     node, connection = request.node, request.connection
     if connection.is_balanced:
         _check_balanced(request)
-    challenge = cluster_login.claimed(request) if "internalClient" in request.args else {}
+    challenge = cluster_login.challenge_peer(request) if "internalClient" in request.args else {}
     if "client" in request.args:
         _store_client_metadata(request)
-    login = await authentication.greeted(request) if _LOGIN & request.body.keys() else {}
+    login = await authentication.hello_fields(request) if _LOGIN & request.body.keys() else {}
     if "compression" in request.args:
         enabled = node.options.get("net", {}).get("compressors", DEFAULT_ENABLED)
         connection.compressors = negotiate(request.args["compression"], enabled)

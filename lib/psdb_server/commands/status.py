@@ -90,10 +90,10 @@ def _load(node: Node) -> Document:
     counters, used = node.operations.counters, process_info.resources()
     now = node.world.clock.monotonic() - node.started
     seconds = (used["user_time_us"] + used["system_time_us"]) / 1_000_000
-    then, before, share = counters.busy
+    then, before, share = counters.cpu_sample
     if now - then >= 1:
         share = min(1.0, (seconds - before) / (now - then))
-        counters.busy = now, seconds, share
+        counters.cpu_sample = now, seconds, share
     return {
         "coreShare": round(share, 2),
         "processIsTheLimit": share >= _BUSY_SHARE,

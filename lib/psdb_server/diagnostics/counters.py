@@ -44,7 +44,7 @@ class Counters:
         self.documents: defaultdict[str, int] = defaultdict(int)
         self.errors: Counter[int] = Counter()
         self.keys = self.docs = self.express = 0
-        self.busy = (0.0, 0.0, 0.0)
+        self.cpu_sample = (0.0, 0.0, 0.0)
 
     def inserted(self, tried: int, count: int) -> None:
         """Count an insert that attempted `tried` documents and inserted `count`."""

@@ -89,7 +89,7 @@ def _name(path: str) -> str:
 
 
 def _line(name: str, labels: Labels, value: float) -> str:
-    text = ",".join(f'{key}="{_escaped(one)}"' for key, item in sorted(labels.items()))
+    text = ",".join(f'{key}="{_escaped(item)}"' for key, item in sorted(labels.items()))
     number = int(value) if value.is_integer() else value
     return f"{name}{{{text}}} {number}\n" if text else f"{name} {number}\n"
 

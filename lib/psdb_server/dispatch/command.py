@@ -163,8 +163,7 @@ CommandTable: TypeAlias = dict[str, Command]
 
 
 def make_table(*groups: tuple[Command, ...]) -> CommandTable:
-    """Merge groups of commands into one table sorted by name. Later groups override earlier ones.
-    """
+    """Merge groups of commands into one table sorted by name. The last definition wins."""
     merged = {command.name: command for group in groups for command in group}
     return {name: merged[name] for name in sorted(merged)}
 
@@ -190,9 +189,9 @@ ALIASES: Final[dict[str, str]] = {
 """Alternative command names that drivers and shells send."""
 
 
-def in_own_spelling(name: str, body: Document) -> Document:
+def with_canonical_name(name: str, body: Document) -> Document:
     """Return the command body with an alias replaced by the canonical command name."""
-    own = ALIASES.get(name, name)
-    if own == name:
+    canonical = ALIASES.get(name, name)
+    if canonical == name:
         return body
-    return {own if key == name else key: value for key, value in body.items()}
+    return {canonical if key == name else key: value for key, value in body.items()}

@@ -135,6 +135,6 @@ def labelled(error: Exception, body: Document) -> Exception:
 
 def _with_label(error: MongoError, label: str) -> MongoError:
     labels = (*error.labels, label)
-    known = MongoError(error.code, error.message, labels=labels, extra=error.extra)
-    known.__cause__ = error
-    return known
+    copy = MongoError(error.code, error.message, labels=labels, extra=error.extra)
+    copy.__cause__ = error
+    return copy

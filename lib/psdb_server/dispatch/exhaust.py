@@ -31,7 +31,7 @@ def single(message: Message) -> Message:
 async def batches(
     connection: Connection,
     next_batch: Callable[[], Awaitable[bytes]],
-    give_up: Callable[[int], Awaitable[None]],
+    close_cursor: Callable[[int], Awaitable[None]],
 ) -> AsyncIterator[bytes]:
     """Yield replies until the cursor is exhausted, setting moreToCome on all but the last.
 
@@ -57,4 +57,4 @@ async def batches(
             yield b"".join((reply[:_FLAGS_AT], _UINT32.pack(flags), reply[_FLAGS_AT + 4 :]))
     finally:
         if open_id:
-            await give_up(open_id)
+            await close_cursor(open_id)

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_server.arguments.generic import GENERIC_FIELDS
-from psdb_server.dispatch.command import Request, in_own_spelling
+from psdb_server.dispatch.command import Request, with_canonical_name
 
 RequestT = TypeVar("RequestT", bound=Request)
 
@@ -18,7 +18,7 @@ def nested_request(outer: RequestT, db: str, body: Document) -> RequestT:
     """Parse a command that runs within the operation of `outer`."""
     name = next(iter(body), "")
     command = outer.node.find_command(name)
-    body = in_own_spelling(name, body)
+    body = with_canonical_name(name, body)
     args = command.field_set.parse(body, GENERIC_FIELDS)
     return replace(
         outer,

@@ -89,7 +89,7 @@ STEPS_MAX: Final = 2_000_000
 _NO_COMMAND: Final[Document] = {}
 
 
-def _hear(done: asyncio.Future[Any]) -> None:
+def _retrieve_exception(done: asyncio.Future[Any]) -> None:
     """Retrieve the exception of an abandoned future, so that asyncio does not log it."""
     if not done.cancelled():
         done.exception()
@@ -147,7 +147,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
     on_kill: Callable[[], None] | None = None
     moment: tuple[DatetimeMS, Timestamp] | None = None
     yields = 0
-    away = False
+    off_loop = False
     _keys = 0
     _docs = 0
     _countdown = YIELD_DOCUMENTS
@@ -199,7 +199,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         """
         self.check()
         self._steps += steps
-        if self._steps > STEPS_MAX and not self.away:
+        if self._steps > STEPS_MAX and not self.off_loop:
             raise MongoError(
                 Code.INTERRUPTED,
                 "operation was interrupted: an expression took too many steps in a place where "
@@ -221,10 +221,10 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         try:
             while True:
                 left = self.remaining_seconds()
-                patience = _CHECK_SECONDS if left is None else min(_CHECK_SECONDS, max(left, 0.001))
+                interval = _CHECK_SECONDS if left is None else min(_CHECK_SECONDS, max(left, 0.001))
                 try:
                     # Not `asyncio.wait_for`: its frame would keep a reference to the future.
-                    async with asyncio.timeout(patience):
+                    async with asyncio.timeout(interval):
                         return await asyncio.shield(done)
                 except TimeoutError:
                     if done.done():
@@ -232,7 +232,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
                     self.check()
         finally:
             if not done.done():
-                done.add_done_callback(_hear)
+                done.add_done_callback(_retrieve_exception)
             del done  # avoid a reference cycle through the exception's traceback
 
     async def wait(self, work: Coroutine[Any, Any, T]) -> T:
@@ -352,7 +352,7 @@ class Operations:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._next = 0
-        self.wait_elsewhere = False
+        self.cancels_on_kill = False
         self.running: dict[int, Operation] = {}
         self.counters = Counters()
 
@@ -393,7 +393,7 @@ class Operations:
     def _interrupt(self, op: Operation) -> None:
         op.kill()
         task = None if op.connection is None else op.connection.task
-        if self.wait_elsewhere and task is not None:
+        if self.cancels_on_kill and task is not None:
             task.cancel()
 
     def kill_all(self, error: MongoError) -> None:

@@ -11,7 +11,7 @@ from psdb_server.arguments.generic import GENERIC_FIELDS, Generic, parse_generic
 from psdb_server.auth.authorization import check_authenticated
 from psdb_server.auth.grants import AUDIT_FIELD, read_audit_field
 from psdb_server.auth.session_ownership import bind_sessions
-from psdb_server.dispatch.command import ALIASES, Command, Request, in_own_spelling
+from psdb_server.dispatch.command import ALIASES, Command, Request, with_canonical_name
 from psdb_wire.states import PeerKind
 
 if TYPE_CHECKING:
@@ -36,7 +36,7 @@ def parse(node: Node, connection: Connection, message: Message, body: Document) 
     if is_authorized_here and account is None:
         check_authenticated(node, connection, command)
     if name in ALIASES:
-        body = in_own_spelling(name, body)
+        body = with_canonical_name(name, body)
     if account is not None and not from_server and message.own is None:
         body = bind_sessions(command, message, body, account.digest)
     db = body.get("$db")
@@ -63,8 +63,8 @@ def parse(node: Node, connection: Connection, message: Message, body: Document) 
         if not command.forwarded:
             body = whole
     message.generic = generic
-    if generic.between_servers and not from_server:
-        field = f"{command.name}.{generic.between_servers}"
+    if generic.internal_field and not from_server:
+        field = f"{command.name}.{generic.internal_field}"
         raise MongoError(40415, f"BSON field '{field}' is an unknown field.")
     time = generic.cluster_time
     if time > node.clock.number and (from_server or node.proofs.holds(body["$clusterTime"])):
@@ -87,7 +87,7 @@ def _validate(
         try:
             generic = parse_generic(command, body)
         except MongoError:
-            _check_first(command, body)
+            _raise_earlier_error(command, body)
             raise
     args = command.field_set.parse(body, GENERIC_FIELDS)
     if args.get(command.name) is None and command.target != "any":
@@ -96,12 +96,12 @@ def _validate(
     return generic, args
 
 
-_LATE: Final = frozenset({"maxTimeMS", "readConcern", "txnNumber", "writeConcern"})
+_VALIDATED_LATE: Final = frozenset({"maxTimeMS", "readConcern", "txnNumber", "writeConcern"})
 """Generic arguments that MongoDB validates after the command's own fields."""
 _TIMED_FIRST: Final = frozenset({"count", "distinct"})
 
 
-def _check_first(command: Command, body: Document) -> None:
+def _raise_earlier_error(command: Command, body: Document) -> None:
     """Raise any error that MongoDB reports before an invalid argument in `_VALIDATED_LATE`."""
     if command.name in _TIMED_FIRST or "autocommit" in body:  # `autocommit` needs its `txnNumber`
         return
@@ -111,7 +111,9 @@ def _check_first(command: Command, body: Document) -> None:
     concern = body.get("readConcern", {})
     if concern is not None and type(concern) is not dict:
         return
-    parse_generic(command, {name: value for name, value in body.items() if name not in _LATE})
+    parse_generic(
+        command, {name: value for name, value in body.items() if name not in _VALIDATED_LATE}
+    )
     command.field_set.parse({name: body[name] for name in before}, GENERIC_FIELDS)
     if "writeConcern" in body:
         parse_generic(command, {name: body[name] for name in body if name != "writeConcern"})

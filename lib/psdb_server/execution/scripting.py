@@ -59,7 +59,7 @@ class Scripts:
         bound = None if scope is None else to_script(scope)
 
         def match(document: Document, _env: Env) -> bool:
-            answer: bool = self._call("where", source, [[to_script(document), []]], bound)[0]
+            answer: bool = self._ask("where", source, [[to_script(document), []]], bound)[0]
             return answer
 
         return match
@@ -69,7 +69,7 @@ class Scripts:
         self.used = True
 
         def call(arguments: list[Any]) -> Any:
-            return from_script(self._call("fn", source, [[None, to_script(arguments)]])[0])
+            return from_script(self._ask("fn", source, [[None, to_script(arguments)]])[0])
 
         return call
 
@@ -79,7 +79,7 @@ class Scripts:
         """Call a function once for each list of arguments."""
         bound = None if scope is None else to_script(scope)
         invocations = [[None, to_script(arguments)] for arguments in calls]
-        return [from_script(result) for result in self._call("fn", source, invocations, bound)]
+        return [from_script(result) for result in self._ask("fn", source, invocations, bound)]
 
     def map_many(
         self, source: str, documents: list[Document], scope: Document | None = None
@@ -89,7 +89,7 @@ class Scripts:
         invocations = [[to_script(document), []] for document in documents]
         return [
             (from_script(key), from_script(value))
-            for emitted in self._call("map", source, invocations, bound)
+            for emitted in self._ask("map", source, invocations, bound)
             for key, value in emitted
         ]
 
@@ -98,14 +98,14 @@ class Scripts:
         host = self._open()
         slot = await host.acquire()
         self._slot = slot
-        op.away = True
+        op.off_loop = True
         context = copy_context()
         context.run(steps.CHECK.set, op.spend)
         done = asyncio.ensure_future(slot.submit(partial(context.run, work)))
         try:
             return await op.watch(done)
         finally:
-            op.away = False
+            op.off_loop = False
             if done.done():
                 self._release(host, slot, done)
             else:  # stop the work even if this task is cancelled again
@@ -135,7 +135,7 @@ class Scripts:
             self._session = self._host.session()
         return self._host
 
-    def _call(self, kind: str, source: str, calls: list[Any], scope: Any = None) -> list[Any]:
+    def _ask(self, kind: str, source: str, calls: list[Any], scope: Any = None) -> list[Any]:
         """Call the script process. Raises JSInterpreterFailure (139) if the script throws."""
         slot, seconds = self._slot, CALL_SECONDS
         if slot is None:

@@ -75,7 +75,7 @@ def test_work_is_still_killed_if_the_waiter_is_canceled(monkeypatch: pytest.Monk
     async def leave() -> None:
         op = Operation(1, RealClock(), None, "find", "db")
         running = asyncio.create_task(Scripts(lambda: slots).run(op, work_on(slot, Held())))
-        while not op.away:
+        while not op.off_loop:
             await asyncio.sleep(0)
         running.cancel()
         while not slot.kills:

@@ -72,8 +72,10 @@ def test_no_nonsense_gets_in(payload: bytes) -> None:
 
 def test_nobody_has_a_salt_that_stays_and_no_proof() -> None:
     mechanism = scram.MECHANISMS[scram.SHA_256]
-    one, again = (scram.nobody(mechanism, "admin.eve", b"secret", 15_000) for _ in range(2))
-    assert one == again != scram.nobody(mechanism, "admin.bob", b"secret", 15_000)
+    one, again = (
+        scram.mock_credentials(mechanism, "admin.eve", b"secret", 15_000) for _ in range(2)
+    )
+    assert one == again != scram.mock_credentials(mechanism, "admin.bob", b"secret", 15_000)
     assert len(b64decode(one["salt"])) == mechanism.salt_bytes
     conversation = scram.Conversation(mechanism, one, b"n,,n=eve,r=abc", b"xyz")
     nonce = conversation.challenge.partition(",")[0][2:]

@@ -15,7 +15,7 @@ from psdb_query.filters import compile_filter
 from psdb_query.sorting import compile_sort
 from psdb_server.arguments.fields import Field, FieldSet, is_number, type_name
 from psdb_server.arguments.namespaces import check_collection_name
-from psdb_server.arguments.numbers import taken
+from psdb_server.arguments.numbers import truncated
 from psdb_server.commands.settings_fields import METADATA
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.commands.ddl.indexes import check_quorum
@@ -200,7 +200,7 @@ def _check_quorum_type(quorum: Any) -> None:
             "BSON field 'setIndexCommitQuorum.commitQuorum' is the wrong type "
             f"'{type_name(quorum)}', expected types '[string, int, long, double, decimal]'",
         )
-    if type(quorum) is not str and not 0 <= taken(quorum, "commitQuorum") <= _QUORUM_MAX:
+    if type(quorum) is not str and not 0 <= truncated(quorum, "commitQuorum") <= _QUORUM_MAX:
         raise MongoError(
             Code.FAILED_TO_PARSE,
             "commitQuorum has to be a non-negative number and not greater than 50",

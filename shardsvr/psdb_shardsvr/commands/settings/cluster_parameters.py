@@ -12,7 +12,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_query.describe import type_name
 from psdb_server.arguments.fields import Field, FieldSet, is_number
-from psdb_server.arguments.numbers import taken
+from psdb_server.arguments.numbers import truncated
 from psdb_server.commands.settings_fields import OMIT_IN_FTDC
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.catalog.settings import PARAMETERS
@@ -64,7 +64,7 @@ def _read_images(value: Document) -> Document:
         )
     if seconds == "off":
         return value
-    whole = taken(seconds, "expireAfterSeconds")
+    whole = truncated(seconds, "expireAfterSeconds")
     if whole <= 0:
         raise MongoError(Code.BAD_VALUE, "Numeric value of 'expireAfterSeconds' should be positive")
     return {"preAndPostImages": {"expireAfterSeconds": Int64(whole)}}
