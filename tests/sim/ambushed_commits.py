@@ -1,7 +1,8 @@
-"""Transactions over shards, with faults that wait for the moment between prepare and commit.
+"""Cross-shard transactions with faults injected between prepare and commit.
 
-Beside all that happens in `sharded_transactions`, a primary that has something prepared loses its
-power or its set, and some clients ask the other router while their commit is on its way.
+In addition to the workload of `sharded_transactions`, a primary that holds a prepared transaction
+loses power or is partitioned from its set, and some clients query the other router while their
+commit is in flight.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""A small client of our own over the simulated network, with the drivers' rules for retries.
+"""A minimal MongoDB client for the simulated network, with the drivers' retry rules.
 
-One connection, one request at a time. A retryable write carries `lsid` and `txnNumber` and is sent
-again with the same ones after the connection was lost or a reply carries the label
-`RetryableWriteError`, as the drivers' "Retryable Writes" specification has it; but here as often as
-it takes.
+It has one connection and one request in flight. A retryable write carries `lsid` and `txnNumber`,
+and is resent with the same values after a lost connection or a reply with the label
+`RetryableWriteError`. This follows the Retryable Writes specification, except that the number of
+attempts is unlimited.
 """
 
 from __future__ import annotations

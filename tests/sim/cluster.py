@@ -1,8 +1,8 @@
-"""A real cluster on simulated machines: a router, a config server, a shard.
+"""A cluster on simulated machines: a router, a config server and a shard.
 
-Each runs the same objects as the process of that role does, in a world of its own, and speaks to
-the others over the simulated network only. A machine can lose its power at any moment, also in the
-middle of what it does to its disk, and be switched on again on what the disk then holds.
+Each machine runs the production code of its role in its own `World`, and reaches the others only
+through the simulated network. A machine can lose power at any moment, even during a disk operation,
+and then restarts from whatever its disk retained.
 """
 
 from __future__ import annotations

@@ -1,10 +1,9 @@
-"""Do transactions that appended to lists and read them keep to snapshot isolation?
+"""A snapshot isolation checker for list-append histories, in the style of Jepsen's Elle.
 
-Each value is appended once, so a list tells the order of all who have written to it. Transactions
-depend on each other: on whose value they follow (ww) and on whose value they have read last (wr);
-and they come before those who append what they have not read (rw). Snapshot isolation forbids every
-cycle in which no two `rw` follow each other: Adya's G0, G1c and G-single are such. What is read of
-an aborted transaction (G1a), or of the middle of one (G1b), is seen in the lists themselves.
+Each value is appended once, so a list reveals the order of its writers. This yields a dependency
+graph with write-write (ww), write-read (wr) and read-write (rw) edges. Snapshot isolation forbids
+every cycle without two consecutive rw edges, which includes Adya's G0, G1c and G-single. Aborted
+reads (G1a) and intermediate reads (G1b) are detected directly from the lists.
 """
 
 from __future__ import annotations

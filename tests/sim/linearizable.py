@@ -1,7 +1,7 @@
-"""Is a history of a register linearizable? The search of Wing and Gong, with Lowe's memory.
+"""A linearizability checker for one register: Wing and Gong's search with Lowe's memoization.
 
-Operations of one key: reads, writes and compare-and-sets, each with the times of its question and
-its answer. One that was never answered may take effect at any time after its question, or never.
+A history consists of reads, writes and compare-and-sets, each with its invocation and response
+time. An operation without a response may take effect at any time after its invocation, or never.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A machine's sign of life: it goes on while the machine's event loop is in a long turn."""
+"""Simulated liveness signals, which a machine keeps sending while its event loop is blocked."""
 
 from __future__ import annotations
 

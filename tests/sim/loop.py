@@ -1,16 +1,16 @@
-"""An event loop in virtual time whose every step follows from a seed.
+"""A deterministic event loop in virtual time. The seed determines every step.
 
-Theory of operation. Nothing here waits: when no callback is ready, time jumps to the next timer.
-Callbacks that are ready together run in an order drawn from the seed, so nobody can rely on one.
-Every step (what ran, for whom, when) goes into a running checksum. A second run with the same seed
-is given the checksums of the first and stops at the first step that differs.
+The loop never blocks: when no callback is ready, time jumps to the next timer. Callbacks that are
+ready together run in a seeded random order, so no code can depend on that order. Every step
+(callback, owner, time) goes into a running checksum. A second run with the same seed receives the
+checksums of the first and stops at the first step that differs.
 
-Each simulated machine is an `Owner`. A context variable says for whom code runs; tasks, timers
-and callbacks inherit it as asyncio copies contexts. When a machine loses its power, its owner is
-dead and nothing that carries it ever runs again: no `finally`, no callback, as in reality.
+Each simulated machine is an `Owner`, held in a context variable that tasks, timers and callbacks
+inherit. When a machine loses power, none of its owner's code runs again, not even a `finally`
+block, as on real hardware.
 
-Rules for editors: no iteration over sets, no `id`, no task names (asyncio numbers them per
-process) in anything that reaches the trace.
+Code that affects the trace must not iterate over sets or use `id` or task names (asyncio numbers
+tasks per process).
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
-"""A simulated network: connections between machines by name, in virtual time.
+"""A simulated TCP network with fault injection, in virtual time.
 
-A connection is two `SimTransport`s joined by two `Pipe`s. What is written comes out of the pipe in
-order, later, cut into pieces anywhere. A pipe that is full stops its writer (`pause_writing`); one
-whose reader does not read keeps what is under way. The fabric refuses and delays connections, drops
-them, cuts machines off from each other (both ways or one way: what is under way then waits, as TCP
-sends it again), and ends a machine's connections with its power: its peers learn of that later, or
-much later, when a packet is answered with a reset.
+A connection is two `SimTransport`s joined by two `Pipe`s. Data arrives in order, delayed, and split
+at arbitrary points. A full pipe pauses its writer (`pause_writing`), and data stays in flight while
+the reader is paused. The `Fabric` refuses, delays and drops connections, and partitions machines in
+one or both directions; data in flight then waits, as TCP would retransmit it. A power failure ends
+a machine's connections. Its peers notice after a delay, or much later when a packet is answered
+with a reset.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A protocol that notes what its transport tells it."""
+"""An asyncio protocol that records the callbacks it receives from its transport."""
 
 from __future__ import annotations
 

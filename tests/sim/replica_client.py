@@ -1,4 +1,4 @@
-"""A client of a simulated replica set: it finds the primary as drivers do, and tries again."""
+"""A client for simulated replica sets that discovers the primary and retries, as drivers do."""
 
 from __future__ import annotations
 

@@ -1,10 +1,10 @@
-"""Watches every step of simulated replica sets: the properties of the Raft paper, on real members.
+"""An invariant checker that verifies Raft's safety properties at every step of a simulation.
 
-It sees each entry go into a log and out of it, each commit, each election, each message that goes.
-What is compared are the hashes of the log's chain: equal hashes are equal histories. Of the member
-around the core it knows three things more: what it sent rests on promises that a restart still
-knows, it serves when all that earlier leaders committed is committed here, and what is undone
-leaves the records of statements as the rest of the log has them.
+It observes every append, truncation, commit, election and outgoing message of real members, and
+compares logs by their hash chains: equal hashes mean equal histories. It also checks three
+properties of the member around the Raft core. A message relies only on state that survives a
+restart. A leader serves only after all entries committed by earlier leaders are committed locally.
+A rollback leaves the retryable write records consistent with the remaining log.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from support.simdisk import SimDisk
 Entry = tuple[int, str]
 
 
-class Referee:
+class InvariantChecker:
     """What all members did, by their machines' names.
 
     Attributes:

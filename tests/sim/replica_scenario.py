@@ -1,10 +1,10 @@
-"""The replica-set scenario: real members, simulated machines; all of a run follows from its seed.
+"""The replica set scenario: real members on simulated machines, determined by one seed.
 
-Phase one, safety: clients read and write while machines lose power, pause and come back, disks fail
-and hang, the network loses, delays, repeats, reorders and parts, clocks are wrong, leadership is
-handed over and the membership changes. Phase two, liveness: all faults end; the set must have a
-primary, answer everything and come to one state. The referee watches every step of both; then the
-books of the clients are compared with what the set holds.
+In the safety phase, clients read and write while machines lose power, pause and restart, disks fail
+and hang, the network drops, delays, duplicates, reorders and partitions, clocks are skewed,
+leadership is transferred and the membership changes. In the liveness phase, all faults end, and the
+set must elect a primary, answer every request and converge. Raft's invariants are checked at every
+step of both phases. Finally, the clients' histories are compared with the stored data.
 """
 
 from __future__ import annotations
@@ -29,12 +29,12 @@ from sim.cluster import SimNode
 from sim.loop import START_SECONDS, PowerLost, SimLoop, run
 from sim.network import Conditions, Fabric
 from sim.replica_client import UNKNOWN, SetClient
-from sim.replica_referee import Referee
+from sim.replica_referee import InvariantChecker
 from sim.replica_workload import (
     CLIENTS_OF_A_KEY,
     DB,
-    Books,
     Causal,
+    ClientHistory,
     Counter,
     Inserter,
     Registers,
@@ -161,9 +161,9 @@ class ReplicaScenario(Trial):
                 node.machine.log.lines = deque()
             if spoil is not None:
                 spoil(node)
-        self.books = Books(random.Random(rng.getrandbits(32)), self.loop.time)
+        self.books = ClientHistory(random.Random(rng.getrandbits(32)), self.loop.time)
         self.books.think_seconds = self.plan.think_seconds
-        self.referee = Referee(
+        self.referee = InvariantChecker(
             random.Random(rng.getrandbits(32)), lambda name: self.node(name).machine.disk
         )
         self.clients = 0

@@ -1,4 +1,4 @@
-"""What clients of a simulated replica set do, and what they know afterwards."""
+"""Client workloads for simulated replica sets, and the histories they record for checking."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ MAJORITY: Document = {"w": "majority"}
 CLIENTS_OF_A_KEY = 6
 
 
-class Books:
+class ClientHistory:
     """What all workers of a run know together.
 
     Attributes:
@@ -53,7 +53,7 @@ class Books:
 class Worker:
     """A client that does one kind of thing again and again."""
 
-    def __init__(self, books: Books, name: str, client: SetClient) -> None:
+    def __init__(self, books: ClientHistory, name: str, client: SetClient) -> None:
         self.books = books
         self.name = name
         self.client = client
@@ -82,7 +82,7 @@ class Worker:
 class Registers(Worker):
     """Reads, writes and compares-and-sets registers; all of it has to be linearizable."""
 
-    def __init__(self, books: Books, name: str, client: SetClient, keys: list[str]) -> None:
+    def __init__(self, books: ClientHistory, name: str, client: SetClient, keys: list[str]) -> None:
         super().__init__(books, name, client)
         self.keys = keys
         self.last: dict[str, Any] = {}
@@ -191,7 +191,7 @@ class Counter(Worker):
 class Inserter(Worker):
     """Inserts documents in small batches, deletes some; nothing acknowledged may be lost."""
 
-    def __init__(self, books: Books, name: str, client: SetClient) -> None:
+    def __init__(self, books: ClientHistory, name: str, client: SetClient) -> None:
         super().__init__(books, name, client)
         self.acknowledged: dict[str, bool] = {}
         self.unknown: dict[str, bool] = {}

@@ -1,4 +1,4 @@
-"""A simulated replica set to which a script does one thing after the other."""
+"""A simulated replica set that a scripted test controls step by step."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Reshardings and moves of collections, beside all that the other sharded scenarios do.
+"""The resharding scenario: collections are resharded and moved during the sharded workloads.
 
-Seeds take turns: the clients of `sharded`, those with transactions, consumers of change streams.
+Consecutive seeds rotate through the workloads: plain clients, transactions, and change streams.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""The power-cut scenario: everything about a run is drawn from its seed.
+"""The power failure scenario: a router, a config server and a shard, determined by one seed.
 
-Phase one, safety: clients write and read through the router while machines lose their power, in the
-middle of what they do, alone or together, while the network drops, delays and cuts, while clocks
-are set. Phase two, liveness: all faults end, all machines come up, every request that is under way
-must be answered. Then the books are compared; then once more, after another restart.
+In the safety phase, clients write and read through the router while machines lose power
+mid-operation, alone or together, the network drops, delays and partitions, and clocks jump. In the
+liveness phase, all faults end, all machines restart, and every pending request must be answered.
+The clients' histories are then compared with the stored data, and again after another restart.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Scripts: named corner cases played on a simulated cluster that is up and registered."""
+"""A runner for scripted tests on a simulated cluster whose shard is already registered."""
 
 from __future__ import annotations
 

@@ -1,10 +1,11 @@
-"""The sharded scenario: routers, config servers and shards, each a replica set, under faults.
+"""The sharded scenario: routers, and replicated config servers and shards, under faults.
 
-Phase one, safety: clients of two routers count, scan, update all, read and write registers, insert
-and delete while chunks are moved, split and merged, the primary of their database moves, a shard
-comes and goes, and all that can happen to a replica set happens to any of the sets; now and then
-the config servers are all gone while a shard loses its primary. Phase two, liveness: all faults end
-and every request must be answered. Then the books of the clients are compared with what is there.
+In the safety phase, clients of two routers count, scan, run multi-updates, read and write
+registers, insert and delete. Meanwhile chunks are moved, split and merged, the database's primary
+shard changes, a shard is added and removed, and every replica set fault can hit any set.
+Occasionally all config servers are down while a shard loses its primary. In the liveness phase, all
+faults end and every request must be answered. Finally, the clients' histories are compared with the
+stored data.
 """
 
 from __future__ import annotations
@@ -34,7 +35,16 @@ from sim.replica_client import UNKNOWN as LOST
 from sim.replica_client import SetClient
 from sim.replica_scenario import FAULTS as SET_FAULTS
 from sim.replica_scenario import PORT, PRIMARY_SECONDS_MAX, ReplicaScenario
-from sim.replica_workload import DB, Books, Causal, Counter, Inserter, Registers, Witness, Worker
+from sim.replica_workload import (
+    DB,
+    Causal,
+    ClientHistory,
+    Counter,
+    Inserter,
+    Registers,
+    Witness,
+    Worker,
+)
 from sim.scenario import draw_store_options, knobs
 from sim.sharded_transfers import nothing_left
 from sim.transaction_workload import ACCOUNTS, LISTS
@@ -178,7 +188,7 @@ class RouterClient:
 class Adder(Worker):
     """Adds to items by their shard key, and without it: each addition happens once."""
 
-    def __init__(self, books: Books, name: str, client: Any, keys: list[int]) -> None:
+    def __init__(self, books: ClientHistory, name: str, client: Any, keys: list[int]) -> None:
         super().__init__(books, name, client)
         self.added = dict.fromkeys(keys, 0)
 
@@ -214,7 +224,7 @@ class Upserter(Worker):
     again may choose another shard.
     """
 
-    def __init__(self, books: Books, name: str, client: Any) -> None:
+    def __init__(self, books: ClientHistory, name: str, client: Any) -> None:
         super().__init__(books, name, client)
         self.added: dict[str, int] = {}
 
@@ -255,7 +265,7 @@ class Upserter(Worker):
 class Everyone(Worker):
     """Updates all items; an update that is answered has hit each once, any other once at most."""
 
-    def __init__(self, books: Books, name: str, client: Any) -> None:
+    def __init__(self, books: ClientHistory, name: str, client: Any) -> None:
         super().__init__(books, name, client)
         self.turns: dict[str, bool] = {}
 
@@ -288,7 +298,7 @@ class Scanner(Worker):
 
     scans = 0
 
-    def __init__(self, books: Books, name: str, client: Any, since: Document) -> None:
+    def __init__(self, books: ClientHistory, name: str, client: Any, since: Document) -> None:
         super().__init__(books, name, client)
         self.since = since
 
@@ -313,7 +323,9 @@ class Scanner(Worker):
 class Mover(Worker):
     """Moves, splits and merges chunks, moves the primary, has a shard come and go."""
 
-    def __init__(self, books: Books, name: str, client: Any, trial: ShardedScenario) -> None:
+    def __init__(
+        self, books: ClientHistory, name: str, client: Any, trial: ShardedScenario
+    ) -> None:
         super().__init__(books, name, client)
         self.trial = trial
         self.refusals = BAD_CHANGES
@@ -426,7 +438,7 @@ class ShardedScenario(ReplicaScenario):
                 from collections import deque
 
                 node.machine.log.lines = deque()
-        self.books = Books(random.Random(rng.getrandbits(32)), self.loop.time)
+        self.books = ClientHistory(random.Random(rng.getrandbits(32)), self.loop.time)
         self.books.think_seconds = plan.think_seconds
         self.clients = 0
 

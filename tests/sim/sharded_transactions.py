@@ -1,7 +1,7 @@
-"""Transactions in the sharded scenario, and nothing else but changes of who owns what.
+"""The sharded scenario with only transactions and ownership changes as its workload.
 
-Clients transfer between accounts, append to lists and read them, on one shard and on several, and
-give documents to other shards by changing their shard key.
+Clients transfer between accounts and append to and read lists, within one shard and across shards.
+They also move documents to other shards by updating the shard key.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from typing import Any
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
-from sim.replica_workload import DB, Books, Worker
+from sim.replica_workload import DB, ClientHistory, Worker
 from sim.sharded import SHARDED, TOKEN_KEYS, Mover, ShardedScenario
 from sim.sharded_transfers import ShardedAuditor, ShardedTransfers
 from sim.transaction_workload import ACCOUNTS, LISTS, ListAppends, together
@@ -33,7 +33,7 @@ class ShardedAppends(ShardedTransfers, ListAppends):
 class TokenMover(Worker):
     """Changes the shard key of documents, with a retryable write, and counts how often."""
 
-    def __init__(self, books: Books, name: str, client: Any, tokens: list[int]) -> None:
+    def __init__(self, books: ClientHistory, name: str, client: Any, tokens: list[int]) -> None:
         super().__init__(books, name, client)
         self.least = dict.fromkeys(tokens, 0)
         self.most = dict.fromkeys(tokens, 0)

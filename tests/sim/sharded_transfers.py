@@ -1,7 +1,7 @@
-"""Transfers between accounts that lie on several shards, in the sharded scenario.
+"""The bank transfer workload for accounts on several shards.
 
-A client speaks to either router. Where its commit gets no answer, any router may be asked how the
-transaction has ended; who is told that it was aborted begins anew.
+A client uses either router. If its commit gets no reply, it may ask any router for the outcome, and
+it retries the transaction if that was aborted.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from sim.client import ConnectionLost, SimClient
-from sim.replica_workload import DB, MAJORITY, Books, Worker
+from sim.replica_workload import DB, MAJORITY, ClientHistory, Worker
 from sim.transaction_workload import TRANSIENT, Transfers, check_total
 from sim.workload import expect
 
@@ -29,7 +29,9 @@ class ShardedTransfers(Transfers):
 
     BEGIN: Document = {"startTransaction": True, **SNAPSHOT}  # noqa: RUF012
 
-    def __init__(self, books: Books, name: str, client: RouterClient, other: SimClient) -> None:
+    def __init__(
+        self, books: ClientHistory, name: str, client: RouterClient, other: SimClient
+    ) -> None:
         super().__init__(books, name, client)  # type: ignore[arg-type]
         self.routers = [client.inner, other]
         self.inner = client.inner

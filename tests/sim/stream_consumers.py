@@ -1,9 +1,9 @@
-"""Consumers of change streams in the sharded scenario.
+"""The change stream scenario: consumers that replicate data from a sharded cluster under faults.
 
-Each follows one collection, the database or the whole cluster from before the first write. It
-closes its streams and resumes whenever it likes, by either router and with any batch size, while
-writers, transactions, changes of owners and faults go on. In the end what it has applied to nothing
-has to be exactly what is there.
+Each consumer watches a collection, the database or the cluster from before the first write. It
+closes and resumes its stream at random, through either router and with any batch size, during
+writes, transactions, migrations and faults. Applying its events to an empty state must reproduce
+the stored data exactly.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from psdb_base.values import Document
 from psdb_world.hybrid_clock import number_of
 from sim import sharded
 from sim.client import ConnectionLost
-from sim.replica_workload import DB, Books, Worker
+from sim.replica_workload import DB, ClientHistory, Worker
 from sim.sharded import UNKNOWN, Adder, Mover, Upserter
 from sim.sharded_transactions import TOKENS, TokenMover, TransactionsOverShards
 from sim.sharded_transfers import ShardedTransfers
@@ -44,7 +44,7 @@ class Consumer(Worker):
 
     """
 
-    def __init__(self, books: Books, level: str, clients: list[Any], since: Any) -> None:
+    def __init__(self, books: ClientHistory, level: str, clients: list[Any], since: Any) -> None:
         super().__init__(books, f"consumer of a {level}", clients[0])
         self.clients = clients
         self.db, self.target = LEVELS[level]

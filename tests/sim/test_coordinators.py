@@ -1,4 +1,4 @@
-"""Changes over several servers: their phases, what a new primary makes of them, who waits."""
+"""Distributed DDL coordinators: their phases, recovery on a new primary, and waiting clients."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A copy of a member's folder is another member: it keeps the data, learns, and votes then."""
+"""A member started from a copied data directory keeps the data and catches up before it votes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Dropping a database while others write to it, and while those who carry it out are lost."""
+"""`dropDatabase` during concurrent writes, and when the servers that execute it fail."""
 
 from __future__ import annotations
 

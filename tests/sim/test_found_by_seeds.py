@@ -1,4 +1,4 @@
-"""Bugs that seeds of the simulated clusters found, each as the shortest script that shows it."""
+"""Regression tests for bugs that the cluster simulations found, each reduced to a short script."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The check of histories: what snapshot isolation forbids is found, and write skew is counted."""
+"""The snapshot isolation checker detects forbidden anomalies and counts write skew."""
 
 from __future__ import annotations
 

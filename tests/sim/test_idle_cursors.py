@@ -1,4 +1,4 @@
-"""How long a cursor waits for its client, in virtual time: as long as its session lives."""
+"""Idle cursor timeouts in virtual time: a cursor lives as long as its session."""
 
 from __future__ import annotations
 

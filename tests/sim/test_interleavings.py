@@ -1,8 +1,9 @@
-"""Interleavings that would break transactions over shards, each played by a script.
+"""Scripted interleavings that would break cross-shard transactions.
 
-Those that one store can show are in `tests/unit/store/test_prepared.py`, and those of plain clients in
-`tests/integration/transactions/scripts.py` and `tests/integration/sharding/test_transactions.py`. `planted.table` leaves
-out the rules that close them.
+Interleavings within one store are in `tests/unit/store/test_prepared.py`. Those of ordinary clients
+are in `tests/integration/transactions/scripts.py` and
+`tests/integration/sharding/test_transactions.py`. The planted faults remove the rules that prevent
+them.
 """
 
 from __future__ import annotations
@@ -192,7 +193,7 @@ def test_an_entry_that_was_not_waited_for_proves_no_office(monkeypatch: pytest.M
 
     async def overtaken(replica_set: Any, *arguments: Any) -> Document | None:
         failure = await settle(replica_set, *arguments)
-        replica_set.storage.engine.writer.append_noop()  # somebody else's, which came during the wait
+        replica_set.storage.engine.writer.append_noop()  # another client's write, during the wait
         return failure
 
     async def script(trial: Scripted) -> None:

@@ -1,4 +1,4 @@
-"""A replica set with a member that reads only the first format of the log, until it is replaced."""
+"""Mixed-version replica sets: one member reads only the first log format until it is replaced."""
 
 from __future__ import annotations
 

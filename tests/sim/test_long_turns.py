@@ -1,4 +1,4 @@
-"""Members whose event loops take long turns keep their leadership; those that are gone do not."""
+"""A blocked event loop does not cause an election, but a dead member does."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Networks that lose everything for a while and close nothing: a set is back when they are."""
+"""A replica set recovers from a network outage that drops all packets and closes no connection."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Power cuts, lost connections, partitions and hung disks under load: nothing acknowledged is lost.
+"""No acknowledged write is lost under power failures, partitions and stalled disks.
 
-Each seed is a run of its own; see `sim.scenario`. A seed that fails is replayed, with all that the
-machines logged, by `make replay ARGS="power-cut --seed N --log"`, or here by PSDB_SEED=N.
+Each seed is one run of `sim.scenario`. Rerun a failing seed with PSDB_SEED=N, or with full logs by
+`make replay ARGS="power-cut --seed N --log"`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The router's way to shards over a network: scripts on the simulated cluster."""
+"""Scripted tests of the router's connections to remote shards on the simulated network."""
 
 from __future__ import annotations
 

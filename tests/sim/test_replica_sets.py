@@ -1,7 +1,7 @@
-"""Replica sets under faults: what Raft promises at every step, and what clients know in the end.
+"""Replica sets under faults: Raft's invariants at every step, and the clients' histories.
 
-Each seed is a run of its own; see `sim.replica_scenario`. PSDB_SEED=N replays one; so does, with
-all that the machines logged, `make replay ARGS="replica-sets --seed N --log"`.
+Each seed is one run of `sim.replica_scenario`. Rerun a failing seed with PSDB_SEED=N, or with full
+logs by `make replay ARGS="replica-sets --seed N --log"`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Reshardings under faults, from seeds; and rules left out, which must be noticed."""
+"""Seeded resharding simulations, and planted faults that they must detect."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The simulated transports behave as real sockets do: the same scripts on both."""
+"""Conformance tests that run the same scripts on simulated transports and on real sockets."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A router with few connections to its shard: some requests get through whatever fills them."""
+"""Priority requests still get through when a router's connection pool for a shard is exhausted."""
 
 from __future__ import annotations
 

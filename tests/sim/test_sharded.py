@@ -1,7 +1,7 @@
-"""Sharded collections under faults, from seeds; and faults planted, which must be noticed.
+"""Seeded simulations of sharded clusters, and planted faults that they must detect.
 
-PSDB_SEED=N replays one seed; so does, with all that the machines logged,
-`make replay ARGS="sharded --seed N --log"`.
+Rerun a failing seed with PSDB_SEED=N, or with full logs by `make replay ARGS="sharded --seed N
+--log"`.
 """
 
 from __future__ import annotations

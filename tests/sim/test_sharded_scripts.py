@@ -1,4 +1,4 @@
-"""Corner cases of a simulated cluster of replica sets, each played by a script."""
+"""Scripted corner cases on a simulated sharded cluster of replica sets."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The virtual loop: time jumps, order follows from the seed, dead machines are silent."""
+"""The simulated event loop: virtual time, seeded ordering, and machines that lose power."""
 
 from __future__ import annotations
 

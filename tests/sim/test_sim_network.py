@@ -1,4 +1,4 @@
-"""The simulated network keeps asyncio's contract of transports, and fails as networks do."""
+"""The simulated network follows asyncio's transport contract and injects realistic faults."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Machines that sleep for hours: the wall clock moves on, and no time passes for processes."""
+"""System suspend: the wall clock advances by hours while the monotonic clock stands still."""
 
 from __future__ import annotations
 

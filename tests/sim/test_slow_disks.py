@@ -1,4 +1,4 @@
-"""Replica sets whose disks take seconds for each sync come to a primary, and keep it."""
+"""A replica set elects and keeps a primary even when every fsync takes seconds."""
 
 from __future__ import annotations
 

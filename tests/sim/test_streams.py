@@ -1,7 +1,7 @@
-"""Consumers of change streams under faults, from seeds; and rules left out, which must be noticed.
+"""Seeded change stream simulations, and planted faults that they must detect.
 
-PSDB_SEED=N replays one seed; so does, with all that the machines logged,
-`make replay ARGS="streams --seed N --log"`.
+Rerun a failing seed with PSDB_SEED=N, or with full logs by `make replay ARGS="streams --seed N
+--log"`.
 """
 
 from __future__ import annotations

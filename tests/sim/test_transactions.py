@@ -1,6 +1,7 @@
-"""Transactions on a replica set under faults: totals in every snapshot, and every transfer whole.
+"""Transactions on a replica set under faults: consistent snapshots and atomic transfers.
 
-PSDB_SEED=N replays one seed.
+Rerun a failing seed with PSDB_SEED=N, or with full logs by `make replay ARGS="transactions --seed N
+--log"`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Whoever reads the journal of a running server can tell what has happened to a document."""
+"""The journal of a running server is enough to reconstruct the history of a document."""
 
 from __future__ import annotations
 

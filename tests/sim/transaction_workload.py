@@ -1,8 +1,8 @@
-"""Clients that move money between accounts in transactions, and those who read all accounts.
+"""The bank workload: transactional transfers between accounts, and auditors that read them all.
 
-Accounts begin at 0, so the total is always 0: in every snapshot, on every member, whatever fails.
-Each transfer leaves its mark on both accounts. One that was answered is there in the end, and none
-is there by half or twice.
+Accounts start at 0, so the total must be 0 in every snapshot on every member, under any fault. Each
+transfer is recorded on both accounts. An acknowledged transfer must be present at the end, and no
+transfer may be applied partly or twice.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from sim.client import ConnectionLost
 from sim.histories import Appends, check
 from sim.replica_client import UNKNOWN, SetClient
 from sim.replica_scenario import ReplicaScenario
-from sim.replica_workload import DB, MAJORITY, Books, Worker
+from sim.replica_workload import DB, MAJORITY, ClientHistory, Worker
 from sim.workload import expect
 
 LISTS = [f"list{number}" for number in range(4)]
@@ -44,7 +44,7 @@ class Transfers(Worker):
 
     BEGIN: Document = {"startTransaction": True}  # noqa: RUF012
 
-    def __init__(self, books: Books, name: str, client: SetClient) -> None:
+    def __init__(self, books: ClientHistory, name: str, client: SetClient) -> None:
         super().__init__(books, name, client)
         self.txn_number = 0
         self.acknowledged: list[str] = []

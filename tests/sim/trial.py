@@ -1,7 +1,7 @@
-"""What scenarios share: guarded tasks, faults by weight, machines that come back, last answers.
+"""The base class of all scenarios: task supervision, weighted fault injection and restarts.
 
-A scenario draws everything from `rng`, in an order that its seeds depend on: whoever changes what
-is drawn here changes every run.
+A scenario takes all its random choices from `rng`. Changing their number or order here changes the
+run that every seed produces.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""Clients that write and read, and what they know afterwards: acknowledged, refused, unknown.
+"""Client workloads for the power failure scenario, and the checks of their results.
 
-Every writer keeps a ledger of its own documents, and checks each answer as it comes. `check_all`
-compares all ledgers with what the cluster holds in the end. A broken promise raises `Violation`.
+Each writer records which of its writes were acknowledged, rejected or left with an unknown outcome,
+and checks every reply as it arrives. `check_all` compares these records with the stored data at the
+end. A broken guarantee raises `Violation`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Further workers of the power-cut scenario: writes of many documents, life of collections."""
+"""More workloads for the power failure scenario: multi-document writes and collection DDL."""
 
 from __future__ import annotations
 

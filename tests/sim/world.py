@@ -1,4 +1,4 @@
-"""A machine's simulated world: clock, randomness, disk, network, log."""
+"""The simulated `World` of one machine: clock, randomness, disk, network and log."""
 
 from __future__ import annotations
 

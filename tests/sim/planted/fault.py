@@ -1,4 +1,4 @@
-"""A planted fault."""
+"""A planted fault: a deliberate bug that the tests must detect, as in mutation testing."""
 
 from __future__ import annotations
 

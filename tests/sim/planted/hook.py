@@ -1,4 +1,4 @@
-"""Patches modules while they are imported."""
+"""An import hook that applies text patches to the source of modules."""
 
 from __future__ import annotations
 

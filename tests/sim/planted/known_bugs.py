@@ -1,7 +1,7 @@
-"""Bugs that other systems of this kind had, and what shows that this one has not.
+"""Known bugs of other replicated systems, and the evidence that PSDB does not have them.
 
-Each is named with its condition. What shows it is the name of a planted fault (`table`), which the
-scripts, storms or simulations find, or `file::test` of a test that creates the condition.
+Each bug is named by its triggering condition. The evidence is either a planted fault from `table`
+that the scripts, storms or simulations detect, or a test (`file::test`) that creates the condition.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""Plant a fault in a process of its own and look for it.
+"""Plant a fault in a separate process and run the checks that should detect it.
 
-    PYTHONPATH=tests:. python -m sim.planted.run "no pre-vote"
-    PYTHONPATH=tests:. python -m sim.planted.run --all
+    PYTHONPATH=tests python -m sim.planted.run "no pre-vote"
+    PYTHONPATH=tests python -m sim.planted.run --all
 
-Says who noticed what; ends with 1 when nobody did.
+Prints the check that detected each fault. The exit code is 1 if a fault went undetected.
 """
 
 from __future__ import annotations

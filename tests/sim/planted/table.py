@@ -1,8 +1,8 @@
-"""Planted faults: each a small patch of the sources that breaks one rule, and who must notice.
+"""The table of planted faults: source patches that each break one rule, and their detectors.
 
-A fault is text that is replaced in a module when it is imported (`hook`). `finders` run in the
-order given until one notices: `scripts` are those of tests/unit/raft, `storm` its seeded storms, `sim`
-the simulated replica sets, `test` is one test that plays what the rule prevents.
+`hook` applies a patch when its module is imported. The `finders` run in order until one detects the
+fault: `scripts` are the Raft scripts in tests/unit/raft, `storm` its randomized fault schedules,
+`sim` the simulated replica sets, and `test` a single test for the rule.
 """
 
 from __future__ import annotations
@@ -263,7 +263,10 @@ FAULTS: tuple[Fault, ...] = (
             (
                 CORE,
                 "        elif isinstance(message, PreVote):\n            answer = ",
-                "        elif isinstance(message, PreVote):\n            return\n            answer = ",
+                (
+                    "        elif isinstance(message, PreVote):\n            return\n"
+                    "            answer = "
+                ),
             ),
         ),
         finders=("scripts",),
@@ -575,7 +578,10 @@ FAULTS: tuple[Fault, ...] = (
         (
             (
                 "psdb_shardsvr.replication.replicated_writes",
-                "    if limit is None:\n        await replica_set.storage.engine.committed(index)\n",
+                (
+                    "    if limit is None:\n"
+                    "        await replica_set.storage.engine.committed(index)\n"
+                ),
                 "    if limit is None:\n",
             ),
         ),

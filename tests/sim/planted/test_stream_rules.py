@@ -1,4 +1,4 @@
-"""Rules of change streams, left out one at a time in a copy of the code: a script misses each."""
+"""Mutation tests for change streams: removing any one rule must fail a specific test."""
 
 from __future__ import annotations
 

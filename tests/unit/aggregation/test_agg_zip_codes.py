@@ -123,6 +123,7 @@ def test_latitudes_in_buckets(zips: list[Doc]) -> None:
     assert {doc["_id"]: doc["count"] for doc in both(zips, pipeline)} == counts
 
 
+@pytest.mark.slow
 def test_running_totals_and_ranks(zips: list[Doc]) -> None:
     pipeline = [
         {"$match": {"state": "VT"}},
