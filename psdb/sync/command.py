@@ -10,6 +10,11 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final
 
+from pymongo.errors import PyMongoError
+
+from psdb.sync import accounts, reports, write_block
+from psdb.sync.deployment import Deployment
+from psdb.sync.errors import SyncError
 from psdb.sync.job import (
     COMMIT,
     COMMIT_STOPPED,
@@ -17,29 +22,31 @@ from psdb.sync.job import (
     FOLLOWING,
     PAUSE,
     RUN,
+    CollectionProgress,
     Job,
-    Progress,
-    SyncError,
-    locked,
-    want,
-    wanted,
+    is_running,
+    read_request,
+    run_lock,
+    write_request,
 )
-from psdb.sync.running import Runner, connect, hold_writes, say, verify
-from psdb.sync.showing import status
+from psdb.sync.reports import print_message
+from psdb.sync.runner import Runner
+from psdb.sync.selection import Selection
+from psdb.sync.transfer import Transfer
+from psdb.sync.verification import Verifier
 
 _COMMITS: Final = (COMMIT, COMMIT_STOPPED)
 
 
 def _status(job: Job, directory: Path, options: argparse.Namespace) -> int:
-    with locked(directory) as free:
-        pass
+    running = is_running(directory)
     if options.json:
         report = {
             key: value
             for key, value in asdict(job).items()
             if key in ("behind_seconds", "left_out", "phase", "updated")
         }
-        report["running"] = not free
+        report["running"] = running
         report["collections"] = {
             ns: {
                 "copied": progress.copied,
@@ -51,31 +58,63 @@ def _status(job: Job, directory: Path, options: argparse.Namespace) -> int:
         }
         sys.stdout.write(json.dumps(report) + "\n")
     else:
-        sys.stdout.write(status(job, running=not free, asked=wanted(directory)) + "\n")
+        text = reports.status(job, running=running, request=read_request(directory))
+        sys.stdout.write(text + "\n")
     return 0
 
 
 def _pause(_job: Job, directory: Path, _options: argparse.Namespace) -> int:
-    want(directory, PAUSE)
+    write_request(directory, PAUSE)
     return 0
 
 
 def _resume(job: Job, directory: Path, _options: argparse.Namespace) -> int:
-    want(directory, RUN)
-    return _run_job(job, directory, quietly=True)
+    write_request(directory, RUN)
+    return _run_job(job, directory, attach=True)
 
 
 def _commit(job: Job, directory: Path, options: argparse.Namespace) -> int:
     if job.phase == COMMITTED:
-        return 0
-    want(directory, COMMIT_STOPPED if options.writesStopped else COMMIT)
-    return _run_job(job, directory, quietly=True)
+        with Deployment(job.source) as source:
+            problems = _late_writes(source, job)
+        for problem in problems:
+            print_message(problem)
+        return 1 if problems else 0
+    write_request(directory, COMMIT_STOPPED if options.writesStopped else COMMIT)
+    return _run_job(job, directory, attach=True)
 
 
 def _verify(job: Job, directory: Path, _options: argparse.Namespace) -> int:
-    with locked(directory) as free:
-        pass
-    return verify(job, following=not free)
+    with Deployment(job.source) as source, Deployment(job.target) as target:
+        transfer = Transfer(source, target, job, save=lambda: None)
+        verifier = Verifier(transfer, following=is_running(directory))
+        namespaces = sorted({*job.namespaces(), *transfer.source_namespaces()})
+        comparisons = {ns: verifier.compare(ns) for ns in namespaces}
+        problems = []
+        if job.phase == COMMITTED:
+            problems = _late_writes(source, job)
+            if job.users:
+                absent = accounts.missing(source, target)
+                problems += [f"{account} is missing on the target" for account in absent]
+    differs = problems or any(c.different_keys or c.problems for c in comparisons.values())
+    lines = [*reports.verification(comparisons), *problems, "different" if differs else "equal"]
+    sys.stdout.write("\n".join(lines) + "\n")
+    return 1 if differs else 0
+
+
+def _late_writes(source: Deployment, job: Job) -> list[str]:
+    """Describe the writes that the source has received since the commit, if there are any."""
+    try:
+        writes = write_block.writes_since_commit(source, job)
+    except (PyMongoError, SyncError) as error:  # the source may have been retired since
+        print_message(f"warning: cannot check the source for writes after the commit: {error}")
+        return []
+    if not writes:
+        return []
+    return [
+        "the source received writes after the commit, which the target does not have: "
+        + write_block.describe_writes(writes)
+    ]
 
 
 def _reverse(job: Job, directory: Path, _options: argparse.Namespace) -> int:
@@ -86,19 +125,23 @@ def _reverse(job: Job, directory: Path, _options: argparse.Namespace) -> int:
         raise SyncError("cannot reverse: the target does not support change streams")
     if job.omit or job.mask:
         raise SyncError("cannot reverse: omitted or masked fields would overwrite the originals")
-    back = Job(
+    reverse = Job(
         job.target,
         job.source,
         include=job.include,
         exclude=job.exclude,
         phase=FOLLOWING,
         token=job.way_back,
-        collections={ns: Progress(done=True) for ns in job.collections},
+        users=job.users,
+        collections={ns: CollectionProgress(done=True) for ns in job.collections},
+        views=job.views,
     )
-    want(directory, RUN)
-    with connect(back.target) as released:
-        hold_writes(released, hold=False)
-    return _run_job(back, directory)
+    write_request(directory, RUN)
+    with Deployment(job.source) as source:
+        for problem in _late_writes(source, job):
+            print_message(f"warning: {problem}")
+        write_block.set_write_block(source, blocked=False)
+    return _run_job(reverse, directory)
 
 
 _ACTIONS: Final[dict[str, Any]] = {
@@ -118,14 +161,16 @@ def run(options: argparse.Namespace) -> int:
         if options.reverse and options.action not in (None, "reverse"):
             raise SyncError(f"--reverse and {options.action} cannot be combined")
         if action := "reverse" if options.reverse else options.action:
+            if getattr(options, "users", False):
+                raise SyncError(f"--users applies to a new sync, not to {action}")
             code: int = _ACTIONS[action](Job.read(directory), directory, options)
             return code
         return _run_job(_load_or_create(options, directory), directory)
     except SyncError as error:
-        say(str(error))
+        print_message(str(error))
         return 1
     except KeyboardInterrupt:
-        say("interrupted; continue with `psdb sync resume`")
+        print_message("interrupted; continue with `psdb sync resume`")
         return 130
 
 
@@ -135,14 +180,11 @@ def _load_or_create(options: argparse.Namespace, directory: Path) -> Job:
         raise SyncError("a new sync requires --from URI and --to URI")
     if options.source == options.target:
         raise SyncError("--from and --to are the same")
-    if (directory / "job.json").exists():
-        job = Job.read(directory)
-        if (job.source, job.target) != (options.source, options.target):
-            raise SyncError(f"{directory} contains another sync; use a different --state directory")
-        return job
-    directory.mkdir(parents=True, exist_ok=True)
-    want(directory, RUN)
-    return Job(
+    if getattr(options, "users", False) and options.mask:
+        raise SyncError(
+            "--users and --mask cannot be combined: a masked copy must not hold real credentials"
+        )
+    job = Job(
         options.source,
         options.target,
         include=options.include,
@@ -151,33 +193,49 @@ def _load_or_create(options: argparse.Namespace, directory: Path) -> Job:
         mask=options.mask,
         once=options.writesStopped,
         without_refused=options.withoutRefused,
+        users=getattr(options, "users", False),
     )
+    Selection(job)  # validates the fields
+    if not (directory / "job.json").exists():
+        directory.mkdir(parents=True, exist_ok=True)
+        write_request(directory, RUN)
+        return job
+    stored = Job.read(directory)
+    for setting in ("source", "target", "include", "exclude", "omit", "mask", "users"):
+        if (value := getattr(job, setting)) and value != getattr(stored, setting):
+            raise SyncError(f"{directory} contains another sync; use a different --state directory")
+    return stored
 
 
-def _run_job(job: Job, directory: Path, *, quietly: bool = False) -> int:
-    """Run a job, unless another process is running it."""
-    with locked(directory) as free:
-        if not free:
-            if quietly:
-                return _wait_for_commit(directory) if wanted(directory) in _COMMITS else 0
+def _run_job(job: Job, directory: Path, *, attach: bool = False) -> int:
+    """Run a job. If another process runs it, fail or, with `attach`, leave the request to it."""
+    with run_lock(directory) as acquired:
+        if not acquired:
+            if attach:
+                return _wait_for_commit(directory) if read_request(directory) in _COMMITS else 0
             raise SyncError("another process is running this sync: see `psdb sync status`")
+        if attach:
+            job = Job.read(directory)  # the previous process may have saved it since
         if job.phase == COMMITTED:
-            say("this sync is already committed")
+            print_message("this sync is already committed")
             return 0
-        runner = Runner(job, directory)
-        try:
-            return runner.run()
-        finally:
-            runner.close()
+        with Deployment(job.source) as source, Deployment(job.target) as target:
+            Runner(source, target, job, directory).run()
+        return 0
 
 
 def _wait_for_commit(directory: Path) -> int:
-    """Wait until the process that runs the job has committed it."""
-    while wanted(directory) in _COMMITS:
-        if Job.read(directory).phase == COMMITTED:
+    """Wait until the process that runs the job has committed it, and print its report."""
+    while True:
+        # These are read before the job, which the other process saves before changing them.
+        running, request = is_running(directory), read_request(directory)
+        job = Job.read(directory)
+        if job.phase == COMMITTED:
+            for line in job.outcome:
+                print_message(line)
             return 0
-        with locked(directory) as free:
-            if free and Job.read(directory).phase != COMMITTED:
-                raise SyncError("the sync process has exited; run `psdb sync resume`")
-        time.sleep(0.2)
-    raise SyncError("the commit failed; see the output of the sync process")
+        if request not in _COMMITS:
+            raise SyncError("the commit failed: " + ("; ".join(job.outcome) or "it was canceled"))
+        if not running:
+            raise SyncError("the sync process has exited; run `psdb sync resume`")
+        time.sleep(0.1)

@@ -1,12 +1,12 @@
-"""What a sync is to do and how far it is, in a folder of its own.
+"""The persistent state of a sync: its settings and progress, kept in the `--state` directory.
 
-| file | what |
+| File | Content |
 |---|---|
-| `job.json` | `{psdb: "sync", format: 1, …}`: the fields of `Job`, as Extended JSON |
-| `wanted` | what the user last asked for: `run`, `pause`, `commit` or `commit stopped` |
-| `lock` | locked by the process that does the work |
+| `job.json` | `{psdb: "sync", format: 2, …}` and the fields of `Job`, as Extended JSON |
+| `wanted` | The user's latest request: `run`, `pause`, `commit` or `commit stopped` |
+| `lock` | Locked by the process that runs the sync |
 
-Connection strings may have passwords: only its owner can read the first.
+`job.json` is readable only by its owner, because connection strings can contain passwords.
 """
 
 from __future__ import annotations
@@ -14,49 +14,48 @@ from __future__ import annotations
 import fcntl
 import os
 import secrets
+import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final, Self
 
 from bson import DatetimeConversion, json_util
 
-FORMAT: Final = 1
+from psdb.sync.errors import SyncError
+
+FORMAT: Final = 2
+
 RUN: Final = "run"
 PAUSE: Final = "pause"
 COMMIT: Final = "commit"
 COMMIT_STOPPED: Final = "commit stopped"
-"""The same; the user holds the writes back."""
+"""Commit without blocking writes, because the user has stopped them."""
 
 PREPARING: Final = "preparing"
-"""The target had none of the collections; those that it has now are this job's."""
+"""None of the selected namespaces existed on the target, and they are being created."""
 COPYING: Final = "copying"
 FOLLOWING: Final = "following"
 COMMITTED: Final = "committed"
 
-_OPTIONS: Final = json_util.CANONICAL_JSON_OPTIONS.with_options(
+_JSON_OPTIONS: Final = json_util.CANONICAL_JSON_OPTIONS.with_options(
     datetime_conversion=DatetimeConversion.DATETIME_AUTO
 )
-
-
-class SyncError(Exception):
-    """A sync that cannot go on; the message says why."""
+_WRITE_LOCK: Final = threading.Lock()
 
 
 @dataclass
-class Progress:
-    """How far the copy of a collection is.
+class CollectionProgress:
+    """The progress of one collection's copy.
 
     Attributes:
-        total: Documents at the beginning, by the source's estimate.
-        copied: Documents copied.
-        size: Their bytes.
-        last: `_id` of the last one, in a list of one; empty at the beginning.
-        done: Whether all are there.
-        waiting: `_id`s of those whose unique value another document still holds in the target.
-
+        total: The source's estimate of the number of documents when the copy began.
+        copied, size: The number of documents and bytes copied.
+        last: A list holding the last copied `_id`, or an empty list at the start.
+        done: Whether the copy is complete.
+        waiting: The `_id`s of documents that a unique index of the target rejects for now.
     """
 
     total: int = 0
@@ -69,23 +68,27 @@ class Progress:
 
 @dataclass
 class Job:
-    """A sync.
+    """The settings and progress of a sync. The attribute names are part of the file format.
 
     Attributes:
         source, target: Connection strings.
-        include, exclude: Patterns of namespaces.
+        include, exclude: Namespace patterns.
         omit, mask: Fields, as `namespace:path`.
-        once: The source is not written to; there is no change stream to follow.
-        without_refused: Whether what the target cannot hold is left out.
-        secret: Makes masked values this job's own.
+        once: Whether the source is copied once, without a change stream.
+        without_refused: Whether namespaces that the target rejects are skipped.
+        users: Whether users and roles are copied.
+        secret: The key for masking.
+        outdated_masks: Whether the target holds values masked by the algorithm of format 1.
         phase: `preparing`, `copying`, `following` or `committed`.
-        token: Where the change stream goes on; None for a source without.
-        collections: How far each is, by namespace.
-        left_out: What the target refused, by namespace, with its reason.
-        behind_seconds: Age of the last event that was followed, 0 with nothing left.
-        way_back: The target's own token when the writes were switched over.
-        began, updated: When the first document was copied, and when this was written.
-
+        token: The resume token of the source's change stream. After the commit, it marks the
+        switch.
+        collections: The collections that this sync has created on the target, by namespace.
+        views: The views that it has created, or None if unknown because format 1 did not list them.
+        left_out: The skipped namespaces, each with the target's reason.
+        behind_seconds: The age of the last applied event, or 0 if no event is pending.
+        way_back: The target's resume token at the switch, where `reverse` starts.
+        outcome: The report of the last commit, whether it succeeded or failed.
+        began, updated: When the sync was created, and when this state was written.
     """
 
     source: str
@@ -96,65 +99,96 @@ class Job:
     mask: list[str] = field(default_factory=list)
     once: bool = False
     without_refused: bool = False
+    users: bool = False
     secret: str = field(default_factory=lambda: secrets.token_hex(16))
+    outdated_masks: bool = False
     phase: str = COPYING
     token: Any = None
-    collections: dict[str, Progress] = field(default_factory=dict)
+    collections: dict[str, CollectionProgress] = field(default_factory=dict)
+    views: list[str] | None = field(default_factory=list)
     left_out: dict[str, str] = field(default_factory=dict)
     behind_seconds: float = 0.0
     way_back: Any = None
+    outcome: list[str] = field(default_factory=list)
     began: float = field(default_factory=time.time)
     updated: float = 0.0
 
     @classmethod
-    def read(cls, folder: Path) -> Self:
-        """Read the job of a folder."""
+    def read(cls, directory: Path) -> Self:
+        path = directory / "job.json"
         try:
-            text = (folder / "job.json").read_text(encoding="utf-8")
+            fields = json_util.loads(path.read_text(encoding="utf-8"), json_options=_JSON_OPTIONS)
+            version = fields.pop("format", 0)
+            if fields.pop("psdb", None) != "sync" or version > FORMAT:
+                raise SyncError(f"{path} is not a sync that this version can read")
+            if version == 1:
+                fields |= {"views": None, "outdated_masks": bool(fields["mask"])}
+            fields["collections"] = {
+                ns: CollectionProgress(**progress) for ns, progress in fields["collections"].items()
+            }
+            return cls(**fields)
         except FileNotFoundError:
-            raise SyncError(f"there is no sync in {folder}: begin one by --from and --to") from None
-        found = json_util.loads(text, json_options=_OPTIONS)
-        if found.pop("psdb", None) != "sync" or found.pop("format", 0) > FORMAT:
-            raise SyncError(f"{folder}/job.json is not a sync that this version can read")
-        found["collections"] = {
-            ns: Progress(**progress) for ns, progress in found["collections"].items()
-        }
-        return cls(**found)
+            raise SyncError(
+                f"there is no sync in {directory}: start one with --from and --to"
+            ) from None
+        except (AttributeError, KeyError, TypeError, ValueError) as error:
+            raise SyncError(f"{path} is damaged: {error}") from None
 
-    def write(self, folder: Path) -> None:
-        """Keep it, whole or not at all."""
-        self.updated = time.time()
-        document = {"psdb": "sync", "format": FORMAT, **asdict(self)}
-        fresh = folder / "job.json.new"
-        with os.fdopen(os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w") as file:
-            file.write(json_util.dumps(document, json_options=_OPTIONS, indent=1) + "\n")
-            file.flush()
-            os.fsync(file.fileno())
-        fresh.replace(folder / "job.json")
+    def write(self, directory: Path) -> None:
+        """Replace `job.json` atomically. Any thread may call this."""
+        with _WRITE_LOCK:
+            self.updated = time.time()
+            snapshot = replace(self, collections=dict(self.collections))
+            document = {"psdb": "sync", "format": FORMAT, **asdict(snapshot)}
+            temporary = directory / "job.json.new"
+            descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
+            with os.fdopen(descriptor, "w") as file:
+                file.write(json_util.dumps(document, json_options=_JSON_OPTIONS, indent=1) + "\n")
+                file.flush()
+                os.fsync(file.fileno())
+            temporary.replace(directory / "job.json")
+
+    def namespaces(self) -> list[str]:
+        """Return the namespaces that this sync owns on the target, views last."""
+        return [*self.collections, *(self.views or [])]
 
 
-def wanted(folder: Path) -> str:
-    """Return what the user last asked for."""
+def read_request(directory: Path) -> str:
+    """Return the user's latest request."""
     try:
-        return (folder / "wanted").read_text(encoding="utf-8").strip() or RUN
+        return (directory / "wanted").read_text(encoding="utf-8").strip() or RUN
     except FileNotFoundError:
         return RUN
 
 
-def want(folder: Path, what: str) -> None:
-    """Ask the process that works in a folder for something."""
-    fresh = folder / "wanted.new"
-    fresh.write_text(what + "\n", encoding="utf-8")
-    fresh.replace(folder / "wanted")
+def write_request(directory: Path, request: str) -> None:
+    """Send a request to the process that runs the sync, now or in the future."""
+    temporary = directory / "wanted.new"
+    temporary.write_text(request + "\n", encoding="utf-8")
+    temporary.replace(directory / "wanted")
+
+
+def is_running(directory: Path) -> bool:
+    """Return whether a process is running the sync."""
+    with (directory / "lock").open("w") as file:
+        return not _try_lock(file.fileno(), fcntl.LOCK_SH)
 
 
 @contextmanager
-def locked(folder: Path) -> Iterator[bool]:
-    """Hold a folder's lock; tells whether nobody else has it."""
-    with (folder / "lock").open("w") as file:
-        try:
-            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            yield False
-            return
+def run_lock(directory: Path) -> Iterator[bool]:
+    """Hold the lock for running the sync. Yields False if another process runs it."""
+    with (directory / "lock").open("w") as file:
+        while not _try_lock(file.fileno(), fcntl.LOCK_EX):
+            if is_running(directory):
+                yield False
+                return
+            time.sleep(0.01)  # another process holds the shared lock briefly, in `is_running`
         yield True
+
+
+def _try_lock(descriptor: int, mode: int) -> bool:
+    try:
+        fcntl.flock(descriptor, mode | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True

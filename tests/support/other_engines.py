@@ -1,7 +1,11 @@
-"""Third-party servers for interoperability tests, which are skipped if a program is not on PATH."""
+"""Third-party servers for interoperability tests, which are skipped without the program.
+
+A program is found on PATH or through an environment variable: PSDB_MONGOD or PSDB_FERRETDB.
+"""
 
 from __future__ import annotations
 
+import os
 import shutil
 import subprocess
 from contextlib import contextmanager
@@ -12,33 +16,100 @@ from pymongo import MongoClient
 from support.replication_kit import free_ports
 from support.waiting import wait_until
 
+QUIET = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
+
+
+def find_program(name):
+    path = os.environ.get(f"PSDB_{name.upper()}") or shutil.which(name)
+    if path is None:
+        pytest.skip(f"{name} is not installed")
+    return path
+
+
+class MongoReplicaSet:
+    """A MongoDB replica set named `other`. With `auth`, `uri` logs in as the user `root`."""
+
+    def __init__(self, directory, members=1, *, auth=False):
+        program, self._auth = find_program("mongod"), auth
+        self.members = [f"127.0.0.1:{port}" for port in free_ports(members)]
+        login = "root:pw@" if auth else ""
+        self.uri = f"mongodb://{login}{','.join(self.members)}/?replicaSet=other"
+        flags = ["--replSet=other", "--nounixsocket", "--wiredTigerCacheSizeGB=0.25"]
+        if auth:
+            (directory / "key").write_text("keyForTests")
+            (directory / "key").chmod(0o600)
+            flags.append(f"--keyFile={directory}/key")
+        self._commands, self._processes = {}, {}
+        for member in self.members:
+            port = member.partition(":")[2]
+            (directory / port).mkdir()
+            dbpath = f"--dbpath={directory}/{port}"
+            self._commands[member] = [program, *flags, f"--port={port}", dbpath]
+
+    def __enter__(self):
+        try:
+            for member in self.members:
+                self._start(member)
+            for member in self.members:
+                with MongoClient(member, directConnection=True) as client:
+                    wait_until(lambda: client.admin.command("ping"))
+            with MongoClient(self.members[0], directConnection=True) as client:
+                members = [{"_id": n, "host": host} for n, host in enumerate(self.members)]
+                settings = {"electionTimeoutMillis": 3000}
+                config = {"_id": "other", "members": members, "settings": settings}
+                client.admin.command("replSetInitiate", config)
+            with MongoClient(self.members, replicaSet="other") as client:
+                wait_until(lambda: client.admin.command("hello")["isWritablePrimary"])
+                if self._auth:
+                    client.admin.command("createUser", "root", pwd="pw", roles=["root"])
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    def __exit__(self, *_):
+        for member in self._processes:
+            self._kill(member)
+
+    @contextmanager
+    def kill_primary(self):
+        """Kill the primary, and restart it at the end of the block."""
+        with MongoClient(self.uri) as client:
+            primary = client.admin.command("hello")["me"]
+        self._kill(primary)
+        yield
+        self._start(primary)
+
+    def _start(self, member):
+        self._processes[member] = subprocess.Popen(self._commands[member], **QUIET)
+
+    def _kill(self, member):
+        self._processes[member].kill()
+        self._processes[member].wait()
+
 
 @contextmanager
-def other_engine(program, directory):
+def other_engine(name, directory):
     """Run `ferretdb` (1.24, on SQLite) or `mongod` (a one-member set), and yield its `host`."""
-    if shutil.which(program) is None:
-        pytest.skip(f"{program} is not installed")
+    if name == "mongod":
+        with MongoReplicaSet(directory) as replica_set:
+            yield f"other/{replica_set.members[0]}"
+        return
     (port,) = free_ports(1)
     address = f"127.0.0.1:{port}"
-    flags = {
-        "ferretdb": [
-            "--handler=sqlite",
-            f"--sqlite-url=file:{directory}/",
-            f"--listen-addr={address}",
-            f"--state-dir={directory}",
-            "--telemetry=disable",
-            "--debug-addr=-",
-        ],
-        "mongod": ["--replSet=other", f"--dbpath={directory}", f"--port={port}"],
-    }[program]
-    quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
-    with subprocess.Popen([program, *flags], **quiet) as process:
+    command = [
+        find_program(name),
+        "--handler=sqlite",
+        f"--sqlite-url=file:{directory}/",
+        f"--listen-addr={address}",
+        f"--state-dir={directory}",
+        "--telemetry=disable",
+        "--debug-addr=-",
+    ]
+    with subprocess.Popen(command, **QUIET) as process:
         try:
             with MongoClient(address, directConnection=True) as client:
-                if program == "mongod":
-                    members = [{"_id": 0, "host": address}]
-                    client.admin.command("replSetInitiate", {"_id": "other", "members": members})
                 wait_until(lambda: client.admin.command("hello")["isWritablePrimary"], strict=True)
-            yield f"other/{address}" if program == "mongod" else address
+            yield address
         finally:
             process.kill()

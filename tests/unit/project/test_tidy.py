@@ -56,7 +56,16 @@ DASHBOARD = {
 """It is no server of data: threads of its own ask the cluster, in real time."""
 SYNC = {
     f"psdb/sync/{name}.py"
-    for name in ("command", "comparing", "following", "job", "running", "showing", "transfer")
+    for name in (
+        "command",
+        "cutover",
+        "follower",
+        "job",
+        "reports",
+        "runner",
+        "transfer",
+        "verification",
+    )
 }
 """A client of two deployments, with threads and a folder of its own."""
 CLIENTS = {"psdb/cli/progress.py", "psdb/tools/status.py"} | DASHBOARD | SYNC

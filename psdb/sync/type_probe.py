@@ -1,7 +1,7 @@
-"""Values that a target cannot hold, found before the copy begins.
+"""A preflight check for values that the target cannot store.
 
-The target is tried with one document of each rare kind. Only where it refuses one are the source's
-documents read for it, so a copy to PSDB or MongoDB costs nothing more.
+One sample of each unusual kind of value is inserted into the target. The source is scanned only if
+the target rejects a sample, so the check costs almost nothing when the target is PSDB or MongoDB.
 """
 
 from __future__ import annotations
@@ -11,9 +11,12 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from bson import Code, Decimal128, MaxKey, MinKey
+from bson.raw_bson import RawBSONDocument
 from pymongo.errors import PyMongoError
 
-from psdb.sync.failures import is_transient
+from psdb.sync import catalog
+from psdb.sync.deployment import RAW_CODEC, Deployment
+from psdb.sync.errors import is_transient
 from psdb.sync.transfer import Transfer
 
 _SCRATCH: Final = "psdb_sync_probe"
@@ -35,30 +38,29 @@ _BY_TYPE: Final = {
 }
 
 
-def refused_kinds(transfer: Transfer, db: str) -> set[str]:
-    """Return the kinds of values that a database of the target does not take."""
-    scratch, refused = transfer.target[db][_SCRATCH], set()
+def unsupported_kinds(target: Deployment, db: str) -> set[str]:
+    """Return the kinds of values that the target rejects, using a scratch collection in `db`."""
+    scratch, unsupported = target.client[db][_SCRATCH], set()
     for kind, value in _SAMPLES.items():
-        for last in (False, True):  # some engines refuse by closing the connection
+        for is_retry in (False, True):  # some engines reject a value by closing the connection
             scratch.insert_one({})
             try:
                 scratch.insert_one({"value": value})
                 break
             except PyMongoError as error:
-                if last or not is_transient(error):
-                    refused.add(kind)
+                if is_retry or not is_transient(error):
+                    unsupported.add(kind)
                     break
-    scratch.drop()
-    return refused
+    catalog.drop(target, scratch.full_name)
+    return unsupported
 
 
-def first_refused(transfer: Transfer, ns: str, refused: set[str]) -> str | None:
-    """Say which document of a collection has a value of a refused kind, if any has."""
-    rewrite = transfer.choice.rewriter(ns)
-    with transfer.raw(transfer.source, ns).find() as documents:
-        for one in documents:
-            if found := refused.intersection(_kinds(rewrite(one) if rewrite else one)):
-                return f"the document {one.get('_id')!r} holds {min(found)}"
+def find_unsupported(transfer: Transfer, ns: str, kinds: set[str]) -> str | None:
+    """Describe the first source document that contains one of these kinds of values, if any."""
+    for document in transfer.source.find(ns):
+        copy = RawBSONDocument(transfer.selection.rewrite(ns, bytes(document.raw)), RAW_CODEC)
+        if found := kinds.intersection(_kinds(copy)):
+            return f"the document {document.get('_id')!r} contains {min(found)}"
     return None
 
 

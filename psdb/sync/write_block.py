@@ -1,0 +1,81 @@
+"""The source's write block (`setUserWriteBlockMode`), and the writes that bypass it."""
+
+from __future__ import annotations
+
+from collections import Counter
+from contextlib import closing
+from typing import Final
+
+from pymongo.errors import OperationFailure
+
+from psdb.sync import catalog
+from psdb.sync.deployment import Deployment
+from psdb.sync.errors import SyncError, rejection
+from psdb.sync.follower import EventStream, event_namespaces, mark_time
+from psdb.sync.job import Job
+from psdb.sync.selection import Selection
+
+_BYPASS_ACTIONS: Final = frozenset({"anyAction", "bypassWriteBlockingMode"})
+
+
+def set_write_block(deployment: Deployment, *, blocked: bool) -> None:
+    try:
+        deployment.admin({"setUserWriteBlockMode": 1, "global": blocked})
+    except OperationFailure as error:
+        reason = rejection(error)
+        if not blocked:
+            raise SyncError(f"cannot unblock writes: {reason}") from None
+        raise SyncError(
+            f"cannot block writes on the source ({reason}): stop them, and commit with "
+            "--writesStopped"
+        ) from None
+
+
+def bypassing_users(deployment: Deployment) -> list[str] | None:
+    """Return the users whose writes the block does not stop, or None if they cannot be listed."""
+    if "psdb" in deployment.admin("buildInfo"):
+        return []  # PSDB blocks the writes of every user
+    try:
+        names = [
+            {"user": user["user"], "db": user["db"]}
+            for user in deployment.admin({"usersInfo": {"forAllDBs": True}})["users"]
+        ]
+        users = [  # one at a time, because the privileges of all can exceed the size of a reply
+            user
+            for name in names
+            for user in deployment.admin({"usersInfo": name, "showPrivileges": True})["users"]
+        ]
+    except OperationFailure as error:
+        rejection(error)
+        return None
+    return sorted(
+        f"{user['user']}@{user['db']}"
+        for user in users
+        if any(_BYPASS_ACTIONS.intersection(p["actions"]) for p in user["inheritedPrivileges"])
+    )
+
+
+def writes_since_commit(source: Deployment, job: Job) -> Counter[str]:
+    """Count the source's change events after a committed sync, by namespace.
+
+    Deletes in a collection with a TTL are not counted, because the target expires documents too.
+    """
+    writes: Counter[str] = Counter()
+    if job.token is None:
+        return writes
+    selection, deletes = Selection(job), Counter[str]()
+    with closing(EventStream(source, job.token)) as stream:
+        now = mark_time(source)
+        while not stream.has_passed(now):
+            if event := stream.poll():
+                counter = deletes if event["operationType"] == "delete" else writes
+                counter.update(filter(selection.includes, event_namespaces(event)))
+    for ns, count in deletes.items():
+        definition = catalog.read(source, ns)
+        if definition is None or not definition.has_expiry:
+            writes[ns] += count
+    return writes
+
+
+def describe_writes(writes: Counter[str]) -> str:
+    return ", ".join(f"{count} to {ns}" for ns, count in sorted(writes.items()))

@@ -1,0 +1,64 @@
+"""`psdb sync commit` loses no write at the switch."""
+
+from __future__ import annotations
+
+import pytest
+from pymongo import MongoClient
+
+from support.errors import code_of
+
+
+def test_psdb_blocks_every_user(make_pair):
+    pair = make_pair("psdb-psdb")
+    pair.source.command("createUser", "boss", pwd="pw", roles=[{"role": "root", "db": "admin"}])
+    pair.source.c.insert_one({})
+    pair.sync.follow()
+    assert "the source rejects writes" in pair.sync.commit()
+    login = {"username": "boss", "password": "pw", "authSource": pair.source.name}
+    with MongoClient(pair.old.uri, **login) as boss:
+        assert code_of(boss[pair.source.name].c.insert_one, {}) == 371
+
+
+@pytest.mark.long
+def test_commit_names_the_users_who_bypass_the_block(make_pair):
+    pair = make_pair("mongod-psdb")
+    db = pair.source
+    bypass = {"resource": {"cluster": True}, "actions": ["bypassWriteBlockingMode"]}
+    db.client.admin.command("createRole", "bypass", privileges=[bypass], roles=[])
+    db.command("createUser", "loader", pwd="pw", roles=[{"role": "bypass", "db": "admin"}])
+    db.command("createUser", "app", pwd="pw", roles=["readWrite"])
+    db.c.insert_one({})
+    pair.sync.follow()
+    output = pair.sync.commit()
+    assert f"bypass the write block: loader@{db.name}, root@admin." in output
+    assert "rejects writes" not in output
+    db.c.insert_one({})
+    for action in ("commit", "verify"):
+        code, output = pair.sync.run(action)
+        assert code == 1
+        assert f"after the commit, which the target does not have: 1 to {db.name}.c" in output
+
+
+def test_a_write_during_or_after_the_commit_is_detected(make_pair):
+    pair = make_pair("psdb-psdb")
+    db, admin = pair.source, pair.target.client.admin
+    db.c.insert_one({"_id": 1, "n": 0})
+    pair.sync.copy_and_stop()
+    # Hold the commit at its count of the target's documents.
+    hold = {"failCommands": ["aggregate"], "blockConnection": True, "blockTimeMS": 1500}
+    count = admin.command("configureFailPoint", "failCommand", mode={"times": 1}, data=hold)[
+        "count"
+    ]
+    pair.sync.start("commit", "--writesStopped")
+    admin.command("waitForFailPoint", "failCommand", timesEntered=count + 1, maxTimeMS=60_000)
+    db.c.update_one({}, {"$inc": {"n": 1}})
+    assert pair.sync.process.wait(60) == 1
+    assert f"after they were declared stopped (1 to {db.name}.c)" in pair.sync.succeed("status")
+
+    pair.sync.commit("--writesStopped")
+    assert pair.target.c.find_one() == {"_id": 1, "n": 1}
+    pair.sync.succeed("commit")
+    db.c.update_one({}, {"$inc": {"n": 1}})
+    code, output = pair.sync.run("commit")
+    assert code == 1
+    assert "received writes after the commit" in output
