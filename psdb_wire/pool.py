@@ -116,17 +116,17 @@ class ConnectionPool:
         message: bytes,
         *,
         timeout_seconds: float | None = None,
-        lane: Priority = Priority.ORDINARY,
+        priority: Priority = Priority.ORDINARY,
     ) -> bytes:
         """Send a whole OP_MSG and return the whole reply, or b"" if none is expected.
 
         Raises HostUnreachable (6) or NetworkTimeout (89).
         """
         if timeout_seconds is None:
-            return await self._request(message, lane)
+            return await self._request(message, priority)
         try:
             async with asyncio.timeout(timeout_seconds):
-                return await self._request(message, lane)
+                return await self._request(message, priority)
         except TimeoutError as error:
             raise MongoError(
                 Code.NETWORK_TIMEOUT, f"no reply from {self.address} within {timeout_seconds} s"

@@ -33,18 +33,18 @@ Each document level adds two levels to the diff, which must respect a message's 
 """
 
 
-class Added(NamedTuple):
+class Appended(NamedTuple):
     """An append to an array: `number` elements, or None if only absent ones were added."""
 
     number: int | None
 
 
-Places: TypeAlias = Mapping[str, "Places | Added | None"]
+WrittenPaths: TypeAlias = Mapping[str, "WrittenPaths | Appended | None"]
 """A tree of the paths that an update wrote. None marks a value that was replaced whole."""
-Along: TypeAlias = Callable[[], Places]
+WrittenPathsGetter: TypeAlias = Callable[[], WrittenPaths]
 
 
-def diff(old: Document, new: Document, along: Along | None = None) -> Document:
+def diff(old: Document, new: Document, along: WrittenPathsGetter | None = None) -> Document:
     """Return the diff that turns `old` into exactly `new`, including field order and types.
 
     Args:
@@ -81,7 +81,7 @@ def _apply_value(old: Any, delta: Document) -> Any:
 
 
 def _diff_objects(
-    old: Document, new: Document, levels: int, along: Along | None = None
+    old: Document, new: Document, levels: int, along: WrittenPathsGetter | None = None
 ) -> Document:
     """Diff two objects down to a depth of `levels`. The result is empty if they are identical."""
     removed: list[str] = []
@@ -125,7 +125,7 @@ def _unmoved(old: Document, new: Document) -> dict[str, None]:
 
 
 def _diff_arrays(
-    old: list[Any], new: list[Any], levels: int, along: Along | None = None
+    old: list[Any], new: list[Any], levels: int, along: WrittenPathsGetter | None = None
 ) -> Document:
     """Diff two arrays. The result is empty if they are identical."""
     updated: Document = {}
@@ -159,7 +159,7 @@ def _diff_values(
     updated: Document,
     inner: Document,
     levels: int,
-    along: Along | None,
+    along: WrittenPathsGetter | None,
 ) -> None:
     """Record the change at `name`, if there is one, in `updated` or `inner`."""
     kind = type(old)
@@ -171,7 +171,7 @@ def _diff_values(
         written_paths = {} if along is None else along()
         if name in written_paths:
             subpaths = written_paths[name]
-            if type(subpaths) is Added:
+            if type(subpaths) is Appended:
                 subpaths = {} if _has_grown(old, new, subpaths.number) else None
             if subpaths is None:
                 updated[name] = new

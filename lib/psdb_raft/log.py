@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 
-from psdb_base.marks import Marks
+from psdb_base.offset_index import OffsetIndex
 from psdb_raft.values import START, Position
 
 _MARK_BYTES = 64 * 1024
@@ -32,7 +32,7 @@ class LogTable:
         self.last_index = before.index
         self._firsts: list[int] = []
         self._terms: list[int] = []
-        self._marks = Marks()
+        self._marks = OffsetIndex()
         self._marks.add(before.index, 0)
         self._bytes = 0
 

@@ -91,7 +91,7 @@ class Node:
         slow_ms: Operations that take at least this many milliseconds are logged.
         logs_all: Its verbosity has every operation logged.
         sample_rate: Which share of the slow ones is.
-        asks_users: Commands are for users who may run them (`--auth`).
+        requires_auth: Commands are for users who may run them (`--auth`).
         accounts: Where it finds users.
         proofs: Of the cluster times that it tells and hears.
         has_users: There is one, so nobody may make the first any more.

@@ -26,7 +26,7 @@ from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_store import catalog_changes, statistics
 from psdb_store.catalog_changes import Change
-from psdb_store.failures import disk_failure
+from psdb_store.errors import disk_failure
 from psdb_store.files.checkpoint import Checkpointer
 from psdb_store.files.checkpoint_schedule import CheckpointSchedule
 from psdb_store.files.durable import make_durable_dirs
@@ -43,7 +43,7 @@ from psdb_store.records.collection import Collection
 from psdb_store.records.read_view import ReadView
 from psdb_store.records.scan_cache import ScanCache
 from psdb_store.startup import Recovered, recover
-from psdb_store.transactions.open import OpenTransactions
+from psdb_store.transactions.registry import OpenTransactions
 from psdb_store.write_unit import WriteUnit
 from psdb_world import collector
 from psdb_world.hybrid_clock import HybridClock, number_of
@@ -292,7 +292,7 @@ class Engine:
         writer.unit_open = True
         return WriteUnit(writer, self.clock.next(), by, unsharded)
 
-    async def room(self) -> None:
+    async def throttle(self) -> None:
         """Apply backpressure before a large write: wait while too much log is uncommitted."""
         while self.versions.tail_bytes > self.options.uncommitted_bytes:
             await self.committed(self.versions.tail[0].index)

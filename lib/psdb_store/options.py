@@ -30,7 +30,7 @@ class StoreOptions(Struct, frozen=True):
         pad_bytes: Bytes preallocated at a time.
         slice_documents: Documents that a long operation handles between yields to the event loop.
         compact_garbage_bytes: Minimum garbage in a data file before it is compacted.
-        uncommitted_bytes: `Engine.room` blocks while more log than this is uncommitted.
+        uncommitted_bytes: `Engine.throttle` blocks while more log than this is uncommitted.
         recent_bytes: Size of the in-memory cache of the latest log lines.
         block_bytes: Block size for reading files.
         cache_bytes: Memory for checkpointed records. Records beyond it are evicted.

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, Self
 
 from psdb_base import order
 from psdb_base.bson_codec import decode, encode, is_plain
-from psdb_base.diff import Along
+from psdb_base.diff import WrittenPathsGetter
 from psdb_base.errors import Code, MongoError
 from psdb_base.extjson import document_line
 from psdb_base.session_id import SessionId
@@ -154,7 +154,7 @@ class WriteUnit:
         old_doc: Document | None = None,
         *,
         kind: str = "replacement",
-        along: Along | None = None,
+        along: WrittenPathsGetter | None = None,
     ) -> Record:
         """Replace a record's document with one that has the same `_id`. Raises like `insert`.
 

@@ -136,8 +136,8 @@ def as_json(_log: Any, _method: str, forms: EventDict) -> str:
 class TextRenderer:
     """A processor that renders human-readable lines, optionally in color."""
 
-    def __init__(self, *, colours: bool) -> None:
-        self._colors = colours
+    def __init__(self, *, colors: bool) -> None:
+        self._colors = colors
 
     def __call__(self, _log: Any, _method: str, forms: EventDict) -> str:
         """Render the time, severity, component, message and `name=value` for each attribute."""

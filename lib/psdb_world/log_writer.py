@@ -151,7 +151,7 @@ class RealLog:
         output: The destination. With None, lines are only kept in memory.
         service: The `svc` field: `S` for a shard, `R` for a router, otherwise `-`.
         readable: Write human-readable text instead of JSON.
-        colours: Use terminal colors in that text.
+        colors: Use terminal colors in that text.
 
     Attributes:
         logger: The root logger of the process.
@@ -164,13 +164,13 @@ class RealLog:
         *,
         service: str = "-",
         readable: bool = False,
-        colours: bool = False,
+        colors: bool = False,
     ) -> None:
         self._output = output
         self._verbosity: dict[str, int] = {}
         self._fields = FieldBuilder(clock)
         self._recent = RecentLines()
-        renderer = TextRenderer(colours=colours) if readable else as_json
+        renderer = TextRenderer(colors=colors) if readable else as_json
         self.logger: Logger = make_logger(
             self, (self._fields, self._recent, renderer), service=service
         )

@@ -236,7 +236,7 @@ def _open_log(options: argparse.Namespace, stdout: Output | None) -> RealLog:
         Output.to_file(options.logpath) if options.logpath else stdout,
         service=_SERVICES.get(options.command, "-"),
         readable=is_terminal,
-        colours=is_terminal and "NO_COLOR" not in os.environ,
+        colors=is_terminal and "NO_COLOR" not in os.environ,
     )
 
 

@@ -110,7 +110,10 @@ class TextFields(Struct, frozen=True):
         normalized: list[str] = []
         for text, language, _weight in self.texts(document):
             for term in terms(
-                text, language, case_sensitive=search.case_sensitive, marked=search.marked
+                text,
+                language,
+                case_sensitive=search.case_sensitive,
+                diacritic_sensitive=search.diacritic_sensitive,
             ):
                 if term in negated:
                     return False

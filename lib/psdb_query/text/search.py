@@ -28,7 +28,7 @@ class Search:
 
     language: Language
     case_sensitive: bool = False
-    marked: bool = False
+    diacritic_sensitive: bool = False
     bounds: list[str] = field(default_factory=list)
     positive: list[str] = field(default_factory=list)
     negated: list[str] = field(default_factory=list)
@@ -40,28 +40,37 @@ class Search:
         """Whether every document that is indexed under a term of `bounds` matches."""
         return not (
             self.negated or self.phrases or self.negated_phrases
-            or self.case_sensitive or self.marked
+            or self.case_sensitive or self.diacritic_sensitive
         )  # fmt: skip
 
     def normalized(self, text: str) -> str:
         """Normalize a string for phrase comparison."""
         if not self.case_sensitive:
             text = fold(text, self.language)
-        return text if self.marked else strip_diacritics(text, self.language)
+        return text if self.diacritic_sensitive else strip_diacritics(text, self.language)
 
 
 def parse_search(
-    text: str, language: Language, *, case_sensitive: bool = False, marked: bool = False
+    text: str,
+    language: Language,
+    *,
+    case_sensitive: bool = False,
+    diacritic_sensitive: bool = False,
 ) -> Search:
     """Parse a `$search` string."""
-    search = Search(language, case_sensitive, marked)
+    search = Search(language, case_sensitive, diacritic_sensitive)
     for part, is_phrase, is_negated in _parts(text, language.version):
         if is_phrase:
             (search.negated_phrases if is_negated else search.phrases).append(part)
             if not is_negated:
                 _add(search, part)
         elif is_negated:
-            exact = terms(part, language, case_sensitive=case_sensitive, marked=marked)
+            exact = terms(
+                part,
+                language,
+                case_sensitive=case_sensitive,
+                diacritic_sensitive=diacritic_sensitive,
+            )
             _extend(search.negated, exact)
         else:
             _add(search, part)
@@ -70,7 +79,12 @@ def parse_search(
 
 def _add(search: Search, part: str) -> None:
     _extend(search.bounds, terms(part, search.language))
-    exact = terms(part, search.language, case_sensitive=search.case_sensitive, marked=search.marked)
+    exact = terms(
+        part,
+        search.language,
+        case_sensitive=search.case_sensitive,
+        diacritic_sensitive=search.diacritic_sensitive,
+    )
     _extend(search.positive, exact)
 
 

@@ -61,7 +61,11 @@ def strip_diacritics(text: str, language: Language) -> str:
 
 
 def terms(
-    text: str, language: Language, *, case_sensitive: bool = False, marked: bool = False
+    text: str,
+    language: Language,
+    *,
+    case_sensitive: bool = False,
+    diacritic_sensitive: bool = False,
 ) -> Iterator[str]:
     """Yield the stems of a string's words in order, omitting the language's stop words.
 
@@ -73,4 +77,4 @@ def terms(
         if lower in stops:
             continue
         term = stem(word if case_sensitive else lower)
-        yield term if marked else strip_diacritics(term, language)
+        yield term if diacritic_sensitive else strip_diacritics(term, language)

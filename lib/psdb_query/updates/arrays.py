@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
 from psdb_base import order
-from psdb_base.diff import Added
+from psdb_base.diff import Appended
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import MISSING, Symbol
 from psdb_query import numeric
@@ -38,7 +38,7 @@ class Push(Leaf):
         self.position = position
         self.sort = sort
         self.slice = slice_
-        self.added = Added(len(values)) if position is None and sort is None else None
+        self.added = Appended(len(values)) if position is None and sort is None else None
 
     def change(self, old: Any, state: UpdateState, path: Path) -> Any:
         if old.__class__ is not list:
@@ -73,7 +73,7 @@ class AddToSet(Leaf):
     """`$addToSet`: appends the values that are not yet in the array."""
 
     __slots__ = ("collation", "keys", "values")
-    added = Added(None)
+    added = Appended(None)
 
     def __init__(self, values: list[Any], collation: Collation | None) -> None:
         keyed: dict[bytes, Any] = {}

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
-from psdb_base.diff import Added, Places
+from psdb_base.diff import Appended, WrittenPaths
 from psdb_base.errors import Code, MongoError
 from psdb_base.paths import array_index
 from psdb_base.values import MISSING
@@ -41,7 +41,7 @@ class Leaf:
     __slots__ = ()
     creates = True
     tolerant = False
-    added: Added | None = None
+    added: Appended | None = None
 
     def apply(self, old: Any, state: UpdateState, path: Path) -> Any:
         if old is MISSING:
@@ -303,7 +303,7 @@ def has_positional(node: Node) -> bool:
     return any(map(has_positional, node.children.values()))
 
 
-def places(node: ObjectNode) -> Places:
+def places(node: ObjectNode) -> WrittenPaths:
     """Return the tree of paths that the update writes, excluding the index for `$`."""
     return {
         name: places(child)

@@ -8,7 +8,7 @@ from typing import Any, Literal, TypeAlias
 from bson.objectid import ObjectId
 
 from psdb_base import order
-from psdb_base.diff import Along, Places
+from psdb_base.diff import WrittenPaths, WrittenPathsGetter
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import MISSING, Document
 from psdb_query.context import CompileContext, Env
@@ -35,7 +35,7 @@ class Update:
 
     __slots__ = ("_ctx", "names", "needs_position")
     kind: Kind
-    along: Along | None = None
+    along: WrittenPathsGetter | None = None
     """Returns the paths that the update writes, as a hint for `psdb_base.diff`."""
 
     def __init__(self, ctx: CompileContext) -> None:
@@ -86,7 +86,7 @@ class OperatorUpdate(Update):
     __slots__ = ("_root",)
     kind = "operators"
 
-    def along(self) -> Places:
+    def along(self) -> WrittenPaths:
         """Return the paths that the update writes."""
         return places(self._root)
 

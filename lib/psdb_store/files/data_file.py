@@ -24,7 +24,7 @@ import orjson
 
 from psdb_base.extjson import EXACT
 from psdb_base.values import MISSING
-from psdb_store.failures import StorageDamagedError, newer_format
+from psdb_store.errors import StorageDamagedError, newer_format
 from psdb_store.log.lines import PREFIX_BYTES, has_valid_checksum, seal
 from psdb_world.ports import Disk, DiskFile
 

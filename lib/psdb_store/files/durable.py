@@ -7,7 +7,7 @@ from typing import Any
 
 import orjson
 
-from psdb_store.failures import StorageDamagedError, newer_format
+from psdb_store.errors import StorageDamagedError, newer_format
 from psdb_store.log.lines import has_valid_checksum, seal
 from psdb_world.ports import Disk
 

@@ -23,7 +23,7 @@ from typing import Any, Final
 from psdb_base.errors import MongoError
 from psdb_base.extjson import EXACT
 from psdb_base.values import MISSING, Document
-from psdb_store.failures import StorageDamagedError
+from psdb_store.errors import StorageDamagedError
 from psdb_store.files.data_file import (
     THREAD,
     DataFile,

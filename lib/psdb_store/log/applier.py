@@ -25,7 +25,7 @@ from bson.timestamp import Timestamp
 
 from psdb_base.extjson import from_json
 from psdb_base.session_id import SessionId
-from psdb_store.failures import unknown_kind
+from psdb_store.errors import unknown_kind
 from psdb_store.indexes.btree import SortedRuns
 from psdb_store.indexes.builds import index_entries, record_entries
 from psdb_store.indexes.index import IdIndex, Index

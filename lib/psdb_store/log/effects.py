@@ -14,7 +14,7 @@ from bson.objectid import ObjectId
 
 from psdb_base import diff as differences
 from psdb_base.bson_codec import encode
-from psdb_base.diff import Along
+from psdb_base.diff import WrittenPathsGetter
 from psdb_base.extjson import LINE_SEPARATOR, document_line, joined_lines
 from psdb_base.shard_keys import KeyPattern
 from psdb_base.values import Document
@@ -72,7 +72,7 @@ def updated(
     doc: Document,
     old_doc: Document,
     kind: str,
-    along: Along | None = None,
+    along: WrittenPathsGetter | None = None,
 ) -> tuple[bytes, bytes]:
     """Encode an update. Returns the JSON of the diff or document, and the effect.
 

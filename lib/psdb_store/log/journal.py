@@ -21,8 +21,8 @@ from functools import partial
 from typing import Final
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.marks import Marks
-from psdb_store.failures import disk_failure, newer_format
+from psdb_base.offset_index import OffsetIndex
+from psdb_store.errors import disk_failure, newer_format
 from psdb_store.files.durable import replace_file
 from psdb_store.latch import Latch
 from psdb_store.log.lines import has_valid_checksum, line_hash, seal
@@ -332,7 +332,7 @@ class Journal:
         segment = self.segments[-1]
         padding_start, self._padded = self._padded and segment.size, 0
         if renewed:
-            segment.format, segment.marks = format_, Marks()
+            segment.format, segment.marks = format_, OffsetIndex()
         else:
             segment = self._next_segment(segment, format_)
             self.segments.append(segment)

@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from psdb_store.failures import StorageDamagedError
+from psdb_store.errors import StorageDamagedError
 from psdb_store.log.journal import THREAD, Journal
 from psdb_store.log.segments import (
     FORMAT,

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from psdb_store.failures import StorageDamagedError
+from psdb_store.errors import StorageDamagedError
 from psdb_store.log.lines import has_valid_checksum, line_hash
 from psdb_store.log.segments import Segment, entry_index, entry_previous
 from psdb_world.ports import Disk

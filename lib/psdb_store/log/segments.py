@@ -24,8 +24,8 @@ from typing import Any, Final
 import orjson
 from msgspec import Struct
 
-from psdb_base.marks import Marks
-from psdb_store.failures import StorageDamagedError, newer_format
+from psdb_base.offset_index import OffsetIndex
+from psdb_store.errors import StorageDamagedError, newer_format
 from psdb_store.log.lines import HASH_ZERO, PREFIX_BYTES, has_valid_checksum, line_hash, seal
 
 FORMAT: Final = 3
@@ -77,7 +77,7 @@ class Segment:
     previous: str | None
     wall_ms: int
     size: int = 0
-    marks: Marks = field(default_factory=Marks)
+    marks: OffsetIndex = field(default_factory=OffsetIndex)
     format: int = 1
 
     @property

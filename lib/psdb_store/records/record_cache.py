@@ -20,7 +20,7 @@ from typing import Final
 
 from psdb_base.bson_codec import encode_plain
 from psdb_base.errors import Code, MongoError
-from psdb_store.failures import StorageDamagedError
+from psdb_store.errors import StorageDamagedError
 from psdb_store.files.data_file import line_rid, parse_lines
 from psdb_store.files.document_json import read_document
 from psdb_store.log.lines import has_valid_checksum, have_valid_checksums

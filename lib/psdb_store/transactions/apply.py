@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
 from psdb_base.bson_codec import encode
-from psdb_base.diff import Along
+from psdb_base.diff import WrittenPathsGetter
 from psdb_base.extjson import document_line
 from psdb_base.values import Document
 from psdb_store.records.collection import Collection
@@ -31,7 +31,7 @@ class Step(NamedTuple):
     new: Record | None
     old: Record | None
     kind: str = ""
-    along: Along | None = None
+    along: WrittenPathsGetter | None = None
     at: int = 0
 
 

@@ -16,7 +16,7 @@ import orjson
 from bson.timestamp import Timestamp
 
 from psdb_base.bson_codec import decode, is_plain
-from psdb_base.diff import Along
+from psdb_base.diff import WrittenPathsGetter
 from psdb_base.errors import Code, MongoError
 from psdb_base.session_id import SessionId
 from psdb_base.values import Document
@@ -131,7 +131,7 @@ class Transaction:
         old_doc: Document | None = None,
         *,
         kind: str = "replacement",
-        along: Along | None = None,
+        along: WrittenPathsGetter | None = None,
     ) -> Record:
         """Stage an update; see `WriteUnit.update`."""
         del old_doc

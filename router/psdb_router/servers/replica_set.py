@@ -192,7 +192,7 @@ class ReplicaSetShard:
             address = self._cursor_owner(body) or await self._select(preference, body)
             try:
                 reply = await self._member(address).pool.request(
-                    raw, lane=self._priorities.of(body)
+                    raw, priority=self._priorities.of(body)
                 )
             except MongoError as error:
                 self._mark_unknown(address, str(error))

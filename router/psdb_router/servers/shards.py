@@ -114,7 +114,7 @@ class RemoteShard(StandaloneServer):
         if self._watch is None:
             self._watch = asyncio.get_running_loop().create_task(self._watch_liveness())
         try:
-            reply = await self._pool.request(raw, lane=self._priorities.of(body))
+            reply = await self._pool.request(raw, priority=self._priorities.of(body))
             self._priorities.note(body, reply)
             return reply
         finally:

@@ -48,7 +48,7 @@ class Copies:
         news.update(zip(batch["origins"], bson_codec.split(bytes(batch["documents"])), strict=True))
         rows = list(news.items())
         for at in range(0, len(rows), _UNIT_DOCUMENTS):
-            await self._engine.room()
+            await self._engine.throttle()
             check()
             with self._engine.unit("migration") as unit:
                 self._put_all(unit, dict(rows[at : at + _UNIT_DOCUMENTS]))

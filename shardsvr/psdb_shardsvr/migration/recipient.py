@@ -191,7 +191,7 @@ async def put_copies(
     """
     raws = list(bson_codec.split(blob))
     for at in range(0, len(raws), _UNIT_DOCUMENTS):
-        await storage.engine.room()
+        await storage.engine.throttle()
         check()
         while (
             claimed := _put_all(sharding, storage, collection, raws[at : at + _UNIT_DOCUMENTS])

@@ -108,7 +108,7 @@ class OutputStages:
     ) -> None:
         writer = Writer(self.storage.engine, _BY)
         for start in range(0, len(batch), UNIT_DOCUMENTS):
-            await self.storage.engine.room()
+            await self.storage.engine.throttle()
             unit = writer.unit()
             try:
                 for document in batch[start : start + UNIT_DOCUMENTS]:
@@ -155,7 +155,7 @@ class OutputStages:
         """Write a batch into the target as `$merge` says; return the first error of a statement."""
         failed: MongoError | None = None
         for statement in target.statements(batch, env, key):
-            await self.storage.engine.room()
+            await self.storage.engine.throttle()
             merging = _Merge(self, statement, env, target, validates=validates)
             collection = await self._merged_into(op, target, statement)
             try:

@@ -21,7 +21,7 @@ from psdb_shardsvr.replication.consensus.raft_config import raft_config
 from psdb_shardsvr.replication.set_state import ReplicaSetState
 from psdb_shardsvr.replication.transport import Transport
 from psdb_store.engine import Engine
-from psdb_store.failures import disk_failure
+from psdb_store.errors import disk_failure
 from psdb_store.files import snapshot
 from psdb_store.files.manifest import membership_of
 

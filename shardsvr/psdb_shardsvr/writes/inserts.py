@@ -82,7 +82,7 @@ class InsertRun:
         uuid = request.args.get("collectionUUID")
         while self.done < len(raws):
             with waiting():
-                await executor.storage.engine.room()
+                await executor.storage.engine.throttle()
             try:
                 executor.collections.check_uuid(request.op, request.db, self.name, uuid)
                 collection = await executor.collections.for_write(request.op, request.db, self.name)

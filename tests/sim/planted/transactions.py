@@ -48,7 +48,7 @@ FAULTS: tuple[Fault, ...] = (
     ),
     _left_out(
         "history goes before transactions that need it are over",
-        "unit.store.test_versions:test_what_transactions_may_come_for_is_held",
+        "unit.store.test_mvcc:test_what_transactions_may_come_for_is_held",
         "psdb_store.records.mvcc",
         "wall > held_ms or ",
     ),
@@ -98,7 +98,7 @@ FAULTS: tuple[Fault, ...] = (
     _left_out(
         "changes of the catalog do not wait for what is prepared",
         "unit.store.test_prepared:test_changes_of_the_catalog_wait_for_the_decision:",
-        "psdb_store.transactions.open",
+        "psdb_store.transactions.registry",
         "        return next(filter(None, map(prepared.undecided, names)), None)\n",
         "        return None if prepared else None\n",
     ),

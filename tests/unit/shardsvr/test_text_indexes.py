@@ -58,15 +58,23 @@ def scores_of(plan: Plan) -> dict[Any, float]:
 @SETTINGS
 @given(st.lists(DOCUMENTS, max_size=8), SEARCHES, st.booleans(), st.booleans(), st.booleans())
 def test_an_index_finds_what_looking_finds(
-    documents: list[Document], search: str, cased: bool, marked: bool, wild: bool
+    documents: list[Document], search: str, cased: bool, diacritic_sensitive: bool, wild: bool
 ) -> None:
     key = {"$**": "text"} if wild else {"t": "text", "u.v": "text"}
     kit, fields = text_kit(key, weights={"t": 3})
     for document in documents:
         kit.insert(document)
     stored = kit.find({})
-    query = {"$text": {"$search": search, "$caseSensitive": cased, "$diacriticSensitive": marked}}
-    parsed = parse_search(search, fields.language, case_sensitive=cased, marked=marked)
+    query = {
+        "$text": {
+            "$search": search,
+            "$caseSensitive": cased,
+            "$diacriticSensitive": diacritic_sensitive,
+        }
+    }
+    parsed = parse_search(
+        search, fields.language, case_sensitive=cased, diacritic_sensitive=diacritic_sensitive
+    )
     expected = {document["_id"] for document in stored if fields.matches(document, parsed)}
     assert set(kit.ids(query)) == expected
     assert kit.plan(query, count=True).explain("executionStats")["executionStats"][

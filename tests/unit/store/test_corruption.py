@@ -14,7 +14,7 @@ from psdb_base.bson_codec import encode
 from psdb_base.errors import MongoError
 from psdb_base.order import key
 from psdb_base.session_id import SessionId
-from psdb_store.failures import StorageDamagedError
+from psdb_store.errors import StorageDamagedError
 from psdb_store.log.lines import seal
 from psdb_world.ports import World
 from support.simdisk import SimDisk

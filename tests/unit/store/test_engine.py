@@ -680,7 +680,7 @@ def test_too_much_uncommitted_makes_writers_wait() -> None:
         c = await engine.create_collection("d", "c", {})
         peak = 0
         for number in range(50):
-            await engine.room()
+            await engine.throttle()
             with engine.unit() as unit:
                 unit.insert(c, encode({"_id": number, "t": "x" * 1000}))
                 unit.commit()

@@ -14,7 +14,7 @@ from psdb_base.bson_codec import encode
 from psdb_base.errors import MongoError
 from psdb_base.order import key
 from psdb_store.engine import Engine
-from psdb_store.failures import StorageDamagedError
+from psdb_store.errors import StorageDamagedError
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import CACHE_BYTES, DOCUMENT_CACHE, EvictedRecord
 from psdb_world.ports import World

@@ -262,7 +262,7 @@ def test_lanes_where_connections_are_scarce(world):
     async def test(node, pool, server):
         def ask(lane, command):
             message = build_op_msg(1, 0, encode({command: 1, "$db": "db"}))
-            return asyncio.create_task(pool.request(message, lane=lane))
+            return asyncio.create_task(pool.request(message, priority=lane))
 
         tasks = [ask(Priority.LONG_POLL, "wait") for _ in range(4)]
         await until(lambda: node.running == 2)

@@ -21,7 +21,7 @@ def note(phase, info):
     if phase == "start":
         looked_at.append(len(gc.get_objects()))
 
-collector.keep_short()
+collector.keep_pauses_short()
 gc.callbacks.append(note)
 records = {}
 for rid in range(500_000):

@@ -94,7 +94,7 @@ def test_the_time_moves_on():
 
 def test_people_on_a_terminal_read_one_line():
     output = Written()
-    log = logger(output, readable=True, colours=True)
+    log = logger(output, readable=True, colors=True)
     log.info(23016, "Waiting for connections", port=27017, tls=[1, 2])
     log.warning(2, "careful")
     first, second = output.lines

@@ -99,7 +99,7 @@ async def _copy(request: Request[Member], source: Collection, target: Collection
     after: int | None = None
     while records := source.scan(after, YIELD_DOCUMENTS):
         after = records[-1].rid
-        await engine.room()
+        await engine.throttle()
         with engine.unit(request.command.name) as unit:
             for record in records:
                 unit.insert(target, record.raw)

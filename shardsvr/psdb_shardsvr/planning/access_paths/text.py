@@ -181,7 +181,10 @@ def _search(node: tree.Text, fields: TextFields) -> Search:
             f'unsupported language: "{node.language}" for text index version {version}',
         )
     return parse_search(
-        node.search, language, case_sensitive=node.case_sensitive, marked=node.diacritic_sensitive
+        node.search,
+        language,
+        case_sensitive=node.case_sensitive,
+        diacritic_sensitive=node.diacritic_sensitive,
     )
 
 

@@ -11,7 +11,7 @@ from array import array
 from bisect import bisect_right
 
 
-class Marks:
+class OffsetIndex:
     """Log entry indexes in ascending order, each with the number of bytes that precede it."""
 
     __slots__ = ("indexes", "offsets")
