@@ -14,7 +14,13 @@ from support.servers import Server
 SCRIPT = Path(__file__).resolve().parents[3] / "examples/load_real_data.py"
 
 
-@pytest.fixture(scope="session")
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Keep the tutorial's steps in order under --random-order: each continues the previous one."""
+    if item.path.name == "test_getting_started.py":
+        item.add_marker(pytest.mark.random_order(disabled=True))
+
+
+@pytest.fixture(scope="module")  # the tutorial changes the data and stops the server
 def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
     """Yield a server whose data directory has the name that the tutorial uses."""
     with Server.up(tmp_path_factory.mktemp("session") / "psdb-data") as server:

@@ -70,9 +70,8 @@ def test_a_disk_that_is_full_under_a_snapshot_gets_its_room_back(operation: str)
         stub: Any = SimpleNamespace(
             core=driver.core, engine=engine, step=stepped.append, settled=settled
         )
-        receiver = snapshots.Snapshots(
-            SimpleNamespace(driver=stub, member=SimpleNamespace(engine=engine))  # type: ignore[arg-type]
-        )
+        replica_set: Any = SimpleNamespace(driver=stub, storage=stub, log=world.log)
+        receiver = snapshots.Snapshots(replica_set, transport=None)  # only the sender needs one
         before = disk.files()
 
         def fail(done: str, path: str) -> None:
