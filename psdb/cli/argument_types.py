@@ -116,6 +116,7 @@ def hours(text: str) -> float:
 
 def encoding(name: str) -> str:
     try:
+        "".encode(name)  # rejects codecs that are not text encodings, such as base64
         return codecs.lookup(name).name
     except LookupError:
         raise argparse.ArgumentTypeError(f"unknown encoding '{name}'") from None

@@ -15,7 +15,7 @@ from typing import Any, Final
 from psdb.cli.messages import print_error
 from psdb.cli.server_options import DEFAULT_PORTS
 from psdb.cli.tls_options import CONFIG_FLAGS, CONFIG_SWITCHES
-from psdb.tools.text_files import open_text
+from psdb.tools.transfer.text_encoding import detect_encoding
 
 
 class ConfigError(Exception):
@@ -200,8 +200,8 @@ def _load(path: str) -> dict[str, Any]:
     import yaml
 
     try:
-        with Path(path).open("rb") as file, open_text(file) as text:
-            content = yaml.safe_load(_PASTED.sub(_plain_spaces, text.read()))
+        data = Path(path).read_bytes()
+        content = yaml.safe_load(_PASTED.sub(_plain_spaces, data.decode(detect_encoding(data))))
     except (OSError, UnicodeDecodeError) as error:
         raise ConfigError(f"cannot read the configuration file {path}: {error}") from None
     except yaml.YAMLError as error:

@@ -102,14 +102,10 @@ def _run_data_tool(options: argparse.Namespace) -> int:
         from psdb.tools.backup import restore
 
         return restore(options.directory, options.dbpath)
-    if options.command == "export":
-        from psdb.tools.exporting import export
+    if options.command in ("export", "import"):
+        from psdb.tools.transfer.commands import run as run_transfer
 
-        return export(options)
-    if options.command == "import":
-        from psdb.tools.importing import import_
-
-        return import_(options)
+        return run_transfer(options)
     from psdb.sync.command import run as run_sync
 
     return run_sync(options)

@@ -8,6 +8,7 @@ from typing import Any, Final
 from psdb.cli import argument_types as types
 from psdb.cli.server_options import add_set_parameter
 from psdb.cli.tls_options import add_tool_flags
+from psdb.cli.transfer_options import add_export_flags, add_import_flags
 
 DEFAULT_URI: Final = "mongodb://127.0.0.1:27017/"
 
@@ -21,8 +22,10 @@ def add_tools(commands: Any) -> None:
     _add_seeds(_add_tool(commands, "shell", "query and modify data interactively"), "the server")
     _add_dashboard(commands)
     _add_backup_and_restore(commands)
-    _add_export(commands)
-    _add_import(commands)
+    add_export_flags(
+        _add_tool(commands, "export", "export a collection as JSON, CSV or a workbook")
+    )
+    add_import_flags(_add_tool(commands, "import", "import JSON, CSV, TSV or a workbook"))
     _add_sync(commands)
 
 
@@ -218,133 +221,6 @@ def _add_backup_and_restore(commands: Any) -> None:
         metavar="DIR",
         required=True,
         help="data directory to create; must be empty or not exist",
-    )
-
-
-def _add_collection(parser: argparse.ArgumentParser, *, required: bool) -> None:
-    parser.add_argument(
-        "--uri", default=DEFAULT_URI, help="connection string (default: %(default)s)"
-    )
-    parser.add_argument(
-        "-d", "--db", metavar="NAME", help="database (default: the one in the connection string)"
-    )
-    parser.add_argument(
-        "-c",
-        "--collection",
-        metavar="NAME",
-        required=required,
-        help="collection" if required else "collection (default: the file's base name)",
-    )
-    parser.add_argument("-f", "--fields", metavar="NAMES", help="comma-separated field names")
-    parser.add_argument("--quiet", action="store_true", help="print only errors")
-    add_tool_flags(parser)
-
-
-def _add_export(commands: Any) -> None:
-    parser = _add_tool(commands, "export", "export a collection as JSON or CSV (like mongoexport)")
-    _add_collection(parser, required=True)
-    parser.add_argument(
-        "-q", "--query", metavar="JSON", help="export only documents that match this filter"
-    )
-    parser.add_argument("--queryFile", metavar="FILE", help="read the --query filter from FILE")
-    parser.add_argument("--sort", metavar="JSON", help="sort order, such as '{\"age\": -1}'")
-    parser.add_argument(
-        "--skip", type=int, default=0, metavar="N", help="skip the first N documents"
-    )
-    parser.add_argument(
-        "--limit", type=int, default=0, metavar="N", help="export at most N documents"
-    )
-    parser.add_argument(
-        "--type",
-        choices=("csv", "json"),
-        default="json",
-        help="output format (default: %(default)s)",
-    )
-    parser.add_argument(
-        "--jsonFormat",
-        choices=("canonical", "relaxed"),
-        default="relaxed",
-        help="Extended JSON mode (default: %(default)s)",
-    )
-    parser.add_argument(
-        "--jsonArray",
-        action="store_true",
-        help="write one JSON array instead of one document per line",
-    )
-    parser.add_argument("--pretty", action="store_true", help="indent the JSON output")
-    parser.add_argument("--noHeaderLine", action="store_true", help="omit the CSV header line")
-    parser.add_argument("-o", "--out", metavar="FILE", help="output file (default: stdout)")
-
-
-def _add_import(commands: Any) -> None:
-    parser = _add_tool(
-        commands, "import", "import JSON, CSV or TSV into a collection (like mongoimport)"
-    )
-    _add_collection(parser, required=False)
-    parser.add_argument("file", nargs="?", metavar="FILE", help="input file (default: stdin)")
-    parser.add_argument("--file", dest="file_option", metavar="FILE", help="same as FILE")
-    parser.add_argument(
-        "--type",
-        choices=("csv", "json", "tsv"),
-        help="input format (default: from the file extension, otherwise json)",
-    )
-    parser.add_argument("--jsonArray", action="store_true", help="the input is one JSON array")
-    parser.add_argument(
-        "--encoding",
-        metavar="NAME",
-        type=types.encoding,
-        help="text encoding, such as cp1252 (default: detect UTF-8 or UTF-16)",
-    )
-    parser.add_argument("--drop", action="store_true", help="drop the collection before importing")
-    parser.add_argument(
-        "--mode",
-        choices=("delete", "insert", "merge", "upsert"),
-        default="insert",
-        help="insert each document, or delete, merge into or replace the existing document that "
-        "matches it (default: %(default)s)",
-    )
-    parser.add_argument(
-        "--upsertFields",
-        metavar="NAMES",
-        default="_id",
-        help="comma-separated fields used to match existing documents (default: %(default)s)",
-    )
-    parser.add_argument("--stopOnError", action="store_true", help="stop at the first error")
-    parser.add_argument(
-        "--maintainInsertionOrder",
-        action="store_true",
-        help="write documents in input order and stop at the first error",
-    )
-    _add_table_import(parser)
-
-
-def _add_table_import(parser: argparse.ArgumentParser) -> None:
-    group = parser.add_argument_group("CSV and TSV")
-    group.add_argument(
-        "--headerline",
-        action="store_true",
-        help="take field names from the first line (the default for a .csv or .tsv file unless "
-        "--type or --fields is given)",
-    )
-    group.add_argument(
-        "--columnsHaveTypes",
-        action="store_true",
-        help="field names include a type, such as zip.string() or day.date(2006-01-02)",
-    )
-    group.add_argument(
-        "--parseGrace",
-        choices=("autoCast", "skipField", "skipRow", "stop"),
-        default="stop",
-        help="action when a value does not match its column's type (default: %(default)s)",
-    )
-    group.add_argument("--ignoreBlanks", action="store_true", help="omit fields with empty values")
-    group.add_argument(
-        "--delimiter", metavar="CHARACTER", help="column delimiter (default: detected)"
-    )
-    group.add_argument(
-        "--decimal",
-        choices=(".", ","),
-        help="decimal separator (default: inferred from the column delimiter)",
     )
 
 

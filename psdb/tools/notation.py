@@ -12,7 +12,7 @@ import json
 import re
 from collections.abc import Callable
 from datetime import UTC, datetime
-from typing import Any, Final, NoReturn
+from typing import Any, ClassVar, Final, NoReturn
 
 from bson import json_util
 from bson.binary import UuidRepresentation
@@ -28,31 +28,30 @@ from bson.timestamp import Timestamp
 DEPTH_MAX: Final = 100
 _SPACE: Final = re.compile(r"(?:\s|//[^\n]*|/\*.*?\*/)*", re.DOTALL)
 _NAME: Final = re.compile(r"[$A-Za-z_][\w$]*")
-_NUMBER: Final = re.compile(r"[+-]?(?:\d+\.?\d*(?:[eE][+-]?\d+)?|\.\d+(?:[eE][+-]?\d+)?)")
+_NUMBER: Final = re.compile(
+    r"[+-]?(?:0[xX][0-9a-fA-F]+|Infinity\b|\d+\.?\d*(?:[eE][+-]?\d+)?|\.\d+(?:[eE][+-]?\d+)?)"
+)
 _STRING: Final = re.compile(r"""(["'])(?:(?!\1)[^\\\n]|\\.)*\1""")
 _REGEX: Final = re.compile(r"/((?:[^/\\\n\[]|\\.|\[(?:[^\]\\\n]|\\.)*\])+)/([a-z]*)")
 _ESCAPE: Final = re.compile(r"\\(u[0-9a-fA-F]{4}|.)")
 _ESCAPED: Final = {"n": "\n", "t": "\t", "r": "\r", "b": "\b", "f": "\f", "0": "\0", "v": "\v"}
-_KEYWORDS: Final = {
-    "true": True,
-    "false": False,
-    "null": None,
-    "undefined": None,
-    "Infinity": float("inf"),
-    "NaN": float("nan"),
-}
 _EXTENDED: Final = json_util.JSONOptions(
     tz_aware=True, document_class=dict, uuid_representation=UuidRepresentation.UNSPECIFIED
 )
 
 
 class NotationError(ValueError):
-    """A syntax error. The message includes the position."""
+    """A syntax error. The message includes the line and column; `position` is the offset."""
+
+    def __init__(self, reason: str, place: str, position: int) -> None:
+        super().__init__(f"{reason} ({place})")
+        self.reason = reason
+        self.position = position
 
 
 def parse(text: str) -> Any:
     """Parse one value. Raises NotationError if the text is invalid."""
-    parser = _Parser(text)
+    parser = Parser(text)
     value = parser.value(0)
     parser.skip()
     if parser.position < len(text):
@@ -73,6 +72,7 @@ _CONSTRUCTORS: Final[dict[str, Callable[..., Any]]] = {
     "BinData": lambda kind, text: json_util.object_hook(
         {"$binary": {"base64": text, "subType": f"{kind:02x}"}}, _EXTENDED
     ),
+    "Boolean": bool,
     "Date": _date,
     "Decimal128": lambda text: Decimal128(str(text)),
     "Double": float,
@@ -91,19 +91,27 @@ _CONSTRUCTORS: Final[dict[str, Callable[..., Any]]] = {
 }
 
 
-class _Parser:
+class Parser:
     """A recursive descent parser. `position` is the offset of the next character."""
 
-    def __init__(self, text: str) -> None:
+    keywords: ClassVar[dict[str, Any]] = {
+        "true": True,
+        "false": False,
+        "null": None,
+        "undefined": None,
+        "NaN": float("nan"),
+    }
+
+    def __init__(self, text: str, position: int = 0) -> None:
         self._text = text
-        self.position = 0
+        self.position = position
 
     def fail(self, message: str) -> NoReturn:
         """Raise NotationError at the current position."""
         line = self._text.count("\n", 0, self.position) + 1
         column = self.position - (self._text.rfind("\n", 0, self.position) + 1) + 1
         place = f"line {line}, column {column}" if line > 1 else f"column {column}"
-        raise NotationError(f"{message} ({place})")
+        raise NotationError(message, place, self.position)
 
     def skip(self) -> None:
         """Skip whitespace and comments."""
@@ -154,10 +162,16 @@ class _Parser:
             self.fail("duplicate field name")
         if next(iter(document), "").startswith("$"):
             try:
-                return json_util.object_hook(document, _EXTENDED)
-            except (BSONError, TypeError, ValueError) as error:
+                return self.unwrap(document)
+            except (ArithmeticError, BSONError, LookupError, TypeError, ValueError) as error:
                 self.fail(str(error))
         return document
+
+    def unwrap(self, document: dict[str, Any]) -> Any:
+        """Convert an object whose first field begins with `$` if it is an Extended JSON value."""
+        if "$regex" in document and not document.keys() <= {"$regex", "$options"}:
+            return document  # PyMongo would discard the other fields
+        return json_util.object_hook(document, _EXTENDED)
 
     def _field(self, depth: int) -> tuple[str, Any]:
         name = _NAME.match(self._text, self.position)
@@ -198,6 +212,8 @@ class _Parser:
 
     @staticmethod
     def _number(text: str) -> int | float:
+        if "x" in text.lower():
+            return int(text, 16)
         if re.fullmatch(r"[+-]?\d+", text) and -(2**63) <= int(text) < 2**63:
             return int(text)
         return float(text)
@@ -210,15 +226,17 @@ class _Parser:
             word = _NAME.match(self._text, self.position)
         if word is None:
             self.fail("expected a value")
-        if word[0] in _KEYWORDS:
+        if word[0] in self.keywords:
             self.position = word.end()
-            return _KEYWORDS[word[0]]
+            return self.keywords[word[0]]
         constructor = _CONSTRUCTORS.get(word[0])
         if constructor is None:
             self.fail(f"{word[0]} is not a value; strings must be quoted")
         self.position = word.end()
         self.skip()
         if not self._text.startswith("(", self.position):
+            if constructor in (MaxKey, MinKey):
+                return constructor()
             self.fail(f"expected ( after {word[0]}")
         arguments = [value for _, value in self._items(")", lambda: (None, self.value(depth + 1)))]
         try:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import datetime
+import gzip
 import io
 import json
 from collections.abc import Iterator
@@ -13,9 +14,13 @@ from typing import Any
 
 import pytest
 from bson import Binary, Decimal128, Int64, ObjectId, Regex, Timestamp
+from bson.raw_bson import RawBSONDocument
 from pymongo import MongoClient
 
 from psdb.cli import main
+from psdb_base import bson_codec
+from psdb_base.values import UNDEFINED, DBPointer, Symbol
+from support.replication_kit import free_ports
 from support.servers import Server
 
 EVERYTHING = {
@@ -55,15 +60,20 @@ class Done:
 
 
 def psdb(server: Server, tool: str, *arguments: str, stdin: str = "") -> Done:
-    out, err = io.StringIO(), io.StringIO()
+    return run(tool, "--uri", server.uri, "-d", "tools", *arguments, stdin=stdin)
+
+
+def run(*arguments: str, stdin: str = "") -> Done:
+    """Run a tool in process. Its text streams are ASCII, as in the C locale."""
+    out, err = io.TextIOWrapper(io.BytesIO(), "ascii"), io.StringIO()
     with (
         contextlib.redirect_stdout(out),
         contextlib.redirect_stderr(err),
         pytest.MonkeyPatch.context() as patch,
     ):
-        patch.setattr("sys.stdin", io.StringIO(stdin))
-        code = main([tool, "--uri", server.uri, "-d", "tools", *arguments])
-    return Done(code, out.getvalue(), err.getvalue())
+        patch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(stdin.encode()), "ascii"))
+        code = main(list(arguments))
+    return Done(code, out.buffer.getvalue().decode(), err.getvalue())
 
 
 @pytest.mark.parametrize("flags", [(), ("--jsonArray",)])
@@ -117,9 +127,8 @@ def test_csv_round_trip(server: Server, things: Any, tmp_path: Path) -> None:
     )
     assert done.returncode == 0
     assert out.read_text().splitlines()[0] == "_id,a,b.c,none"
-    done = psdb(
-        server, "import", "-c", "copy", "--type", "csv", "--headerline", "--ignoreBlanks", str(out)
-    )
+    flags = ["--type", "csv", "--headerline", "--ignoreBlanks", "--columnType", "*=auto"]
+    done = psdb(server, "import", "-c", "copy", *flags, str(out))
     assert done.returncode == 0
     assert list(things.database.copy.find()) == list(things.find())
     assert psdb(server, "export", "-c", "things", "--type", "csv").returncode == 1
@@ -129,7 +138,8 @@ def test_modes(server: Server, things: Any) -> None:
     lines = '{"_id": 1, "a": "new"}\n{"_id": 100,\n "a": "new"} {"_id": 2, "x": 1}'
     done = psdb(server, "import", "-c", "things", stdin=lines)
     assert "1 document(s) imported successfully. 2 document(s) failed" in done.stderr
-    assert done.returncode == 0
+    assert "line 3: E11000 duplicate key" in done.stderr
+    assert done.returncode == 1
     assert psdb(server, "import", "-c", "things", "--stopOnError", stdin=lines).returncode == 1
     psdb(server, "import", "-c", "things", "--mode", "merge", stdin=lines)
     assert things.find_one(2) == {"_id": 2, "a": 2, "b": {"c": 2}, "x": 1}
@@ -156,9 +166,10 @@ def test_extended_forms_are_read_wherever_they_begin(server: Server, things: Any
 def test_bad_input_is_reported(server: Server, things: Any) -> None:
     done = psdb(server, "import", "-c", "things", stdin='{"_id": "x"} {"_id": ')
     assert done.returncode == 1
-    assert "document 2 is no valid JSON" in done.stderr
-    done = psdb(server, "import", "-c", "things", stdin='[{"_id": "y"}]')
-    assert "is no object" in done.stderr
+    assert "document 2 is not valid JSON" in done.stderr
+    done = psdb(server, "import", "-c", "things", stdin='[{"_id": "y"}, 5]')
+    assert "not an object" in done.stderr
+    assert things.count_documents({}) == 9
     assert psdb(server, "import", "-c", "things", "/nowhere").returncode == 1
 
 
@@ -173,3 +184,132 @@ def test_a_file_by_its_name_alone(server: Server, tmp_path: Path) -> None:
     nameless = psdb(server, "import")
     assert nameless.returncode == 2
     assert "--collection" in nameless.stderr
+
+
+def test_deprecated_types_survive_a_round_trip(server: Server, things: Any) -> None:
+    pointer = DBPointer("a.b", ObjectId())
+    raw = bson_codec.encode({"_id": 1, "u": UNDEFINED, "s": Symbol("ë"), "p": pointer})
+    things.database.old.insert_one(RawBSONDocument(raw))
+    text = psdb(server, "export", "-c", "old", "--jsonFormat", "canonical").stdout
+    assert psdb(server, "import", "-c", "copy", stdin=text).returncode == 0
+    assert list(things.database.copy.find_raw_batches()) == [raw]
+
+
+@pytest.mark.parametrize(
+    "content",
+    [b"PK\x03\x04\xfb", b"a,b\n" + b"1,2\n" * 2000 + b'3,"', b'{"a":1}\n' * 2000 + b"{"],
+    ids=["workbook", "csv", "json"],
+)
+def test_nothing_is_dropped_before_the_input_is_checked(
+    server: Server, things: Any, tmp_path: Path, content: bytes
+) -> None:
+    (tmp_path / "things.dat").write_bytes(content)
+    done = psdb(server, "import", "--drop", str(tmp_path / "things.dat"))
+    assert (done.returncode, len(done.stderr.splitlines())) == (1, 1)
+    assert things.count_documents({}) == 9
+
+
+def test_an_oversized_document_fails_the_import(server: Server, things: Any) -> None:
+    text = f'{{"_id": 10}}\n{{"a": "{"x" * 17_000_000}"}}\n{{"_id": 11}}'
+    done = psdb(server, "import", "-c", "things", "--drop", stdin=text)
+    assert (done.returncode, things.count_documents({})) == (1, 9)
+    done = psdb(server, "import", "-c", "things", stdin=text)
+    assert (done.returncode, things.count_documents({})) == (1, 11)
+    assert "line 2: the document has 17,000,013 bytes" in done.stderr
+
+
+def test_an_ordered_import_stops_at_the_first_error(server: Server, things: Any) -> None:
+    text = "".join(f'{{"_id": {n}}}\n' for n in (-1, 0, *range(10, 1510)))
+    done = psdb(server, "import", "-c", "things", "--maintainInsertionOrder", stdin=text)
+    assert (done.returncode, things.count_documents({})) == (1, 10)
+    done = psdb(server, "import", "-c", "things", "-j", "3", stdin=text)
+    assert "1500 document(s) imported successfully. 2 document(s) failed" in done.stderr
+
+
+def test_upsert_fields_imply_upsert(server: Server, things: Any) -> None:
+    keyed = things.database.keyed
+    keyed.insert_one({"_id": 1, "k": "a", "old": 1})
+    text = '{"k": "a", "v": 2} {"_id": 7, "k": "n"}'
+    assert psdb(server, "import", "-c", "keyed", "--upsertFields", "k", stdin=text).returncode == 0
+    assert list(keyed.find()) == [{"_id": 1, "k": "a", "v": 2}, {"_id": 7, "k": "n"}]
+    flags = ["-c", "keyed", "--upsertFields", "k", "--mode"]
+    assert psdb(server, "import", *flags, "insert", stdin=text).returncode == 2
+    psdb(server, "import", *flags, "delete", stdin='{"k": {"$gt": ""}}')
+    assert keyed.count_documents({}) == 2
+
+
+def test_validation_and_write_concern(server: Server, things: Any) -> None:
+    things.database.create_collection("strict", validator={"a": {"$type": "int"}})
+    assert psdb(server, "import", "-c", "strict", stdin="{}").returncode == 1
+    flags = ["-c", "strict", "--bypassDocumentValidation", "--writeConcern"]
+    assert psdb(server, "import", *flags, "{w: 1, j: true}", stdin="{}").returncode == 0
+    assert psdb(server, "import", *flags, "5", stdin="{}").returncode == 1
+
+
+def test_a_dry_run_needs_no_server() -> None:
+    done = run("import", "--dry-run", "--drop", stdin="n;zip\n" + "1,5;007\n" * 9)
+    assert (done.returncode, done.stdout) == (0, '{"n":1.5,"zip":"007"}\n' * 5)
+    assert done.stderr.startswith("psdb import: detected CSV, UTF-8, delimiter ';', decimal comma")
+
+
+@pytest.mark.parametrize("name", ["out.CSV", "out.tsv", "out.xlsx", "out.json", "new/out.csv.gz"])
+def test_the_file_name_selects_the_format(
+    server: Server, things: Any, tmp_path: Path, name: str
+) -> None:
+    out = tmp_path / name
+    assert psdb(server, "export", "-c", "things", "-o", str(out)).returncode == 0
+    done = psdb(server, "import", str(out))
+    assert f"detected {name.split('.')[1].upper()}" in done.stderr
+    assert list(things.database.out.find()) == list(things.find())
+    if out.suffix == ".gz":
+        assert gzip.decompress(out.read_bytes()).startswith(b"_id,a,b.c\n0,0,0\n")
+
+
+def test_a_failed_export_leaves_the_file_intact(
+    server: Server, things: Any, tmp_path: Path
+) -> None:
+    out = tmp_path / "kept"
+    out.write_text("old")
+    out.chmod(0o600)
+    for flags in (["--type", "csv"], ["-q", '{"$bad": 1}'], ["-c", "none", "--assertExists"]):
+        done = psdb(server, "export", "-c", "things", "-o", str(out), *flags)
+        assert (done.returncode, len(done.stderr.splitlines()), out.read_text()) == (1, 1, "old")
+        assert "full error" not in done.stderr
+    assert psdb(server, "export", "-c", "things", "-o", str(out)).returncode == 0
+    assert (list(tmp_path.iterdir()), out.stat().st_mode & 0o777) == ([out], 0o600)
+
+
+def test_array_elements_as_columns(server: Server, things: Any, tmp_path: Path) -> None:
+    things.database.points.insert_one({"_id": 1, "at": [3, 4]})
+    (tmp_path / "fields").write_text("_id\nat.0\nat.1\n")
+    flags = ["--type", "csv", "--fieldFile", str(tmp_path / "fields")]
+    text = psdb(server, "export", "-c", "points", "--noHeaderLine", *flags).stdout
+    assert text == "1,3,4\n"
+    psdb(server, "import", "-c", "copy", "--useArrayIndexFields", *flags, stdin=text)
+    assert list(things.database.copy.find()) == [{"_id": 1, "at": [3, 4]}]
+
+
+def test_ways_to_name_the_server(server: Server, things: Any) -> None:
+    port = str(server.port)
+    for address in (["--host", f"127.0.0.1:{port}"], ["--port", port], [server.uri]):
+        where = [*address, "-d", "tools", "-c", "things"]
+        assert run("import", *where, "--drop", stdin='{"_id": "ë"}').returncode == 0
+        done = run("export", *where, "--readPreference", '{mode: "nearest", tagSets: [{}]}')
+        assert done.stdout == '{"_id":"ë"}\n'
+    assert psdb(server, "export", "-c", "things", "--port", port).returncode == 2
+
+
+@pytest.mark.parametrize("tool", ["import", "export"])
+def test_driver_errors_are_one_line(server: Server, tool: str) -> None:
+    (port,) = free_ports(1)
+    uri = f"mongodb://127.0.0.1:{port}/?serverSelectionTimeoutMS=50"
+    done = run(tool, "--uri", uri, "-c", "c", "--quiet", stdin="{}")
+    (line,) = done.stderr.splitlines()
+    assert f"cannot reach the server (127.0.0.1:{port}" in line
+    assert "Topology" not in line
+    assert "Traceback" in run(tool, "--uri", uri, "-c", "c", "-v", stdin="{}").stderr
+    done = psdb(server, tool, "-c", "c", "--quiet", "-u", "nobody", "-p", "wrong", stdin="{}")
+    assert done.stderr == (
+        f"psdb {tool}: Authentication failed; check --username, --password and "
+        "--authenticationDatabase\n"
+    )

@@ -18,4 +18,4 @@ def test_a_title_above_one_column_is_reported(tmp_path, server, capsys):
     table = tmp_path / "titled.csv"
     table.write_text("Our customers\n\nmail\na@example.org\n")
     assert program.main(["import", str(table), "--uri", server.uri, "--db", "titled"]) == 0
-    assert "line 1: 'Our customers' is taken for a column's name" in capsys.readouterr().err
+    assert "line 1: 'Our customers' is taken for a column name" in capsys.readouterr().err

@@ -107,7 +107,8 @@ BANNED_IMPORTS = {
     "shutil": REAL_WORLD | TESTS | {"psdb/launch/fork_server.py"},
     "socket": REAL_WORLD | PROCESS | TESTS,
     "subprocess": PROCESS | TESTS | {"lib/psdb_world/javascript.py"},
-    "tempfile": TESTS,
+    "tempfile": TESTS
+    | {f"psdb/tools/transfer/{name}.py" for name in ("commands", "spool", "workbook_writer")},
     "threading": (REAL_WORLD | SCRIPTS | TESTS | DASHBOARD | SYNC | {"psdb/container/initdb.py"}),
     "time": REAL_WORLD | CLIENTS | SCRIPTS,
     "uuid": set(),

@@ -1,0 +1,117 @@
+"""Lexical classification of table cells, and number parsing with either decimal separator."""
+
+from __future__ import annotations
+
+import enum
+import re
+from datetime import datetime
+from typing import Any, Final
+
+
+class Kind(enum.StrEnum):
+    """What a cell looks like, regardless of its column."""
+
+    BLANK = enum.auto()
+    NUMBER = enum.auto()
+    """`12` or `1e5`: a number without a separator."""
+    POINT = enum.auto()
+    """`1.5`: the point can only be a decimal separator."""
+    COMMA = enum.auto()
+    """`1,5`: the comma cannot be a thousands separator."""
+    POINT_GROUPS = enum.auto()
+    """`1.234`: the point may separate thousands."""
+    COMMA_GROUPS = enum.auto()
+    """`1,234`: the comma may separate thousands."""
+    GROUPED_POINT = enum.auto()
+    """`1,234.5`."""
+    GROUPED_COMMA = enum.auto()
+    """`1.234,5`."""
+    NOT_FINITE = enum.auto()
+    CODE = enum.auto()
+    """`007`, `0E8` or an integer beyond 64 bits: conversion to a number would destroy it."""
+    MISSING = enum.auto()
+    """A placeholder such as `n/a` or `#DIV/0!`."""
+    FORMATTED = enum.auto()
+    """`$5`, `12 %`, `3 kg` or `(3.5)`: text that is probably meant as a number."""
+    LOCAL_DATE = enum.auto()
+    """A date that is not in ISO 8601 format, such as `31/01/2024`."""
+    TEXT = enum.auto()
+    DATE = enum.auto()
+    BOOLEAN = enum.auto()
+
+
+_SIGN: Final = "[-+\u2212]?"
+_SPACES: Final = "\u00a0\u202f'\u2019"
+"""Thousands separators that have no other meaning in a number."""
+_WHOLE: Final = rf"(?:0|[1-9][0-9]{{0,2}}(?:[{_SPACES}][0-9]{{3}})+|[1-9][0-9]*)"
+_GROUP: Final = "[1-9][0-9]{0,2}"
+_EXPONENT: Final = "(?:[eE][-+]?[0-9]{1,3})?"
+_PATTERNS: Final = {
+    # Programs write exponents as 1e5, 1E+05 or 1.0E5, whereas 4E7 is a part number or an airport.
+    Kind.CODE: rf"{_SIGN}0[0-9]+(?:[.,][0-9]+)?|[0-9]+E[0-9]+",
+    Kind.NUMBER: rf"{_SIGN}{_WHOLE}{_EXPONENT}",
+    Kind.POINT_GROUPS: rf"{_SIGN}{_GROUP}(?:\.[0-9]{{3}})+",
+    Kind.COMMA_GROUPS: rf"{_SIGN}{_GROUP}(?:,[0-9]{{3}})+",
+    Kind.POINT: rf"{_SIGN}(?:{_WHOLE}\.[0-9]*|\.[0-9]+){_EXPONENT}",
+    Kind.COMMA: rf"{_SIGN}{_WHOLE}?,[0-9]+{_EXPONENT}",
+    Kind.GROUPED_POINT: rf"{_SIGN}{_GROUP}(?:,[0-9]{{3}})+\.[0-9]+",
+    Kind.GROUPED_COMMA: rf"{_SIGN}{_GROUP}(?:\.[0-9]{{3}})+,[0-9]+",
+    Kind.NOT_FINITE: r"(?ai:nan|[-+]?inf(?:inity)?)",
+    Kind.MISSING: r"(?i:n/?a|n\.a\.|null|none|[-–—?.]|--|\\N)|#[A-Z/0]+[!?]|#N/A",
+    Kind.LOCAL_DATE: (
+        r"(?:\d\d?(?:[-./]\d\d?[-./]|[- ][A-Z][a-z]{2,8}[- ])\d{4}|\d{4}/\d\d?/\d\d?)(?: [\d:]+)?"
+    ),
+    Kind.FORMATTED: r"[-+\u2212($€£¥ ]*\d[\d,.\s]*(?:[-)%$€£¥]|(?<=\s)[A-Za-z]{1,3})?",
+}
+_CLASSIFIER: Final = re.compile("|".join(f"(?P<{kind}>{p})" for kind, p in _PATTERNS.items()))
+_KINDS: Final[dict[str | None, Kind]] = {kind.value: kind for kind in Kind}
+_NATIVE_KINDS: Final = {bool: Kind.BOOLEAN, datetime: Kind.DATE}
+_NUMBER_CHARACTERS_MAX: Final = 100
+_TO_PYTHON: Final = {
+    ".": str.maketrans("\u2212", "-", f",{_SPACES}"),
+    ",": str.maketrans("\u2212,", "-.", f".{_SPACES}"),
+}
+
+NUMBERS: Final = {
+    ".": frozenset(
+        {Kind.NUMBER, Kind.POINT, Kind.POINT_GROUPS, Kind.COMMA_GROUPS, Kind.GROUPED_POINT}
+    ),
+    ",": frozenset(
+        {Kind.NUMBER, Kind.COMMA, Kind.COMMA_GROUPS, Kind.POINT_GROUPS, Kind.GROUPED_COMMA}
+    ),
+}
+"""The kinds that are numbers, by decimal separator."""
+ANY_NUMBER: Final = NUMBERS["."] | NUMBERS[","]
+
+
+def classify(cell: Any) -> Kind:
+    if type(cell) is not str:
+        return _NATIVE_KINDS.get(type(cell), Kind.NUMBER)
+    text = cell.strip()
+    if not text:
+        return Kind.BLANK
+    match = _CLASSIFIER.fullmatch(text) if len(text) <= _NUMBER_CHARACTERS_MAX else None
+    if match is None:
+        return Kind.TEXT
+    kind = _KINDS[match.lastgroup]
+    if kind is Kind.NUMBER and len(text) > 4 and type(parse_number(text, ".")) is str:
+        return Kind.CODE
+    return kind
+
+
+def normalize_number(cell: str, decimal: str) -> str:
+    """Rewrite a number in Python's syntax."""
+    return cell.strip().translate(_TO_PYTHON[decimal])
+
+
+def parse_number(cell: str, decimal: str) -> int | float | str:
+    """Convert a cell of a kind in `NUMBERS[decimal]`. It is returned as is if it does not fit."""
+    text = cell if cell.isdigit() else normalize_number(cell, decimal)
+    try:
+        if text.lstrip("+-").isdigit():
+            whole = int(text)
+            return whole if -(2**63) <= whole < 2**63 else cell
+        number = float(text)
+    except ValueError:  # `1.234.567` with a decimal point
+        return cell
+    return cell if abs(number) == float("inf") else number

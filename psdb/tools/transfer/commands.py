@@ -1,0 +1,293 @@
+"""`psdb import` and `psdb export`: translate flags to options, run the engine and report."""
+
+from __future__ import annotations
+
+import argparse
+import gzip
+import stat
+import sys
+import tempfile
+import traceback
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import Any, BinaryIO, Final, cast
+
+from pymongo.errors import PyMongoError
+
+from psdb.cli.exit_codes import EXIT_BAD_OPTIONS, EXIT_FAILED
+from psdb.cli.messages import print_error
+from psdb.cli.progress import Progress
+from psdb.tools.transfer.connection import describe_driver_error, open_collection
+from psdb.tools.transfer.errors import TransferError, UsageError
+from psdb.tools.transfer.exporter import export_documents, find_documents
+from psdb.tools.transfer.json_writer import to_json
+from psdb.tools.transfer.loader import LoadResult, load
+from psdb.tools.transfer.options import ExportOptions, ReadOptions, WriteOptions
+from psdb.tools.transfer.reader import CheckedInput, read_input
+from psdb.tools.transfer.text_encoding import detect_encoding
+
+_PREVIEW_DOCUMENTS: Final = 5
+_WARNINGS_MAX: Final = 20
+_EXPORT_SUFFIXES: Final = {".csv": "csv", ".tsv": "tsv", ".xlsx": "xlsx"}
+
+
+def run(flags: argparse.Namespace) -> int:
+    """Run `psdb import` or `psdb export` and return the exit code."""
+    command: Callable[[argparse.Namespace], int] = _import if flags.command == "import" else _export
+    try:
+        return command(flags)
+    except BrokenPipeError:  # the reader, such as `head`, has seen enough
+        sys.stdout = None  # otherwise Python reports the failed flush at exit
+        return EXIT_FAILED
+    except (OSError, PyMongoError, TransferError, KeyboardInterrupt) as error:
+        if flags.verbose:
+            traceback.print_exc()
+        _report(flags, _describe(error))
+        return EXIT_BAD_OPTIONS if isinstance(error, UsageError) else EXIT_FAILED
+
+
+def _describe(error: BaseException) -> str:
+    if isinstance(error, PyMongoError):
+        return describe_driver_error(error)
+    if isinstance(error, OSError) and error.filename:
+        return f"{error.filename}: {error.strerror}; check the path and its permissions"
+    if isinstance(error, OSError):
+        return f"{error.strerror or error}; check the free space, including that in TMPDIR"
+    return "interrupted" if isinstance(error, KeyboardInterrupt) else str(error)
+
+
+def _report(flags: argparse.Namespace, message: object) -> None:
+    print_error(" ".join(str(message).splitlines()), f"psdb {flags.command}")
+
+
+def _read_file(name: str) -> str:
+    content = Path(name).read_bytes()
+    try:
+        return content.decode(detect_encoding(content))
+    except UnicodeError as error:
+        raise TransferError(f"{name} is not UTF-8 text; save it as UTF-8") from error
+
+
+def _split_names(text: str | None) -> tuple[str, ...]:
+    return tuple(name.strip() for name in (text or "").split(",") if name.strip())
+
+
+def _fields(flags: argparse.Namespace) -> tuple[str, ...]:
+    if flags.fieldFile is None:
+        return _split_names(flags.fields)
+    if flags.fields:
+        raise UsageError("incompatible options: --fields and --fieldFile; give only one")
+    return tuple(filter(None, map(str.strip, _read_file(flags.fieldFile).splitlines())))
+
+
+# Import
+
+
+def _import(flags: argparse.Namespace) -> int:
+    path = _input_path(flags)
+    name = flags.collection or (path.name.split(".")[0] if path else "")
+    if not name and not flags.dry_run:
+        raise UsageError("name the collection with --collection")
+    read_options, write_options = _read_options(flags), _write_options(flags)
+    with ExitStack() as stack:
+        collection = None if flags.dry_run else stack.enter_context(open_collection(flags, name))
+        with Progress("psdb import: checking", 0, quiet=flags.quiet) as progress:
+            source = path or sys.stdin.buffer
+            reading = read_input(source, read_options, on_progress=progress.update)
+            checked = stack.enter_context(reading)
+        if not flags.quiet:
+            _report_detection(flags, checked)
+        if collection is None:
+            return _dry_run(flags, checked)
+        result = LoadResult()
+        try:
+            with Progress("psdb import", checked.count, "documents", quiet=flags.quiet) as progress:
+                load(collection, checked, write_options, result, progress.reach)
+        except BaseException:
+            if result.written or result.failed:
+                _report_result(flags, result, checked)
+            raise
+        _report_result(flags, result, checked)
+    return EXIT_FAILED if result.failed else 0
+
+
+def _input_path(flags: argparse.Namespace) -> Path | None:
+    """Return the input file, or None for stdin. A positional connection string becomes --uri."""
+    names = [name for name in (flags.file, flags.second_file, flags.file_option) if name]
+    if names and names[0].startswith(("mongodb://", "mongodb+srv://")):
+        flags.positional_uri = names.pop(0)
+    if len(names) > 1:
+        raise UsageError("more than one input file is named; import one file at a time")
+    return Path(names[0]) if names and names[0] != "-" else None
+
+
+def _read_options(flags: argparse.Namespace) -> ReadOptions:
+    fields = _fields(flags)
+    if flags.type in ("csv", "tsv") and not (flags.headerline or fields):
+        raise TransferError(
+            "must specify --fields, --fieldFile or --headerline to import this file type"
+        )
+    return ReadOptions(
+        format=flags.type,
+        encoding=flags.encoding,
+        json_array=flags.jsonArray,
+        legacy=flags.legacy,
+        delimiter=flags.delimiter,
+        decimal=flags.decimal,
+        sheet=flags.sheet,
+        skip_lines=flags.skipLines,
+        header_line=flags.headerline,
+        fields=fields,
+        columns_have_types=flags.columnsHaveTypes,
+        column_types=dict(flags.columnType),
+        parse_grace=flags.parseGrace,
+        ignore_blanks=flags.ignoreBlanks,
+        array_index_fields=flags.useArrayIndexFields,
+    )
+
+
+def _write_options(flags: argparse.Namespace) -> WriteOptions:
+    keys = _split_names(flags.upsertFields)
+    if keys and flags.mode == "insert":
+        raise UsageError("cannot use --upsertFields with --mode=insert; omit one of them")
+    return WriteOptions(
+        mode=flags.mode or ("upsert" if keys else "insert"),
+        upsert_fields=keys or ("_id",),
+        drop=flags.drop,
+        ordered=flags.stopOnError or flags.maintainInsertionOrder,
+        bypass_validation=flags.bypassDocumentValidation,
+        workers=flags.numInsertionWorkers,
+    )
+
+
+def _report_detection(flags: argparse.Namespace, checked: CheckedInput) -> None:
+    _report(flags, f"detected {checked.summary}")
+    shown = checked.warnings if flags.verbose else checked.warnings[:_WARNINGS_MAX]
+    for warning in shown:
+        _report(flags, f"warning: {warning}")
+    if len(shown) < len(checked.warnings):
+        _report(flags, f"{len(checked.warnings) - len(shown)} more warning(s); see --verbose")
+
+
+def _dry_run(flags: argparse.Namespace, checked: CheckedInput) -> int:
+    for document in checked.preview(_PREVIEW_DOCUMENTS):
+        sys.stdout.buffer.write(to_json(document).encode() + b"\n")
+    sys.stdout.buffer.flush()
+    for error in checked.errors:
+        _report(flags, error)
+    if not flags.quiet:
+        _report(flags, "dry run: nothing was written")
+    return EXIT_FAILED if checked.errors else 0
+
+
+def _report_result(flags: argparse.Namespace, result: LoadResult, checked: CheckedInput) -> None:
+    for error in result.errors:
+        is_duplicate = error.message.startswith("E11000") and flags.mode in (None, "insert")
+        remedy = "; to replace existing documents, add --mode upsert" if is_duplicate else ""
+        _report(flags, f"{error}{remedy}")
+    if flags.quiet:
+        return
+    verb, done = ("delete", "deleted") if flags.mode == "delete" else ("import", "imported")
+    line = f"{result.written} document(s) {done} successfully. "
+    line += f"{result.failed} document(s) failed to {verb}."
+    remaining = checked.count - result.written - result.failed
+    if remaining and flags.mode != "delete":
+        line += f" The import stopped with {remaining} document(s) unconfirmed."
+    sys.stderr.write(f"{line}\n")
+
+
+# Export
+
+
+def _export(flags: argparse.Namespace) -> int:
+    options = _export_options(flags)
+    with open_collection(flags, flags.collection) as collection:
+        documents = find_documents(collection, options)
+        if flags.assertExists and not collection.database.list_collection_names(
+            filter={"name": collection.name}
+        ):
+            raise TransferError(
+                f"collection '{collection.full_name}' does not exist; check --db and --collection"
+            )
+        quiet = flags.quiet or not flags.out
+        is_partial = options.query or options.skip or options.limit
+        total = 0 if quiet or is_partial else collection.estimated_document_count()
+        with (
+            _open_output(flags.out) as out,
+            Progress("psdb export", total, "documents", quiet=quiet) as progress,
+        ):
+            result = export_documents(progress.over(documents), out, options)
+    if not flags.quiet:
+        for warning in result.warnings:
+            _report(flags, f"warning: {warning}")
+        sys.stderr.write(f"exported {result.count} record{'' if result.count == 1 else 's'}\n")
+    return 0
+
+
+def _export_options(flags: argparse.Namespace) -> ExportOptions:
+    fields = _fields(flags)
+    suffix = Path((flags.out or "").lower().removesuffix(".gz")).suffix
+    if flags.type is None and suffix in (".ods", ".xls"):
+        raise UsageError(f"cannot write {suffix} files; use the extension .xlsx")
+    output_format: Any = flags.type or _EXPORT_SUFFIXES.get(suffix, "json")
+    if flags.type == "csv" and not fields:
+        raise TransferError(
+            "CSV mode requires a field list: give --fields, or omit --type and name the output "
+            "file *.csv to export all fields"
+        )
+    if flags.escapeFormulas and output_format not in ("csv", "tsv"):
+        raise UsageError("--escapeFormulas applies only to CSV and TSV; omit it")
+    if output_format == "xlsx" and not flags.out and sys.stdout.isatty():
+        raise UsageError("a workbook cannot be written to a terminal; name a file with --out")
+    if flags.query and flags.queryFile:
+        raise TransferError("incompatible options: --query and --queryFile; give only one")
+    return ExportOptions(
+        query=_read_file(flags.queryFile) if flags.queryFile else flags.query,
+        sort=flags.sort,
+        skip=flags.skip,
+        limit=flags.limit,
+        force_table_scan=flags.forceTableScan,
+        fields=fields,
+        format=output_format,
+        canonical=flags.jsonFormat == "canonical",
+        json_array=flags.jsonArray,
+        pretty=flags.pretty,
+        header_line=not flags.noHeaderLine,
+        escape_formulas=flags.escapeFormulas,
+    )
+
+
+@contextmanager
+def _open_output(name: str | None) -> Iterator[BinaryIO]:
+    if not name:
+        yield sys.stdout.buffer
+        sys.stdout.buffer.flush()
+        return
+    with ExitStack() as stack:
+        out = stack.enter_context(_replace_on_success(Path(name)))
+        if name.lower().endswith(".gz"):
+            out = cast(BinaryIO, stack.enter_context(gzip.GzipFile("", "wb", 6, out)))
+        yield out
+
+
+@contextmanager
+def _replace_on_success(path: Path) -> Iterator[BinaryIO]:
+    """Write to a temporary file and rename it, so that a failure leaves an existing file intact."""
+    # /dev/stdout may resolve to a regular file, which the shell holds open.
+    is_descriptor = str(path).startswith(("/dev/std", "/dev/fd/", "/proc/"))
+    if is_descriptor or (path.exists() and not path.is_file()):
+        with path.open("ab") as out:
+            yield out
+        return
+    target = path.resolve()
+    target.parent.mkdir(parents=True, exist_ok=True)
+    if target.exists():
+        target.open("ab").close()  # a rename would bypass the file's write protection
+    with tempfile.TemporaryDirectory(dir=target.parent, prefix=".psdb-export-") as directory:
+        temporary = Path(directory, target.name)
+        with temporary.open("wb") as out:
+            yield out
+        if target.exists():
+            temporary.chmod(stat.S_IMODE(target.stat().st_mode))
+        temporary.replace(target)

@@ -1,0 +1,98 @@
+"""The connection flags of import and export, and one-line descriptions of driver errors."""
+
+from __future__ import annotations
+
+import argparse
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any, Final
+
+from pymongo import MongoClient
+from pymongo.collection import Collection
+from pymongo.errors import ConfigurationError, ConnectionFailure, InvalidName, PyMongoError
+
+from psdb.cli.messages import error_summary
+from psdb.tools.connecting import arguments
+from psdb.tools.transfer.errors import UsageError
+from psdb.tools.transfer.exporter import parse_argument
+from psdb_base import bson_codec
+from psdb_base.errors import Code
+
+_SERVER_SELECTION_MS: Final = 10_000
+_REMEDIES: Final[dict[int | None, str]] = {
+    Code.AUTHENTICATION_FAILED: "check --username, --password and --authenticationDatabase",
+    Code.UNAUTHORIZED: "log in with --username as a user who has this privilege",
+}
+_WRITE_CONCERN: Final = {"w": "w", "j": "journal", "wtimeout": "wTimeoutMS", "fsync": "fsync"}
+_READ_PREFERENCE: Final = {
+    "mode": "readPreference",
+    "tagSets": "readPreferenceTags",
+    "maxStalenessSeconds": "maxStalenessSeconds",
+}
+
+
+@contextmanager
+def open_collection(flags: argparse.Namespace, name: str) -> Iterator[Collection[Any]]:
+    """Yield the collection that the flags name. The server is first contacted on use."""
+    uri, settings = _uri(flags), dict(arguments())
+    if "serverselectiontimeoutms=" not in uri.lower():
+        settings["serverSelectionTimeoutMS"] = _SERVER_SELECTION_MS
+    if flags.command == "import":
+        settings |= _settings(flags.writeConcern, "--writeConcern", _WRITE_CONCERN)
+    else:
+        settings |= _settings(flags.readPreference, "--readPreference", _READ_PREFERENCE)
+    try:
+        client: MongoClient[Any] = MongoClient(uri, **settings)
+    except (ConfigurationError, TypeError, ValueError) as error:
+        raise UsageError(f"invalid connection settings: {error}") from error
+    with client:
+        try:
+            database = client[flags.db] if flags.db else client.get_default_database("test")
+            collection = database[name]
+        except InvalidName as error:
+            raise UsageError(f"{error}; choose another name with --db or --collection") from error
+        yield collection
+
+
+def _uri(flags: argparse.Namespace) -> str:
+    uris: list[str] = [uri for uri in (flags.uri, flags.positional_uri) if uri]
+    if len(uris) + bool(flags.host or flags.port) > 1:
+        raise UsageError("give either one connection string or --host and --port")
+    if uris:
+        return uris[0]
+    set_name, _, hosts = (flags.host or "127.0.0.1").rpartition("/")
+    addresses = []
+    for host in hosts.split(","):
+        _, colon, port = host.rpartition("]")[2].partition(":")
+        if colon and flags.port and port != str(flags.port):
+            raise UsageError("--host and --port name different ports; give only one")
+        addresses.append(host if colon else f"{host}:{flags.port or 27017}")
+    return f"mongodb://{','.join(addresses)}/" + (f"?replicaSet={set_name}" if set_name else "")
+
+
+def _settings(text: str | None, flag: str, names: dict[str, str]) -> dict[str, Any]:
+    """Translate a flag to client settings. Its value is a document, or that of the first field."""
+    if text is None:
+        return {}
+    if not text.lstrip().startswith("{"):
+        return {next(iter(names.values())): int(text) if text.isdecimal() else text}
+    document = bson_codec.decode(parse_argument(text, flag))
+    for unknown in document.keys() - names.keys():
+        raise UsageError(f"{flag} has the unknown field {unknown!r}; use {', '.join(names)}")
+    if type(tag_sets := document.get("tagSets")) is list:
+        if not all(type(tags) is dict for tags in tag_sets):
+            raise UsageError(f"tagSets in {flag} must be an array of documents")
+        document["tagSets"] = [",".join(f"{k}:{v}" for k, v in tags.items()) for tags in tag_sets]
+    return {names[name]: value for name, value in document.items()}
+
+
+def describe_driver_error(error: PyMongoError) -> str:
+    """Return the cause and, if one is known, the remedy, without the driver's state dump."""
+    summary = error_summary(error).rstrip(".")
+    if isinstance(error, ConnectionFailure):
+        return (
+            f"cannot reach the server ({summary}); start it with 'psdb up', or check --uri, "
+            "--host, --port and the TLS flags"
+        )
+    remedy = _REMEDIES.get(getattr(error, "code", None))
+    return f"{summary}; {remedy}" if remedy else summary

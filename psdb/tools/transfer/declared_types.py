@@ -1,0 +1,164 @@
+"""Declared column types in the syntax of `mongoimport --columnsHaveTypes`: `price.double()`."""
+
+from __future__ import annotations
+
+import base64
+import re
+from collections.abc import Callable
+from datetime import datetime
+from typing import Any, Final, NamedTuple
+
+from bson import Decimal128, Int64
+
+from psdb.tools.transfer.errors import TransferError, excerpt
+
+_TYPED_HEADING: Final = re.compile(r"(.+?)\.(\w+\(.*\))", re.DOTALL)
+_TYPE: Final = re.compile(r"(\w+)(?:\((.*)\))?", re.DOTALL)
+
+# The elements of each date layout syntax, with their `strptime` directives.
+_GO: Final = {
+    "2006": "%Y",
+    "06": "%y",
+    "January": "%B",
+    "Jan": "%b",
+    "01": "%m",
+    "1": "%m",
+    "Monday": "%A",
+    "Mon": "%a",
+    "002": "%j",
+    "02": "%d",
+    "_2": "%d",
+    "2": "%d",
+    "15": "%H",
+    "03": "%I",
+    "3": "%I",
+    "04": "%M",
+    "4": "%M",
+    "05": "%S",
+    "5": "%S",
+    "PM": "%p",
+    "pm": "%p",
+    "Z07:00": "%z",
+    "Z0700": "%z",
+    "-07:00": "%z",
+    "-0700": "%z",
+    "MST": "UTC",
+    ".000": ".%f",
+    ".000000": ".%f",
+    ".999": ".%f",
+    ".999999": ".%f",
+}
+_MICROSOFT: Final = {
+    "yyyy": "%Y",
+    "yy": "%y",
+    "MMMM": "%B",
+    "MMM": "%b",
+    "MM": "%m",
+    "M": "%m",
+    "dddd": "%A",
+    "ddd": "%a",
+    "dd": "%d",
+    "d": "%d",
+    "HH": "%H",
+    "H": "%H",
+    "hh": "%I",
+    "h": "%I",
+    "mm": "%M",
+    "m": "%M",
+    "ss": "%S",
+    "s": "%S",
+    "fff": "%f",
+    "tt": "%p",
+    "zzz": "%z",
+}
+_ORACLE: Final = {
+    "YYYY": "%Y",
+    "YY": "%y",
+    "MONTH": "%B",
+    "MON": "%b",
+    "MM": "%m",
+    "DAY": "%A",
+    "DY": "%a",
+    "DD": "%d",
+    "HH24": "%H",
+    "HH12": "%I",
+    "HH": "%I",
+    "MI": "%M",
+    "SS": "%S",
+    "AM": "%p",
+    "PM": "%p",
+    "TZH:TZM": "%z",
+}
+_LAYOUTS: Final = {"date": _GO, "date_go": _GO, "date_ms": _MICROSOFT, "date_oracle": _ORACLE}
+
+
+class DeclaredType(NamedTuple):
+    """A type's name and its parser, which is None for `auto`.
+
+    The parser raises one of `PARSE_ERRORS` for a cell that is not of the type.
+    """
+
+    name: str
+    parse: Callable[[str], Any] | None
+
+
+PARSE_ERRORS: Final = (ArithmeticError, LookupError, ValueError)
+
+
+def _integer(cell: str, bits: int) -> int:
+    if not -(2 ** (bits - 1)) <= int(cell) < 2 ** (bits - 1):
+        raise OverflowError
+    return int(cell)
+
+
+_PARSERS: Final[dict[str, Callable[[str], Any] | None]] = {
+    "auto()": None,
+    "binary(base32)": base64.b32decode,
+    "binary(base64)": lambda cell: base64.b64decode(cell, validate=True),
+    "binary(hex)": bytes.fromhex,
+    "boolean()": lambda cell: {"0": False, "1": True, "false": False, "true": True}[cell.lower()],
+    "date()": datetime.fromisoformat,
+    "decimal()": Decimal128,
+    "double()": float,
+    "int32()": lambda cell: _integer(cell, 32),
+    "int64()": lambda cell: Int64(_integer(cell, 64)),
+    "string()": str,
+}
+
+
+def split_heading(heading: str) -> tuple[str, str]:
+    """Split `price.double()` into the name and the type."""
+    match = _TYPED_HEADING.fullmatch(heading)
+    if match is None:
+        raise TransferError(
+            f"the column {excerpt(heading)} has no type; with --columnsHaveTypes, write it as "
+            f"{excerpt(f'{heading}.string()')} or with another type"
+        )
+    return match[1], match[2]
+
+
+def declared_type(text: str) -> DeclaredType:
+    """Parse a type such as `date(2006-01-02)`. Empty parentheses are optional."""
+    match = _TYPE.fullmatch(text)
+    name, argument = match.groups("") if match else ("", "")
+    if name in _LAYOUTS and argument:
+        layout = argument.upper() if name == "date_oracle" else argument
+        return DeclaredType("date", _date_parser(layout, _LAYOUTS[name]))
+    if f"{name}({argument})" not in _PARSERS:
+        raise TransferError(
+            f"unknown column type {excerpt(text)}; use auto, binary(base32|base64|hex), boolean, "
+            "date(LAYOUT), decimal, double, int32, int64 or string"
+        )
+    return DeclaredType(name, _PARSERS[f"{name}({argument})"])
+
+
+def _date_parser(layout: str, directives: dict[str, str]) -> Callable[[str], datetime]:
+    longest_first = "|".join(map(re.escape, sorted(directives, key=len, reverse=True)))
+    pattern = re.sub(longest_first, lambda part: directives[part[0]], layout.replace("%", "%%"))
+    used = re.findall("%[^%]", pattern)
+    if not used or len(set(used)) < len(used):
+        raise TransferError(
+            f"{excerpt(layout)} is not a date layout; write how January 2, 2006 at 15:04:05 would "
+            "appear, as in date(02.01.2006)"
+        )
+    return lambda cell: datetime.strptime(cell, pattern)  # noqa: DTZ007 -- BSON assumes UTC

@@ -1,0 +1,32 @@
+"""Errors and warnings of import and export."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+
+class Problem(NamedTuple):
+    """A warning or a per-document error, with its line (in a workbook, its row) in the input."""
+
+    line: int | None
+    message: str
+
+    def __str__(self) -> str:
+        return self.message if self.line is None else f"line {self.line}: {self.message}"
+
+
+class TransferError(ValueError):
+    """The operation cannot continue. The message is one line that names the cause and remedy."""
+
+    def __init__(self, message: str, line: int | None = None) -> None:
+        super().__init__(str(Problem(line, message)))
+
+
+class UsageError(TransferError):
+    """The options are invalid, contradict each other, or do not apply to the format."""
+
+
+def excerpt(value: object) -> str:
+    """Quote a value for a message, shortened and on one line."""
+    text = str(value)
+    return repr(text if len(text) <= 40 else f"{text[:40]}...")

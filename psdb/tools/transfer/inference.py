@@ -1,0 +1,267 @@
+"""Column type inference: one type for each column, decided from all of its cells."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections import Counter
+from collections.abc import Callable, Iterable
+from datetime import datetime
+from typing import Any, Final, NamedTuple
+
+from psdb.tools.transfer.cell_kinds import ANY_NUMBER, NUMBERS, Kind, classify, parse_number
+from psdb.tools.transfer.errors import Problem, TransferError, excerpt
+
+_TEXT: Final = frozenset({Kind.FORMATTED, Kind.LOCAL_DATE, Kind.TEXT})
+_GROUPED: Final = frozenset({Kind.GROUPED_COMMA, Kind.GROUPED_POINT})
+_WITH_COMMA: Final = frozenset({Kind.COMMA, Kind.COMMA_GROUPS})
+_VERSION_COLUMN: Final = re.compile(
+    r"(?<![a-z])(?i:version|ver|release|revision|rev|section|chapter|code)s?(?![a-z])|Version"
+)
+_DATE_COLUMN: Final = re.compile(r"(?<![a-z])(?i:date|day)(?![a-z])|Date")
+_SERIAL: Final = re.compile(r"[34]\d{4}")
+"""A spreadsheet's day number for the years 1982 to 2036."""
+_ISO_DATE: Final = re.compile(r"\d{4}-\d\d-\d\d(?:$|[T ]\d)")
+
+
+class Example(NamedTuple):
+    line: int
+    cell: Any
+
+
+class ColumnType(NamedTuple):
+    """The name of a type for the summary, and the function that converts a non-empty cell."""
+
+    name: str
+    convert: Callable[[Any], Any]
+
+
+class ColumnProfile:
+    """Statistics of one column, in constant space: a count and the first example of each kind."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.counts: Counter[Kind] = Counter()
+        self.examples: dict[Kind, Example] = {}
+        self.padded: Example | None = None
+        self.plus_sign = False
+        self.minus_sign = False
+        self.trailing_zero: Example | None = None
+        self.fraction_lengths: set[int] = set()
+        self.numbers_as_text = 0
+        self.first_number_as_text: Example | None = None
+
+    def add(self, line: int, cell: Any) -> None:
+        kind = classify(cell)
+        if kind is Kind.BLANK:
+            return
+        if kind not in self.examples:
+            self.examples[kind] = Example(line, cell)
+        self.counts[kind] += 1
+        if type(cell) is not str:
+            return
+        text = cell.strip()
+        if kind not in ANY_NUMBER:
+            if self.padded is None and text != cell:
+                self.padded = Example(line, cell)
+            return
+        self.numbers_as_text += 1
+        self.first_number_as_text = self.first_number_as_text or Example(line, cell)
+        if not text[0].isdigit():
+            self.plus_sign |= text[0] == "+"
+            self.minus_sign |= text[0] in "-\u2212"
+        if kind is Kind.POINT and (fraction := text.partition(".")[2]).isdigit():
+            self.fraction_lengths.add(len(fraction))
+            if self.trailing_zero is None and len(fraction) > 1 and fraction[-1] == "0":
+                self.trailing_zero = Example(line, cell)
+
+    def count(self, kinds: Iterable[Kind]) -> int:
+        return sum(self.counts[kind] for kind in kinds)
+
+    def first(self, kinds: Iterable[Kind]) -> Example:
+        return min(self.examples[kind] for kind in kinds if kind in self.examples)
+
+    def holds_codes(self) -> bool:
+        """Return whether the column holds identifiers, some of which look like numbers."""
+        return (
+            Kind.CODE in self.examples
+            or (self.plus_sign and not self.minus_sign)
+            or (self.trailing_zero is not None and bool(_VERSION_COLUMN.search(self.name)))
+        )
+
+    def decimal_separators(self) -> set[str]:
+        """Return the decimal separators that some cell requires."""
+        kinds = self.examples.keys() & ANY_NUMBER
+        return {mark for mark, other in (".,", ",.") if kinds - NUMBERS[other]}
+
+
+class TypeInference:
+    """Decides the types of a table's columns, and collects warnings about doubtful ones.
+
+    Args:
+        delimiter: None for a worksheet, whose cells keep their own types.
+        decimal: The decimal separator, if the user gave one.
+    """
+
+    def __init__(
+        self, profiles: Iterable[ColumnProfile], delimiter: str | None, decimal: str | None
+    ) -> None:
+        self._delimiter = delimiter
+        self._decimal = decimal
+        # One column can settle the separator of another. Outside semicolon files, only a number
+        # with both separators counts as evidence, because `1,2` may be a list.
+        self._table_separators = {
+            mark
+            for profile in profiles
+            if not profile.count(_TEXT) and not profile.holds_codes()
+            if delimiter == ";" or profile.count(_GROUPED)
+            for mark in profile.decimal_separators()
+        }
+        self.warnings: list[Problem] = []
+        self.uses_decimal_comma = False
+
+    def infer(self, profile: ColumnProfile) -> ColumnType:
+        if profile.padded:
+            self._warn(profile, profile.padded, "has leading or trailing spaces, which are kept")
+        if profile.holds_codes():
+            return ColumnType("text", cell_text)
+        self._check_dates(profile)
+        if self._delimiter is None:
+            return self._worksheet_type(profile)
+        if not profile.count(ANY_NUMBER) or profile.count(_TEXT):
+            self._explain_text(profile)
+            return ColumnType("text", str)
+        decimal = self._decimal_separator(profile)
+        if decimal is None:
+            return ColumnType("text", str)
+        self.uses_decimal_comma |= decimal == ","
+        if profile.trailing_zero and len(profile.fraction_lengths) > 1:
+            remedy = _flag(profile, "string")
+            self._warn(profile, profile.trailing_zero, f"loses its last zero; for codes, {remedy}")
+        if Kind.MISSING in profile.examples:
+            remedy = f"to omit such values, {_flag(profile, 'double')} --parseGrace skipField"
+            self._warn(
+                profile, profile.first([Kind.MISSING]), f"stays text among numbers; {remedy}"
+            )
+        if profile.count([Kind.MISSING, Kind.NOT_FINITE]):
+            return ColumnType("number", lambda cell: _number_or_placeholder(cell, decimal))
+        return ColumnType("number", lambda cell: parse_number(cell, decimal))
+
+    def per_cell(self, line: int, cell: Any) -> Any:
+        """Convert a cell without regard to its column, for the declared type `auto`."""
+        kind = classify(cell)
+        if type(cell) is not str or kind not in ANY_NUMBER or cell.lstrip().startswith("+"):
+            return cell
+        profile = ColumnProfile("")
+        profile.add(line, cell)
+        decimal = self._decimal or self._detect_separator(profile)
+        return parse_number(cell, decimal) if decimal and kind in NUMBERS[decimal] else cell
+
+    def declared_separator(self, profile: ColumnProfile) -> str | None:
+        """Return the decimal separator of a column that is declared to hold numbers."""
+        required = profile.decimal_separators()
+        if len(required) == 1:
+            return required.pop()
+        return "," if self._delimiter == ";" and profile.count(_WITH_COMMA) else None
+
+    def _decimal_separator(self, profile: ColumnProfile) -> str | None:
+        """Return the separator with which every number of the column can be read, if any."""
+        decimal = self._decimal or self._detect_separator(profile)
+        if decimal is None and not profile.decimal_separators() > {"."}:
+            remedy = "if it is a number, give its decimal separator: --decimal , or --decimal ."
+            self._warn(profile, profile.first(_WITH_COMMA), f"keeps the column text; {remedy}")
+            return None
+        misfits = profile.examples.keys() & ANY_NUMBER - NUMBERS[decimal or "."]
+        if misfits:
+            cause = f"is not a number with the decimal separator {decimal or '.'!r}"
+            self._warn(profile, profile.first(misfits), f"{cause}, so the column stays text")
+            return None
+        return decimal
+
+    def _detect_separator(self, profile: ColumnProfile) -> str | None:
+        required = profile.decimal_separators()
+        if len(required) > 1:
+            return None
+        if profile.count(_GROUPED):
+            return required.pop()
+        if not profile.count([*_WITH_COMMA, Kind.POINT_GROUPS]):
+            return "."
+        if len(self._table_separators) == 1 and required <= self._table_separators:
+            return next(iter(self._table_separators))
+        if self._delimiter != ";":
+            return None if profile.count(_WITH_COMMA) else "."
+        # Spreadsheets use semicolons in locales with a decimal comma.
+        if required:
+            return required.pop()
+        if Kind.POINT_GROUPS in profile.examples:
+            line, cell = profile.examples[Kind.POINT_GROUPS]
+            raise TransferError(
+                f"the point in {excerpt(cell)} may separate thousands or decimals; give the "
+                "decimal separator: --decimal , or --decimal .",
+                line,
+            )
+        return ","
+
+    def _check_dates(self, profile: ColumnProfile) -> None:
+        """Warn about dates that a spreadsheet has stored as serial numbers or as text."""
+        if len(profile.examples) != 1:
+            return
+        ((kind, example),) = profile.examples.items()
+        text = str(example.cell)
+        if kind is Kind.NUMBER and _DATE_COLUMN.search(profile.name) and _SERIAL.fullmatch(text):
+            self._warn(profile, example, "stays a number; if it is a date, format it as one")
+        elif kind is Kind.TEXT and self._delimiter is None and _ISO_DATE.match(text):
+            self._warn(profile, example, f"is stored as text; for dates, {_flag(profile, 'date')}")
+
+    def _explain_text(self, profile: ColumnProfile) -> None:
+        """Warn if most cells of a text column look like numbers or dates."""
+        numbers, half = profile.count(ANY_NUMBER), profile.counts.total() / 2
+        if 2 * profile.counts[Kind.LOCAL_DATE] > profile.counts.total():
+            remedy = f"for dates, {_flag(profile, 'date(LAYOUT)')} with a layout such as 02/01/2006"
+            self._warn(profile, profile.first([Kind.LOCAL_DATE]), f"stays text; {remedy}")
+        elif profile.count(_TEXT) and numbers + profile.counts[Kind.FORMATTED] >= half:
+            remedy = "remove units and symbols to import numbers"
+            if numbers:
+                remedy = f"correct it, or convert each cell separately: {_flag(profile, 'auto')}"
+            cause = "is not a number, so the column stays text"
+            self._warn(profile, profile.first(_TEXT), f"{cause}; {remedy}")
+
+    def _worksheet_type(self, profile: ColumnProfile) -> ColumnType:
+        counts = {
+            "number": profile.count(ANY_NUMBER) - profile.numbers_as_text,
+            "date": profile.counts[Kind.DATE],
+            "boolean": profile.counts[Kind.BOOLEAN],
+        }
+        counts["text"] = profile.counts.total() - sum(counts.values())
+        names = [name for name, count in counts.items() if count] or ["text"]
+        words = {*_TEXT, Kind.MISSING, Kind.NOT_FINITE}
+        if profile.first_number_as_text and not profile.count(_TEXT):
+            remedy = f"for numbers, {_flag(profile, 'double')}"
+            self._warn(profile, profile.first_number_as_text, f"is stored as text; {remedy}")
+        elif len(names) > 1 and profile.count(words):
+            self._warn(profile, profile.first(words), f"stays text among {names[0]}s")
+        elif names == ["text"]:
+            self._explain_text(profile)
+        return ColumnType(names[0] if len(names) == 1 else "mixed", lambda cell: cell)
+
+    def _warn(self, profile: ColumnProfile, example: Example, message: str) -> None:
+        subject = f"{excerpt(example.cell)} in column {excerpt(profile.name)}"
+        self.warnings.append(Problem(example.line, f"{subject} {message}"))
+
+
+def cell_text(cell: Any) -> str:
+    """Return the text of a cell, which in a worksheet may be a number, date or boolean."""
+    if type(cell) is datetime:
+        return cell.isoformat().removesuffix("T00:00:00")
+    return str(cell).lower() if type(cell) is bool else str(cell)
+
+
+def _number_or_placeholder(cell: str, decimal: str) -> Any:
+    kind = classify(cell)
+    if kind is Kind.NOT_FINITE:
+        return float(cell)
+    return parse_number(cell, decimal) if kind in ANY_NUMBER else cell
+
+
+def _flag(profile: ColumnProfile, type_name: str) -> str:
+    return f"add --columnType {shlex.quote(f'{profile.name}={type_name}')}"

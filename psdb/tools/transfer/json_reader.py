@@ -1,0 +1,127 @@
+"""Streaming reader of JSON documents: one per line, concatenated, or the elements of an array."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Final, TextIO
+
+from psdb.tools.transfer.errors import TransferError, excerpt
+from psdb.tools.transfer.json_values import JsonSyntaxError, parse_document
+
+_CHUNK_CHARACTERS: Final = 256 * 1024
+_DOCUMENT_CHARACTERS_MAX: Final = 256 * 1024 * 1024
+"""Bounds the buffer. Indented, canonical JSON can be many times larger than its 16 MB of BSON."""
+_TOKEN: Final = re.compile(r"[^ \t\r\n\ufeff]")
+_LEGACY_SYNTAX: Final = re.compile(r"[\w$]+\s*[:(]|new |['/}\]]")
+
+
+class JsonReader:
+    """Yields each document's line number and BSON. Memory use is bounded by the largest one."""
+
+    def __init__(self, source: TextIO, *, legacy: bool) -> None:
+        self._source = source
+        self._legacy = legacy
+        self._buffer = ""
+        self._position = 0
+        self._line = 1
+        self._count = 0
+        self.is_array = self._peek() == "["
+
+    def __iter__(self) -> Iterator[tuple[int, bytes]]:
+        while character := self._peek():
+            if character == "[":
+                yield from self._array()
+            else:
+                yield self._document()
+
+    def _array(self) -> Iterator[tuple[int, bytes]]:
+        self._position += 1
+        while (character := self._peek()) != "]":
+            if not character:
+                raise TransferError(
+                    "the JSON array has no closing ']'; check that the file is complete", self._line
+                )
+            yield self._document()
+            if (character := self._peek()) == ",":
+                self._position += 1
+            elif character not in ("]", ""):
+                raise TransferError(f"expected ',' or ']' after document {self._count}", self._line)
+        self._position += 1
+
+    def _peek(self) -> str:
+        """Advance to the next token and return its first character, or "" at the end."""
+        while True:
+            token = _TOKEN.search(self._buffer, self._position)
+            self._advance(len(self._buffer) if token is None else token.start())
+            if token is None:
+                if not self._read_more():
+                    return ""
+            elif not (self._legacy and token[0] == "/" and self._skip_comment()):
+                return token[0]
+
+    def _skip_comment(self) -> bool:
+        while True:
+            opening = self._buffer[self._position : self._position + 2]
+            closing = {"//": "\n", "/*": "*/"}.get(opening)
+            if closing is None and len(opening) == 2:
+                return False
+            if closing and (end := self._buffer.find(closing, self._position + 2)) >= 0:
+                self._advance(end + len(closing))
+                return True
+            if not self._read_more():
+                if opening == "//":
+                    self._advance(len(self._buffer))
+                return opening == "//"
+
+    def _advance(self, position: int) -> None:
+        self._line += self._buffer.count("\n", self._position, position)
+        self._position = position
+
+    def _read_more(self) -> bool:
+        """Extend the buffer. Doubling it keeps the repeated parsing of a large document linear."""
+        pending = len(self._buffer) - self._position
+        if pending >= _DOCUMENT_CHARACTERS_MAX:
+            return False
+        more = self._source.read(max(_CHUNK_CHARACTERS, pending))
+        if more:
+            self._buffer, self._position = self._buffer[self._position :] + more, 0
+        return bool(more)
+
+    def _document(self) -> tuple[int, bytes]:
+        self._count += 1
+        line, failed_at = self._line, -1
+        while True:
+            try:
+                raw, end = parse_document(self._buffer, self._position, legacy=self._legacy)
+            except JsonSyntaxError as error:
+                # The buffer may end inside the document. The error is real if more text does not
+                # move it, except in a string, whose error is reported at its start.
+                offset = error.position - self._position
+                is_real = offset == failed_at and "unterminated" not in str(error)
+                if is_real or not self._read_more():
+                    raise self._syntax_error(error) from error
+                failed_at = offset
+            except ValueError as error:
+                raise TransferError(
+                    f"document {self._count} cannot be imported: {error}; correct or remove it",
+                    line,
+                ) from error
+            else:
+                self._advance(end)
+                return line, raw
+
+    def _syntax_error(self, error: JsonSyntaxError) -> TransferError:
+        self._advance(error.position)
+        rest = self._buffer[error.position : error.position + 80]
+        if not rest.strip():
+            detail = "the input ends inside it; check that the file is complete"
+        elif rest.startswith("```"):
+            detail = "it is in a Markdown code fence; remove the ``` lines"
+        else:
+            detail = f"{error} at {excerpt(rest.strip().splitlines()[0])}; "
+            if not self._legacy and _LEGACY_SYNTAX.match(rest.lstrip(", \n")):
+                detail += "for mongo shell syntax, comments or trailing commas, add --legacy"
+            else:
+                detail += "correct it, or give --type if the input is not JSON"
+        return TransferError(f"document {self._count} is not valid JSON: {detail}", self._line)

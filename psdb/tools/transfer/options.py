@@ -1,0 +1,70 @@
+"""Options of import and export. In the reading options, None means "detect from the input"."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Literal
+
+
+@dataclass(frozen=True, kw_only=True)
+class ReadOptions:
+    """How to turn an input file into documents."""
+
+    format: Literal["csv", "json", "tsv"] | None = None
+    """Workbooks are always recognized by their content."""
+    encoding: str | None = None
+
+    json_array: bool = False
+    """Require a JSON array."""
+    legacy: bool = False
+    """Accept mongo shell notation and Extended JSON v1."""
+
+    delimiter: str | None = None
+    decimal: Literal[".", ","] | None = None
+    sheet: str | None = None
+    skip_lines: int | None = None
+    """The number of lines above the header, or above the data if `fields` is given."""
+    header_line: bool = False
+    """Require a header. A table has one anyway unless `fields` is given."""
+    fields: Sequence[str] = ()
+    columns_have_types: bool = False
+    column_types: Mapping[str, str] = field(default_factory=dict)
+    """Types such as `string` or `date(2006-01-02)` by column name; `*` stands for all others."""
+    parse_grace: Literal["autoCast", "skipField", "skipRow", "stop"] = "stop"
+    ignore_blanks: bool = False
+    array_index_fields: bool = False
+
+
+@dataclass(frozen=True, kw_only=True)
+class WriteOptions:
+    """How to write imported documents to a collection."""
+
+    mode: Literal["delete", "insert", "merge", "upsert"] = "insert"
+    upsert_fields: Sequence[str] = ("_id",)
+    drop: bool = False
+    ordered: bool = False
+    """Write in input order and stop at the first failure."""
+    bypass_validation: bool = False
+    workers: int = 1
+    """Concurrent batches. Only unordered inserts use more than one."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ExportOptions:
+    """Which documents to export, and in which format."""
+
+    query: str | None = None
+    sort: str | None = None
+    skip: int = 0
+    limit: int = 0
+    force_table_scan: bool = False
+    fields: Sequence[str] = ()
+    """Dotted paths. If empty, a table gets a column for every field of the result."""
+
+    format: Literal["csv", "json", "tsv", "xlsx"] = "json"
+    canonical: bool = False
+    json_array: bool = False
+    pretty: bool = False
+    header_line: bool = True
+    escape_formulas: bool = False

@@ -1,0 +1,245 @@
+"""First phase of an import: detect the format, check the whole input and spool it as BSON."""
+
+from __future__ import annotations
+
+import io
+import re
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, field, replace
+from itertools import islice
+from pathlib import Path
+from typing import BinaryIO, Final, TypeVar
+
+from psdb.tools.transfer.delimited import open_delimited
+from psdb.tools.transfer.errors import Problem, TransferError, UsageError
+from psdb.tools.transfer.json_reader import JsonReader
+from psdb.tools.transfer.options import ReadOptions
+from psdb.tools.transfer.sources import Source, first_bytes, open_source
+from psdb.tools.transfer.spool import DocumentSpool
+from psdb.tools.transfer.table import Table
+from psdb.tools.transfer.table_reader import TableReader
+from psdb.tools.transfer.text_encoding import (
+    SAMPLE_BYTES,
+    detect_encoding,
+    encoding_label,
+    read_text,
+)
+from psdb.tools.transfer.workbook_reader import is_workbook, open_workbook
+from psdb_base import bson_codec
+from psdb_base.errors import MongoError
+from psdb_base.limits import DOCUMENT_BYTES_MAX, NESTING_STORED_MAX
+from psdb_base.values import Document
+
+T = TypeVar("T")
+
+_SUFFIXES: Final = {
+    ".csv": "csv",
+    ".json": "json",
+    ".jsonl": "json",
+    ".ndjson": "json",
+    ".tab": "tsv",
+    ".tsv": "tsv",
+}
+_CLEARLY_JSON: Final = re.compile(r'(?:\[\s*)?\{\s*"[^"\n]*"\s*:')
+_PROBABLY_JSON: Final = re.compile(r"$|\{|\[\s*(?:$|[\]\[{])|//|/\*|```json")
+_LISTED_COLUMNS_MAX: Final = 8
+_TABLES: Final = ("CSV or TSV", "a workbook")
+_OPTION_SCOPES: Final = {
+    "array_index_fields": ("--useArrayIndexFields", _TABLES),
+    "column_types": ("--columnType", _TABLES),
+    "columns_have_types": ("--columnsHaveTypes", _TABLES),
+    "decimal": ("--decimal", _TABLES),
+    "delimiter": ("--delimiter", ("CSV or TSV",)),
+    "encoding": ("--encoding", ("CSV or TSV", "JSON")),
+    "fields": ("--fields", _TABLES),
+    "format": ("--type", ("CSV or TSV", "JSON")),
+    "header_line": ("--headerline", _TABLES),
+    "ignore_blanks": ("--ignoreBlanks", _TABLES),
+    "json_array": ("--jsonArray", ("JSON",)),
+    "legacy": ("--legacy", ("JSON",)),
+    "sheet": ("--sheet", ("a workbook",)),
+    "skip_lines": ("--skipLines", _TABLES),
+}
+"""The flag of each format-specific option, and the inputs to which it applies."""
+
+
+@dataclass
+class CheckedInput:
+    """An input that has been read completely.
+
+    Attributes:
+        errors: The documents that are too large to store. The others can still be loaded.
+        column_types: For a table, the name of each column's type.
+    """
+
+    spool: DocumentSpool
+    description: list[str] = field(default_factory=list)
+    column_types: dict[str, str] = field(default_factory=dict)
+    warnings: list[Problem] = field(default_factory=list)
+    errors: list[Problem] = field(default_factory=list)
+
+    @property
+    def count(self) -> int:
+        return self.spool.count
+
+    @property
+    def summary(self) -> str:
+        """One line that states everything that was detected."""
+        parts = [", ".join([*self.description, f"{self.count:,} document(s)"])]
+        by_type: dict[str, list[str]] = {}
+        for name, type_name in self.column_types.items():
+            by_type.setdefault(type_name, []).append(name)
+        for type_name, names in by_type.items():
+            unlisted = len(names) - _LISTED_COLUMNS_MAX
+            more = f" and {unlisted} more" if unlisted > 0 else ""
+            parts.append(f"{type_name}: {', '.join(names[:_LISTED_COLUMNS_MAX])}{more}")
+        return "; ".join(parts)
+
+    def documents(self) -> Iterator[tuple[int, bytes]]:
+        """Yield the line number and the BSON of each document."""
+        return iter(self.spool)
+
+    def preview(self, count: int) -> list[Document]:
+        return [bson_codec.decode(raw) for _, raw in islice(self.documents(), count)]
+
+
+@contextmanager
+def read_input(
+    source: BinaryIO | Path,
+    options: ReadOptions,
+    *,
+    name: str = "",
+    size_limit: int | None = None,
+    on_progress: Callable[[int, int], None] | None = None,
+) -> Iterator[CheckedInput]:
+    """Read and check a whole input. The documents are available until the block ends.
+
+    Args:
+        name: The file name of a stream, whose extension is a hint at the format.
+        size_limit: The maximum size of a stream or of decompressed data, in bytes.
+        on_progress: Called with the bytes read and the total. A table is read twice.
+
+    Raises:
+        TransferError: The input is malformed or ambiguous, or the options do not apply to it.
+    """
+    if options.header_line and options.fields:
+        raise UsageError("incompatible options: --fields and --headerline; give only one")
+    with DocumentSpool() as spool:
+        checked = CheckedInput(spool)
+        with ExitStack() as stack:
+            name = source.name if isinstance(source, Path) else name
+            opened = open_source(stack, source, name, size_limit)
+            _Checker(opened, options, checked, on_progress).run()
+        yield checked
+
+
+class _Checker:
+    """Reads a source with the reader for its format and fills in a `CheckedInput`."""
+
+    def __init__(
+        self,
+        source: Source,
+        options: ReadOptions,
+        checked: CheckedInput,
+        on_progress: Callable[[int, int], None] | None,
+    ) -> None:
+        self._source = source
+        self._options = options
+        self._checked = checked
+        self._on_progress = on_progress
+        self._size = source.file.seek(0, io.SEEK_END)
+
+    def run(self) -> None:
+        file, checked = self._source.file, self._checked
+        if is_workbook(file):
+            self._check_options("a workbook")
+            self._read_table(open_workbook(file, self._options))
+        else:
+            self._read_text()
+        if self._source.compression:
+            checked.description.insert(1, self._source.compression)
+        if not checked.count:
+            checked.warnings.append(Problem(None, "the input contains no documents"))
+        checked.warnings.sort(key=lambda warning: warning.line or 0)
+
+    def _read_text(self) -> None:
+        file, options = self._source.file, self._options
+        start = first_bytes(file, SAMPLE_BYTES)
+        encoding = options.encoding or detect_encoding(start)
+        text = start.decode(encoding, "ignore").lstrip("\ufeff \t\r\n")
+        text_format = options.format or self._format_of(text)
+        if text_format == "json":
+            self._check_options("JSON")
+            self._read_json(encoding)
+            return
+        self._check_options("CSV or TSV")
+        default = "\t" if text_format == "tsv" else ","
+        self._read_table(open_delimited(file, encoding, default, options))
+        # Any text is a valid table of one column, including the error output of another program.
+        is_table = len(self._checked.column_types) > 1 and self._checked.count
+        if text_format is None and not is_table:
+            raise TransferError("the format of the input is not recognized; give it with --type")
+
+    def _format_of(self, start: str) -> str | None:
+        """Return the format that the content, name or options indicate; None to try a table."""
+        options = self._options
+        if _CLEARLY_JSON.match(start):
+            return "json"
+        if re.match(r"<(?:[!?]|html|table)", start, re.IGNORECASE):
+            raise TransferError("the input is HTML or XML; save it as JSON, CSV or .xlsx")
+        if self._source.suffix in _SUFFIXES:
+            return _SUFFIXES[self._source.suffix]
+        if options.header_line or options.fields or options.delimiter:
+            return "csv"
+        if not start and self._source.suffix in (".ods", ".xls", ".xlsx"):
+            raise TransferError("the workbook file is empty; check its source")
+        is_json = options.json_array or options.legacy or _PROBABLY_JSON.match(start)
+        return "json" if is_json else None
+
+    def _check_options(self, kind: str) -> None:
+        defaults = ReadOptions()
+        for option, (flag, kinds) in _OPTION_SCOPES.items():
+            if kind not in kinds and getattr(self._options, option) != getattr(defaults, option):
+                raise UsageError(f"cannot use {flag} when the input is {kind}; omit it")
+
+    def _read_json(self, encoding: str) -> None:
+        with read_text(self._source.file, encoding, newline=None) as text:
+            reader = JsonReader(text, legacy=self._options.legacy)
+            if self._options.json_array and not reader.is_array:
+                raise TransferError("the input does not begin with '['; omit --jsonArray")
+            self._spool(self._with_progress(reader))
+        kind = "JSON array" if reader.is_array else "JSON"
+        self._checked.description = [kind, encoding_label(encoding)]
+
+    def _read_table(self, table: Table) -> None:
+        observed = replace(table, rows=lambda: self._with_progress(table.rows()))
+        reader = TableReader(observed, self._options)
+        self._spool(reader)
+        self._checked.description = reader.description()
+        self._checked.column_types = reader.column_types()
+        self._checked.warnings = reader.warnings()
+
+    def _spool(self, documents: Iterable[tuple[int, bytes]]) -> None:
+        checked = self._checked
+        for line, raw in documents:
+            try:
+                bson_codec.check_depth(raw, NESTING_STORED_MAX)
+            except MongoError as error:
+                raise TransferError(f"{error.message}; flatten the document", line) from error
+            checked.spool.append(line, raw)
+            if error_message := size_error(raw):
+                checked.errors.append(Problem(line, error_message))
+
+    def _with_progress(self, items: Iterable[T]) -> Iterator[T]:
+        for count, item in enumerate(items, 1):
+            if self._on_progress is not None and count % 1024 == 0:
+                self._on_progress(self._source.file.tell(), self._size)
+            yield item
+
+
+def size_error(raw: bytes) -> str | None:
+    """Return an error message if a document is too large to store."""
+    if len(raw) <= DOCUMENT_BYTES_MAX:
+        return None
+    return f"the document has {len(raw):,} bytes, and the limit is 16 MB; split it"

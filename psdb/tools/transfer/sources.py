@@ -1,0 +1,107 @@
+"""Turns a path or a stream into a seekable file, and decompresses it if necessary."""
+
+from __future__ import annotations
+
+import bz2
+import gzip
+import lzma
+import zipfile
+import zlib
+from collections.abc import Callable
+from contextlib import ExitStack
+from pathlib import Path, PurePath
+from typing import IO, Any, BinaryIO, Final, NamedTuple
+
+from psdb.tools.transfer.errors import TransferError
+from psdb.tools.transfer.spool import temporary_file
+
+ZIP_SIGNATURE: Final = b"PK\x03\x04"
+ARCHIVE_ERRORS: Final = (EOFError, RuntimeError, lzma.LZMAError, zipfile.BadZipFile, zlib.error)
+"""Raised for damaged data. `zipfile` raises RuntimeError for encryption and unknown methods."""
+
+_CHUNK_BYTES: Final = 256 * 1024
+_COMPRESSIONS: Final[dict[str, tuple[bytes, Callable[[BinaryIO], Any]]]] = {
+    "gzip": (b"\x1f\x8b", gzip.open),
+    "bzip2": (b"BZh", bz2.open),
+    "xz": (b"\xfd7zXZ\0", lzma.open),
+}
+_COMPRESSION_SUFFIXES: Final = (".bz2", ".gz", ".xz", ".zip")
+_WORKBOOK_MEMBERS: Final = frozenset({"[Content_Types].xml", "mimetype"})
+_UNSUPPORTED: Final = {
+    b"%PDF-": "a PDF document",
+    b"PAR1\x15": "a Parquet file",
+    b"SQLite format 3\0": "an SQLite database",
+    b"\x28\xb5\x2f\xfd": "compressed with Zstandard",
+    b"\x6d\xe2\x99\x81": "a mongodump archive",
+}
+
+
+class Source(NamedTuple):
+    """An input. `suffix` is its lowercase extension, without that of the compression."""
+
+    file: BinaryIO
+    suffix: str
+    compression: str | None
+
+
+def open_source(
+    stack: ExitStack, source: BinaryIO | Path, name: str, size_limit: int | None
+) -> Source:
+    """Open an input; `stack` closes the files opened here, but not a stream that was passed in."""
+    file = stack.enter_context(source.open("rb")) if isinstance(source, Path) else source
+    if not (isinstance(source, Path) and source.is_file()):
+        file = _spool(stack, file, size_limit)
+    compression = None
+    try:
+        for kind, (signature, decompress) in _COMPRESSIONS.items():
+            if compression is None and first_bytes(file).startswith(signature):
+                compression = kind
+                file = _spool(stack, stack.enter_context(decompress(file)), size_limit)
+        if first_bytes(file).startswith(ZIP_SIGNATURE):
+            archive = stack.enter_context(zipfile.ZipFile(file))
+            if _WORKBOOK_MEMBERS.isdisjoint(archive.namelist()):
+                name, compression = _only_member(archive), "zip"
+                file = _spool(stack, stack.enter_context(archive.open(name)), size_limit)
+    except (OSError, *ARCHIVE_ERRORS) as error:
+        if isinstance(error, OSError) and error.errno is not None:
+            raise  # a system error, such as a full disk; decompressors set no errno
+        raise TransferError(
+            f"the {compression or 'zip'} data cannot be read ({error}); get a complete, "
+            "unencrypted copy of the file"
+        ) from error
+    for signature, description in _UNSUPPORTED.items():
+        if first_bytes(file).startswith(signature):
+            raise TransferError(f"the input is {description}; convert it to JSON or CSV")
+    path = PurePath(name.lower())
+    suffix = PurePath(path.stem).suffix if path.suffix in _COMPRESSION_SUFFIXES else path.suffix
+    return Source(file, suffix, compression)
+
+
+def first_bytes(file: BinaryIO, count: int = 16) -> bytes:
+    """Return the start of a file and rewind it."""
+    file.seek(0)
+    start = file.read(count)
+    file.seek(0)
+    return start
+
+
+def _spool(stack: ExitStack, stream: IO[bytes], size_limit: int | None) -> BinaryIO:
+    copy = stack.enter_context(temporary_file())
+    while chunk := stream.read(_CHUNK_BYTES):
+        copy.write(chunk)
+        if size_limit is not None and copy.tell() > size_limit:
+            raise TransferError(f"the input is larger than {size_limit:,} bytes; split the file")
+    return copy
+
+
+def _only_member(archive: zipfile.ZipFile) -> str:
+    names = [
+        member.filename
+        for member in archive.infolist()
+        if not member.is_dir() and not member.filename.startswith("__MACOSX/")
+    ]
+    if len(names) != 1:
+        raise TransferError(
+            f"the zip archive holds {len(names)} files; extract it and import one file at a time"
+        )
+    return names[0]

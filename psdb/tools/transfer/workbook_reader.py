@@ -1,0 +1,108 @@
+"""Reader of workbooks (.xlsx, .xls and .ods), based on python-calamine."""
+
+from __future__ import annotations
+
+import io
+import zipfile
+from collections.abc import Iterator
+from datetime import date, datetime, time, timedelta
+from itertools import islice
+from typing import TYPE_CHECKING, Any, BinaryIO, Final
+
+from psdb.tools.transfer import workbook_limits
+from psdb.tools.transfer.errors import Problem, TransferError
+from psdb.tools.transfer.options import ReadOptions
+from psdb.tools.transfer.sources import ARCHIVE_ERRORS, ZIP_SIGNATURE, first_bytes
+from psdb.tools.transfer.table import Row, Table, is_blank
+
+if TYPE_CHECKING:
+    from python_calamine import CalamineSheet, CalamineWorkbook
+
+_XLS_SIGNATURE: Final = b"\xd0\xcf\x11\xe0"
+_FORMATS: Final = {"xl/workbook.xml": "XLSX", "content.xml": "ODS"}
+"""The zip-based formats, by the archive member that identifies them."""
+
+
+def is_workbook(file: BinaryIO) -> bool:
+    return first_bytes(file).startswith((ZIP_SIGNATURE, _XLS_SIGNATURE))
+
+
+def open_workbook(file: BinaryIO, options: ReadOptions) -> Table:
+    """Load the sheet that the options name, or else the only one that holds a table."""
+    from python_calamine import CalamineError, CalamineWorkbook, PasswordError
+
+    try:
+        kind, error_cells = _check(file)
+        file.seek(0)
+        sheet = _choose_sheet(CalamineWorkbook.from_filelike(file), options.sheet)
+    except PasswordError as error:
+        raise TransferError("the workbook is encrypted; save it without a password") from error
+    except (CalamineError, *ARCHIVE_ERRORS) as error:
+        raise TransferError(
+            f"the workbook cannot be read ({error}); save it again as .xlsx or CSV"
+        ) from error
+    warnings = []
+    if error_cells:
+        message = f"{error_cells} cell(s) of the workbook hold an error such as #DIV/0!"
+        warnings.append(Problem(None, f"{message}; these are read as blank"))
+    description = [f"{kind} workbook", f"sheet {sheet.name!r}"]
+    return Table(lambda: _rows(sheet, options.skip_lines or 0), description, warnings=warnings)
+
+
+def _check(file: BinaryIO) -> tuple[str, int]:
+    """Enforce the limits; return the format and the number of cells with formula errors."""
+    workbook_limits.check_size(file.seek(0, io.SEEK_END))
+    if first_bytes(file).startswith(_XLS_SIGNATURE):
+        return "XLS", 0
+    with zipfile.ZipFile(file) as archive:
+        for member, kind in _FORMATS.items():
+            if member in archive.namelist():
+                return kind, workbook_limits.check_archive(archive)
+    raise TransferError(
+        "the file is not an .xlsx, .xls or .ods workbook; save it as one, or as CSV"
+    )
+
+
+def _choose_sheet(workbook: CalamineWorkbook, name: str | None) -> CalamineSheet:
+    from python_calamine import SheetTypeEnum, SheetVisibleEnum
+
+    if name is not None:
+        if name not in workbook.sheet_names:
+            names = ", ".join(map(repr, workbook.sheet_names))
+            raise TransferError(f"the workbook has no sheet {name!r}; its sheets are {names}")
+        return workbook.get_sheet_by_name(name)
+    tables, others = [], []
+    for entry in workbook.sheets_metadata:
+        if entry.visible == SheetVisibleEnum.Visible and entry.typ == SheetTypeEnum.WorkSheet:
+            sheet = workbook.get_sheet_by_name(entry.name)
+            if sheet.height > 1 and sheet.width > 1:
+                tables.append(entry.name)
+            elif sheet.height:
+                others.append(entry.name)  # notes, or a table with one column
+    candidates = tables or others
+    if not candidates:
+        raise TransferError("the workbook has no visible sheet with data; name one with --sheet")
+    if len(candidates) > 1:
+        names = ", ".join(map(repr, candidates))
+        raise TransferError(f"several sheets hold data ({names}); choose one with --sheet")
+    return sheet if sheet.name == candidates[0] else workbook.get_sheet_by_name(candidates[0])
+
+
+def _rows(sheet: CalamineSheet, skip: int) -> Iterator[Row]:
+    for number, cells in islice(enumerate(sheet.iter_rows(), 1), skip, None):
+        if not all(map(is_blank, cells)):
+            yield number, list(map(_cell_value, cells))
+
+
+def _cell_value(cell: Any) -> Any:
+    kind = type(cell)
+    if kind is float and cell.is_integer() and abs(cell) <= 2**53:
+        return int(cell)  # a workbook stores every number as a double
+    if kind is date:
+        return datetime.combine(cell, time())
+    if kind is time:
+        return cell.isoformat()  # BSON has no type for a time of day or a duration
+    if kind is timedelta:
+        minutes, seconds = divmod(round(abs(cell.total_seconds())), 60)
+        return f"{'-' * (cell.days < 0)}{minutes // 60}:{minutes % 60:02}:{seconds:02}"
+    return cell

@@ -1,0 +1,40 @@
+"""Runs the import and export engines in process, without a server."""
+
+from __future__ import annotations
+
+import io
+from typing import Any, NamedTuple
+
+from psdb.tools.transfer.exporter import export_documents
+from psdb.tools.transfer.options import ExportOptions, ReadOptions
+from psdb.tools.transfer.reader import read_input
+from psdb_base import bson_codec
+
+
+class Imported(NamedTuple):
+    documents: list[dict[str, Any]]
+    summary: str
+    warnings: list[str]
+
+
+def check(data: bytes | str, name: str = "table.csv", **options: Any) -> Imported:
+    stream = io.BytesIO(data.encode() if isinstance(data, str) else data)
+    with read_input(stream, ReadOptions(**options), name=name) as checked:
+        documents = checked.preview(checked.count)
+        return Imported(documents, checked.summary, list(map(str, checked.warnings)))
+
+
+def read(data: bytes | str, name: str = "table.csv", **options: Any) -> list[dict[str, Any]]:
+    return check(data, name, **options).documents
+
+
+def export(documents: list[dict[str, Any]], **options: Any) -> bytes:
+    out = io.BytesIO()
+    result = export_documents(map(bson_codec.encode, documents), out, ExportOptions(**options))
+    assert result.count == len(documents)
+    return out.getvalue()
+
+
+def same_bson(left: list[dict[str, Any]], right: list[dict[str, Any]]) -> bool:
+    """Compare types and field order too, which `==` ignores."""
+    return list(map(bson_codec.encode, left)) == list(map(bson_codec.encode, right))

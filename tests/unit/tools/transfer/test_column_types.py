@@ -1,0 +1,125 @@
+"""Column types: inferred from the whole column, or declared."""
+
+from __future__ import annotations
+
+import math
+from datetime import datetime
+from typing import Any
+
+import pytest
+from bson import Decimal128
+from bson.datetime_ms import DatetimeMS
+
+from psdb.tools.transfer.errors import TransferError
+from support.transfer_kit import check, read
+
+
+def column(cells: list[str], name: str = "x", delimiter: str = ",") -> list[Any]:
+    text = f"{name}{delimiter}other\n" + "".join(f'"{cell}"{delimiter}a\n' for cell in cells)
+    return [document[name] for document in read(text)]
+
+
+def test_numbers_whose_form_is_certain() -> None:
+    cells = [".5", "-3", "1e3", "0.10", "1.", "-0", "1.5E+03", "\u22122", "3000000000"]
+    values = [0.5, -3, 1000.0, 0.1, 1.0, 0, 1500.0, -2, 3_000_000_000]
+    assert [column([cell])[0] for cell in cells] == values
+    texts = ["+4", "00", "1_000", "0x10", "nan", "inf", "9223372036854775808", "1.2.3", "1e999"]
+    assert [column([cell])[0] for cell in texts] == texts
+
+
+@pytest.mark.parametrize(
+    ("name", "cells"),
+    [
+        ("zip", ["80202"] * 300 + ["02134"]),
+        ("phone", ["+4915112345678", "4930123456"]),
+        ("airport", ["0E8"]),
+        ("airport", ["JFK", "1e3", "12"]),
+        ("version", ["1.9", "1.10"]),
+        ("appVersion", ["1.10"]),
+        ("card", ["1", "12345678901234567890"]),
+        ("address", ["192.168.100.200", "10.0.0.1"]),
+    ],
+)
+def test_one_code_keeps_the_whole_column_text(name: str, cells: list[str]) -> None:
+    assert column(cells, name) == cells
+
+
+@pytest.mark.parametrize(
+    ("delimiter", "cells", "values"),
+    [
+        (",", ["+3", "-2"], [3, -2]),
+        (",", ["1.10", "2.25", ""], [1.1, 2.25, ""]),
+        (",", ["3750", "NA"], [3750, "NA"]),
+        (",", ["1", "+Inf"], [1, math.inf]),
+        (",", ["1,500", "1,200.25"], [1500, 1200.25]),
+        (",", ["1.234"], [1.234]),
+        (",", ["1,2", "3"], ["1,2", "3"]),
+        (";", ["1,234"], [1.234]),
+        (";", ["1.500", "0,5"], [1500, 0.5]),
+        (";", ["1.500", "0.5"], [1.5, 0.5]),
+        (";", ["1\xa0200,25", "1\xa0500"], [1200.25, 1500]),
+        (";", ["1,5", "2.5"], ["1,5", "2.5"]),
+    ],
+)
+def test_numeric_columns(delimiter: str, cells: list[str], values: list[Any]) -> None:
+    assert column(cells, delimiter=delimiter) == values
+
+
+def test_one_column_settles_the_separator_of_another() -> None:
+    assert read("a;b\n1.234;0,5\n") == [{"a": 1234, "b": 0.5}]
+    assert read("a\tb\n1.500\t1.200,25\n") == [{"a": 1500, "b": 1200.25}]
+    assert read('a,b\n"1,500","1,200.25"\n') == [{"a": 1500, "b": 1200.25}]
+
+
+@pytest.mark.parametrize(
+    ("row", "message"),
+    [
+        ('x,"1,200",a', "--decimal"),
+        ("x,n/a,a", "stays text among numbers"),
+        ("x,(3.5),a", "--columnType price=auto"),
+        ("x,about 3,a", "so the column stays text"),
+        ("x,1.10,a", "loses its last zero"),
+        ("Total,7,", "the row 'Total' is imported"),
+        ("```", "the row '```' is imported"),
+    ],
+)
+def test_a_doubtful_value_gets_one_warning(row: str, message: str) -> None:
+    clean = "name,price,code\nlamp,1.5,a\n"
+    assert not check(clean).warnings
+    imported = check(f"{clean}{row}\n{row}\nbed,2,b\n")
+    assert len(imported.documents) == 4
+    (warning,) = imported.warnings
+    assert warning.startswith("line 3: ")
+    assert message in warning
+
+
+@pytest.mark.parametrize("cell", ["31/01/2024", "31.01.2024", "2024/01/31", "31 Jan 2024", "45322"])
+def test_dates_in_other_formats_get_a_warning(cell: str) -> None:
+    (warning,) = check(f"n,day\n1,{cell}\n").warnings
+    assert warning.startswith(f"line 2: '{cell}' in column 'day' stays")
+
+
+@pytest.mark.parametrize(
+    ("grace", "rest"),
+    [("autoCast", [{"n": 2**31, "x": 1.0}]), ("skipField", [{"x": 1.0}]), ("skipRow", [])],
+)
+def test_a_cell_that_is_not_of_its_type(grace: str, rest: list[dict[str, Any]]) -> None:
+    table = f"n.int32();x.double()\n007;1.200,5\n{2**31};1\n"
+    imported = check(table, columns_have_types=True, parse_grace=grace)
+    assert imported.documents == [{"n": 7, "x": 1200.5}, *rest]
+    assert imported.warnings[0].endswith(f"{grace} applied to 1 value(s)")
+    with pytest.raises(TransferError, match="line 3: '2147483648' in column 'n' is not a valid"):
+        read(table, columns_have_types=True)
+
+
+def test_types_declared_by_column_name() -> None:
+    table = "zip,day,iso,price,n\n80202,31.01.2024,2024-01-31,1.10,1\n1,01.02.2024,2024-02-01,2,x\n"
+    types = {"zip": "string", "day": "date(02.01.2006)", "iso": "date", "price": "decimal"}
+    first, second = read(table, column_types=types | {"*": "auto"})
+    day = DatetimeMS(datetime(2024, 1, 31))
+    assert first == {"zip": "80202", "day": day, "iso": day, "price": Decimal128("1.10"), "n": 1}
+    assert second["n"] == "x"
+    with pytest.raises(TransferError, match="'city', which is not a column"):
+        read(table, column_types={"city": "string"})
+    with pytest.raises(TransferError, match="unknown column type 'text'"):
+        read(table, column_types={"zip": "text"})
