@@ -84,7 +84,7 @@ class Message(Struct):
     """Routing metadata from an in-process router. Over a socket it is sent in the body instead."""
     generic: Any = None
     """The generic arguments, cached once a node in this process has validated them."""
-    own: dict[str, Any] | None = None
+    overrides: dict[str, Any] | None = None
     """Fields that a server set in the decoded body, which override those in the encoded one."""
     grants: Any = None
     """What the request was authorized for. Over a socket it is sent in the body instead."""

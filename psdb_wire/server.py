@@ -103,7 +103,7 @@ class ServerConnection(Connection, asyncio.Protocol):
 
     def _limit(self) -> int:
         """Return the current message size limit."""
-        if self._server.asks_users and self.account is None and self.kind is not PeerKind.SERVER:
+        if self._server.enforces_auth and self.account is None and self.kind is not PeerKind.SERVER:
             return PRE_LOGIN_MESSAGE_BYTES_MAX
         return MESSAGE_BYTES[self.kind]
 
@@ -410,7 +410,7 @@ class Server:
         total_created: Connections accepted since startup.
         rejected: Connections rejected because of the connection limit.
         traffic: The message and byte counters.
-        asks_users: Whether authentication is required. Until then only small messages are accepted.
+        enforces_auth: Whether clients must authenticate. Until they do, messages must be small.
         is_encrypted: Whether TLS is enabled, so that clients may present certificates.
     """
 
@@ -421,7 +421,7 @@ class Server:
         *,
         connections_max: int = CONNECTIONS_MAX,
         quiet: bool = False,
-        asks_users: bool = False,
+        enforces_auth: bool = False,
     ) -> None:
         self.log = world.log.bind(component="NETWORK")
         self.handler = handler
@@ -429,7 +429,7 @@ class Server:
         self.total_created = 0
         self.rejected = 0
         self.traffic = Traffic()
-        self.asks_users = asks_users
+        self.enforces_auth = enforces_auth
         self.is_encrypted = world.tls is not None
         self._network = world.network
         self._connections: dict[int, ServerConnection] = {}

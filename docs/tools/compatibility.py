@@ -345,7 +345,7 @@ def commands() -> dict[str, bool]:
     """Return whether each client command is implemented."""
     from psdb_router.commands.routes import ROUTES
     from psdb_router.commands.table import ROUTER_COMMANDS
-    from psdb_server.dispatch.command import ALIASES
+    from psdb_server.dispatch.aliases import ALIASES
     from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 
     found = {name: row.run is not None for name, row in (MEMBER_COMMANDS | ROUTER_COMMANDS).items()}

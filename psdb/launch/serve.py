@@ -137,7 +137,7 @@ async def _serve(
         front.handler,
         quiet=front.parameters["quiet"],
         connections_max=descriptors.client_limit(limit, options.maxConns),
-        asks_users=front.asks_users,
+        enforces_auth=front.enforces_auth,
     )
     try:
         port = await _listen(server, options, front)

@@ -109,9 +109,9 @@ class Router(Node):
         in_transaction = partial(run_in_transaction, self.transactions, self._pins)
         self.compose(
             MiddlewareStack(
-                layers=(Middleware("time limit", enforce_time_limit, is_router_command),)
+                middleware=(Middleware("time limit", enforce_time_limit, is_router_command),)
             ),
-            MiddlewareStack(layers=(Middleware("transaction", in_transaction, is_statement),)),
+            MiddlewareStack(middleware=(Middleware("transaction", in_transaction, is_statement),)),
         )
 
     # -- components built on demand, whose modules are imported on first use -----------------------
@@ -174,10 +174,10 @@ class Router(Node):
             self._pins.pin_cursor(connection, answer)
         return answer
 
-    def lane(self, known: RequestTemplate, routed: Routed | None) -> FastPath | None:
-        if known.name == "ping":
-            return super().lane(known, routed)
-        return self._fast_paths.select(known)
+    def open_fast_path(self, template: RequestTemplate, routed: Routed | None) -> FastPath | None:
+        if template.name == "ping":
+            return super().open_fast_path(template, routed)
+        return self._fast_paths.select(template)
 
     @property
     def watches_requests(self) -> bool:

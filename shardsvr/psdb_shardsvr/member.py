@@ -339,9 +339,9 @@ class Member(Node):
             return super().handler
         return partial(transport.dispatch, self, self.replica_set.transport)
 
-    def lane(self, known: RequestTemplate, routed: Routed | None) -> FastPath | None:
+    def open_fast_path(self, known: RequestTemplate, routed: Routed | None) -> FastPath | None:
         """Return what answers requests that have this precedent; see `psdb_shardsvr.fast_path`."""
-        return super().lane(known, routed) or fast_path.open_fast_path(
+        return super().open_fast_path(known, routed) or fast_path.open_fast_path(
             self._fast_path, known, routed
         )
 

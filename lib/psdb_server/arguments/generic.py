@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from bson.binary import Binary
 from bson.datetime_ms import DatetimeMS
@@ -17,9 +17,11 @@ from psdb_server.arguments import numbers
 from psdb_server.arguments.fields import CHECKS, is_number, type_name
 from psdb_server.arguments.stable_api import check_fields
 from psdb_server.arguments.write_concerns import check_provenance, parse_write_concern
-from psdb_server.dispatch.command import Command
 from psdb_server.sessions.transactions import check_statement
 from psdb_world.hybrid_clock import number_of
+
+if TYPE_CHECKING:
+    from psdb_server.dispatch.command import Command
 
 GENERIC_FIELDS: Final = frozenset(
     {
@@ -200,7 +202,7 @@ def _routed(body: Document) -> Routed:
     )
 
 
-_Parser: TypeAlias = Callable[[Generic, Any, Command], None]
+_Parser: TypeAlias = Callable[[Generic, Any, "Command"], None]
 
 
 def _lsid(generic: Generic, value: Any, _command: Command) -> None:

@@ -68,7 +68,7 @@ def authorize(request: Request) -> Awaitable[None] | None:
         raise MongoError(
             Code.UNAUTHORIZED, f"{command.name} may only be run against the admin database."
         )
-    if from_server or not node.asks_users or command.rule is PUBLIC:
+    if from_server or not node.enforces_auth or command.rule is PUBLIC:
         return None
     account = connection.account
     if account is None or not node.accounts.is_current(account):

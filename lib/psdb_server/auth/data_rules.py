@@ -12,6 +12,7 @@ from psdb_server.auth.listings import restrict_to_authorized_collections
 from psdb_server.auth.pipeline_rules import require_output, require_pipeline
 from psdb_server.auth.resources import ANY_RESOURCE, CLUSTER, patterns_in_database
 from psdb_server.auth.rules import Check, Rule, collection_of, namespace_of
+from psdb_server.dispatch.nested import explained_request
 
 if TYPE_CHECKING:
     from psdb_server.dispatch.command import Request
@@ -69,8 +70,6 @@ def _map_reduce(request: Request, check: Check) -> None:
 
 
 def _explain(request: Request, check: Check) -> None:
-    from psdb_server.dispatch.nested import explained_request
-
     explained = request.once(explained_request)
     explained.command.rule.requires(explained, check)
 

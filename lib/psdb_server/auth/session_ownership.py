@@ -34,8 +34,8 @@ def bind_sessions(command: Command, message: Message, body: Document, digest: by
         # A cursor is identified with its owner through its session, so it needs one.
         lsid = {"id": Binary(digest[:16], UUID_SUBTYPE), "uid": Binary(digest)}
     if lsid is not None:
-        message.own = {"lsid": lsid}
-        body = message.decoded = body | message.own
+        message.overrides = {"lsid": lsid}
+        body = message.decoded = body | message.overrides
     if name in _SESSION_LISTS and type(body[name]) is list:
         # The rule of `killSessions` decides about the sessions of other users.
         bind = _with_default_digest if name == "killSessions" else _with_digest

@@ -22,7 +22,7 @@ def challenge_peer(request: Request) -> Document:
     if not keys_of(world):
         by_certificate = world.tls is not None and world.tls.accepts_x509
         # With access control on, an unverified claim would bypass all authorization.
-        if not request.node.asks_users and not by_certificate:
+        if not request.node.enforces_auth and not by_certificate:
             connection.greeted(PeerKind.SERVER)
         return {}
     if world.takes_keyless and not request.args.get("clusterKey"):

@@ -97,7 +97,7 @@ def _load(node: Node) -> Document:
     return {
         "coreShare": round(share, 2),
         "processIsTheLimit": share >= _BUSY_SHARE,
-        "expressRequests": Int64(counters.express),
+        "expressRequests": Int64(counters.fast_path),
     }
 
 

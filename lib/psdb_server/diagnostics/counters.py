@@ -43,7 +43,7 @@ class Counters:
         self.statements: defaultdict[str, int] = defaultdict(int)
         self.documents: defaultdict[str, int] = defaultdict(int)
         self.errors: Counter[int] = Counter()
-        self.keys = self.docs = self.express = 0
+        self.keys = self.docs = self.fast_path = 0
         self.cpu_sample = (0.0, 0.0, 0.0)
 
     def inserted(self, tried: int, count: int) -> None:

@@ -11,7 +11,7 @@ from __future__ import annotations
 import typing
 from collections.abc import AsyncIterator, Callable, Coroutine
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, Self, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Self, TypeAlias, TypeVar
 
 from msgspec import Struct
 
@@ -166,32 +166,3 @@ def make_table(*groups: tuple[Command, ...]) -> CommandTable:
     """Merge groups of commands into one table sorted by name. The last definition wins."""
     merged = {command.name: command for group in groups for command in group}
     return {name: merged[name] for name in sorted(merged)}
-
-
-ALIASES: Final[dict[str, str]] = {
-    "addshard": "addShard",
-    "buildinfo": "buildInfo",
-    "collstats": "collStats",
-    "datasize": "dataSize",
-    "dbhash": "dbHash",
-    "dbstats": "dbStats",
-    "enablesharding": "enableSharding",
-    "findandmodify": "findAndModify",
-    "flushrouterconfig": "flushRouterConfig",
-    "hostinfo": "hostInfo",
-    "ismaster": "isMaster",
-    "mapreduce": "mapReduce",
-    "movechunk": "moveChunk",
-    "moveprimary": "movePrimary",
-    "removeshard": "removeShard",
-    "shardcollection": "shardCollection",
-}
-"""Alternative command names that drivers and shells send."""
-
-
-def with_canonical_name(name: str, body: Document) -> Document:
-    """Return the command body with an alias replaced by the canonical command name."""
-    canonical = ALIASES.get(name, name)
-    if canonical == name:
-        return body
-    return {canonical if key == name else key: value for key, value in body.items()}

@@ -42,7 +42,7 @@ STATE_CHANGE_CODES: Final = frozenset(
     }
 )
 """Errors that include `topologyVersion`, so that a driver can recognize a stale error."""
-ORDERED_CHANGE_CODES: Final = STATE_CHANGE_CODES - {
+INJECTED_STATE_CHANGE_CODES: Final = STATE_CHANGE_CODES - {
     int(Code.INTERRUPTED_AT_SHUTDOWN),
     int(Code.SHUTDOWN_IN_PROGRESS),
 }

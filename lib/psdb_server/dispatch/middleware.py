@@ -1,31 +1,25 @@
-"""The road: the steps that every command takes, in this order, on every role.
+"""The middleware stack: the ordered steps through which every server role runs a command.
 
-parse
-    The message becomes a request: the command's row, its generic arguments, its fields. First, as
-    all else looks at these; what is malformed is refused before it has touched anything.
-session
-    The session is in use, and an operation begins. Not before `parse`, or nonsense would keep
-    sessions alive; before all that may wait, so that whoever waits can be listed, stopped and timed
-    out.
-who may
-    Whether this client may run it (`psdb_server.auth.authorization`). Before `admit`: what state a
-    server is in is told to those who may ask, and nobody else has a server wait.
-admit
-    Whether this node may run it, now: a member asks whether it is the primary, the time to be read
-    at, what the shard owns. Some of these wait. The last one before `run` rests on what may change
-    with the next turn of the loop, so nothing waits after it that does not look again.
-run
-    The handler, inside the layers that hold for its kind: a write takes its session's turn and
-    passes the lock of `fsync`.
-settle
-    What the answer rests on becomes certain: a write's log is committed, its write concern met.
-    Around `run`, as errors wait as well: they too tell of a state that could be undone.
-reply
-    The result or the error becomes one message. Last, and for all at one place, so that times,
-    labels and topology version are those of the moment in which the answer leaves.
+1. Parse. Look up the command and validate its arguments. This comes first so that a malformed
+   request has no side effects.
+2. Session. Register the session and begin an operation. This follows parsing, so that invalid
+   requests do not keep sessions alive, and precedes every wait, so that a waiting command can be
+   listed, killed and timed out.
+3. Authorize (`psdb_server.auth.authorization`). This precedes admission, so that an unauthorized
+   client can neither learn the server's state nor make it wait.
+4. Admit. Check that this node may run the command now: on a member, that it is primary, has reached
+   the read timestamp and owns the data. Some checks wait. The last one depends on state that any
+   `await` can change, so code that waits after it must check again.
+5. Run. Call the handler inside its middleware. A write, for example, checks out its session and
+   passes the `fsync` lock.
+6. Settle. Wait until the log is committed and the write concern is met. This step wraps the handler
+   so that errors wait too: they also reveal state that could be rolled back.
+7. Reply. Encode the result or error. This comes last and has one implementation, so that cluster
+   times, labels and the topology version are current when the reply is sent.
 
-A role composes its road of admissions and layers, which say for which commands they are. The steps
-of each command are chosen once, when the node is made: a `ping` passes none of them.
+A role builds its stack from admissions and middleware, each of which declares the commands it
+applies to. Every command's chain is assembled once, when the node is created, so a command pays
+only for the steps that apply to it.
 """
 
 from __future__ import annotations
@@ -38,96 +32,91 @@ from msgspec import Struct
 from psdb_server.auth.authorization import authorize, guard_cursors, is_restricted
 from psdb_server.dispatch.command import Command, CommandTable, Request
 
-Ask: TypeAlias = Callable[[Request], Awaitable[None] | None]
-"""One question: None when the answer is yes at once, else what to wait for; raises for no."""
+AdmissionCheck: TypeAlias = Callable[[Request], Awaitable[None] | None]
+"""Returns None to admit a request at once, or an awaitable to wait for. Raises to reject it."""
 Run: TypeAlias = Callable[[Request], Coroutine[Any, Any, Any]]
 
 
-def every(_command: Command) -> bool:
-    """Tell that a step is for all commands."""
+def all_commands(_command: Command) -> bool:
     return True
 
 
 class Admission(Struct, frozen=True):
-    """One question of the step `admit`.
+    """One check of the admit step.
 
     Attributes:
-        name: As `MiddlewareStack.describe` tells it.
-        ask: The question.
-        of: Tells which commands it is for.
-
+        name: The name that `MiddlewareStack.describe` reports.
+        applies_to: Selects the commands that are checked.
     """
 
     name: str
-    ask: Ask
-    of: Callable[[Command], bool] = every
+    check: AdmissionCheck
+    applies_to: Callable[[Command], bool] = all_commands
 
 
 class Middleware(Struct, frozen=True):
-    """What surrounds the handler: a part of `run`, or of `settle`.
+    """A wrapper around command handlers, in the run or settle step.
 
     Attributes:
-        name: As `MiddlewareStack.describe` tells it.
-        around: Makes of what is inside what is called instead.
-        of: Tells which commands it is for.
-
+        name: The name that `MiddlewareStack.describe` reports.
+        wrap: Receives the inner handler and returns its replacement.
+        applies_to: Selects the commands that are wrapped.
     """
 
     name: str
-    around: Callable[[Run], Run]
-    of: Callable[[Command], bool] = every
+    wrap: Callable[[Run], Run]
+    applies_to: Callable[[Command], bool] = all_commands
 
 
 class HandlerChain(NamedTuple):
-    """The steps of one command between `session` and `reply`."""
+    """One command's authorization and admission checks, and its wrapped handler."""
 
-    questions: tuple[Ask, ...]
+    checks: tuple[AdmissionCheck, ...]
     run: Run
 
 
 class MiddlewareStack:
-    """The steps of one role.
+    """The admissions and middleware of one server role.
 
     Args:
-        admissions: In the order in which they are asked.
-        layers: Around the handler, the outermost first.
-
+        admissions: In the order in which they are checked.
+        middleware: Ordered from outermost to innermost.
     """
 
     def __init__(
-        self, admissions: tuple[Admission, ...] = (), layers: tuple[Middleware, ...] = ()
+        self, admissions: tuple[Admission, ...] = (), middleware: tuple[Middleware, ...] = ()
     ) -> None:
         self._admissions = admissions
-        self._layers = layers
+        self._middleware = middleware
 
-    def ways(self, table: CommandTable, *, users: bool = False) -> dict[str, HandlerChain]:
-        """Choose the steps of each command that has a handler.
+    def chains(
+        self, table: CommandTable, *, enforces_auth: bool = False
+    ) -> dict[str, HandlerChain]:
+        """Assemble the chain of each command that has a handler."""
+        return {
+            name: self._chain(row, enforces_auth)
+            for name, row in table.items()
+            if row.run is not None
+        }
 
-        Args:
-            table: The commands.
-            users: It matters which user sends them.
-
-        """
-        return {name: self._way(row, users) for name, row in table.items() if row.run is not None}
-
-    def _way(self, command: Command, users: bool) -> HandlerChain:
+    def _chain(self, command: Command, enforces_auth: bool) -> HandlerChain:
         assert command.run is not None
         run: Run = command.run
-        for layer in reversed(self._layers):
-            if layer.of(command):
-                run = layer.around(run)
-        if users:
+        for step in reversed(self._middleware):
+            if step.applies_to(command):
+                run = step.wrap(run)
+        if enforces_auth:
             run = guard_cursors(command, run)
-        questions = [one.ask for one in self._admissions if one.of(command)]
-        if is_restricted(command, enforces_auth=users):
-            questions.insert(0, authorize)
-        return HandlerChain(tuple(questions), run)
+        checks = [step.check for step in self._admissions if step.applies_to(command)]
+        if is_restricted(command, enforces_auth=enforces_auth):
+            checks.insert(0, authorize)
+        return HandlerChain(tuple(checks), run)
 
     def describe(self, command: Command) -> list[str]:
-        """Name the steps of a command between `session` and `reply`."""
+        """Return the names of a command's steps, from authorization to its handler."""
         return [
-            "who may",
-            *(one.name for one in self._admissions if one.of(command)),
-            *(layer.name for layer in self._layers if layer.of(command)),
+            "authorize",
+            *(step.name for step in self._admissions if step.applies_to(command)),
+            *(step.name for step in self._middleware if step.applies_to(command)),
             "run",
         ]

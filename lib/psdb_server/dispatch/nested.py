@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from msgspec.structs import replace
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_server.arguments.generic import GENERIC_FIELDS
-from psdb_server.dispatch.command import Request, with_canonical_name
+from psdb_server.dispatch.aliases import with_canonical_name
 
-RequestT = TypeVar("RequestT", bound=Request)
+if TYPE_CHECKING:
+    from psdb_server.dispatch.command import Request
+
+RequestT = TypeVar("RequestT", bound="Request")
 
 
 def nested_request(outer: RequestT, db: str, body: Document) -> RequestT:

@@ -11,7 +11,8 @@ from psdb_server.arguments.generic import GENERIC_FIELDS, Generic, parse_generic
 from psdb_server.auth.authorization import check_authenticated
 from psdb_server.auth.grants import AUDIT_FIELD, read_audit_field
 from psdb_server.auth.session_ownership import bind_sessions
-from psdb_server.dispatch.command import ALIASES, Command, Request, with_canonical_name
+from psdb_server.dispatch.aliases import ALIASES, with_canonical_name
+from psdb_server.dispatch.command import Command, Request
 from psdb_wire.states import PeerKind
 
 if TYPE_CHECKING:
@@ -31,13 +32,13 @@ def parse(node: Node, connection: Connection, message: Message, body: Document) 
     if command is None or command.run is None or command.test_only:
         command = node.find_command(name)
     from_server = connection.kind is PeerKind.SERVER or message.internal
-    is_authorized_here = node.asks_users and not from_server
+    is_authorized_here = node.enforces_auth and not from_server
     account = connection.account
     if is_authorized_here and account is None:
         check_authenticated(node, connection, command)
     if name in ALIASES:
         body = with_canonical_name(name, body)
-    if account is not None and not from_server and message.own is None:
+    if account is not None and not from_server and message.overrides is None:
         body = bind_sessions(command, message, body, account.digest)
     db = body.get("$db")
     if type(db) is not str:

@@ -1,13 +1,15 @@
-"""Requests that differ from an earlier one of their connection in their values only.
+"""Request templates, which route repeated requests to the fast path without parsing them.
 
-Most of the time of a small request goes into decoding and checking what is the same each time. A
-command that has taken the road and succeeded leaves a *precedent*: its bytes, with holes for its
-documents, session, transaction number and cluster time. A message with the same bytes around the
-holes has passed the same checks, and is offered to the node's express lane (`Node.lane`).
+A small request spends most of its time decoding and validating fields that never change. After a
+command has succeeded on the general path, its connection may keep a template: the message's bytes,
+with placeholders for the documents, session id, transaction number and cluster time. A later
+message whose other bytes are identical would pass the same validation, so it is offered to the
+node's fast path (`Node.open_fast_path`).
 
-Invariants: a precedent says what the bytes mean, and that this account may run them. All else that
-the road asks is the lane's to look at. The lane answers exactly as the road would, or does
-nothing: every error is the road's to tell.
+Invariants: a template establishes only what the bytes mean and that this account may run them. The
+fast path is responsible for every other condition that the middleware checks. It either replies
+exactly as the general path would, or declines without side effects and leaves the request,
+including any error, to the general path.
 """
 
 from __future__ import annotations
@@ -55,9 +57,9 @@ _FIELDS: Final[dict[str, tuple[tuple[str, ...], tuple[str, ...]]]] = {
     "ping": ((), ()),
     "update": (("updates",), ("ordered",)),
 }
-"""By command: the fields whose values vary, and the others that it may have."""
+"""For each command: the fields whose values may vary, and the constant fields it may have."""
 _CONCERNS: Final[tuple[Document, ...]] = ({}, {"w": 1}, {"w": "majority"})
-_HOLES: Final = {
+_PLACEHOLDERS: Final = {
     "$clusterTime": (
         ("time", b"\x11clusterTime\0", "Q"),
         ("proof", b"\x03signature\0\x33\0\0\0\x05hash\0\x14\0\0\0\0", "20s"),
@@ -65,47 +67,46 @@ _HOLES: Final = {
     "lsid": (("session", b"\x05id\0\x10\0\0\0\x04", "16s"),),
     "readConcern": (("after", b"\x11afterClusterTime\0", "Q"),),
 }
-"""Within these fields, one after the other: a hole's name, the bytes before it, its format."""
+"""The consecutive placeholders in each field: name, preceding bytes and `struct` format."""
 _OPENING: Final = struct.Struct("<4xi4x9si")
-"""A message's id; its opcode, flags and the kind of its first section; the size of that."""
+"""The request id, then the opcode, flags and first section's kind, then that section's size."""
 _FIELDS_AT: Final = _OPENING.size
 _BODY_FIRST: Final = struct.pack("<iIB", OP_MSG, 0, 0)
 _SIZE: Final = struct.Struct("<i")
 _FILTER_AT: Final = len(b"\x03filter\0")
 _LONG: Final = 0x12
 _MESSAGE_BYTES_MAX: Final = 16 * 1024
-_KEPT: Final = 16
+_TEMPLATES_MAX: Final = 16
 LEARN_EVERY: Final = 7
-"""Of the requests without a precedent so many make one: to make it costs as much as it saves."""
+"""One in this many unmatched requests creates a template, which costs about what a hit saves."""
 
 Answer: TypeAlias = bytes | Awaitable[bytes | None] | None
-"""None: the request has to take the road, and nothing of it was done."""
+"""The result of a fast path. None means that it declined the request and did nothing."""
 FastPath: TypeAlias = Callable[["RequestTemplate", Connection], Answer]
 
 
 class RequestTemplate:
-    """A command that has succeeded, and the values of the latest one like it.
+    """The template of a successful command, with the values of the latest matching request.
 
-    A connection has one request at a time, so those stay while it is answered.
+    A connection runs one request at a time, so those values are stable until it is answered.
 
     Attributes:
-        name, db, target, ns, generic: As of every request like it.
-        body: The command without the fields that vary.
-        varying: The names of those in its bytes, in order.
-        elements, statement, lsid, txn_number, request_id: Of the latest request: those fields, and
-            the one document of its sequence, both unchecked.
-        raw: Its whole message.
-        send: Takes its reply, so that the client goes on while the lane keeps its books.
-        after: Its `afterClusterTime`, as a number.
-        lane: What answers; None until the node has been asked for one, and when it has closed.
-
+        name, db, target, ns, generic: Common to all matching requests.
+        body: The command without its varying fields.
+        varying: The names of the varying fields, in message order.
+        elements: The latest request's varying fields, as unvalidated BSON.
+        statement: The only document of its document sequence, as unvalidated BSON.
+        raw, lsid, txn_number, request_id: Its whole message and its identifiers.
+        after: Its `afterClusterTime`, as an integer.
+        send: Sends its reply at once, so that the client need not wait for the accounting.
+        fast_path: The cached handler, or None if it has not been opened or has been invalidated.
     """
 
     __slots__ = (
         "_after",
         "_constants",
         "_grants",
-        "_is_of_server",
+        "_is_from_server",
         "_number",
         "_sequence",
         "_session",
@@ -117,9 +118,9 @@ class RequestTemplate:
         "body",
         "db",
         "elements",
+        "fast_path",
         "generic",
         "head",
-        "lane",
         "lsid",
         "name",
         "node",
@@ -137,7 +138,7 @@ class RequestTemplate:
     def __init__(
         self, node: Node, connection: Connection, message: Message, body: Document
     ) -> None:
-        """Take a message apart; ValueError for one that is not plain enough."""
+        """Build a template from a message. Raises ValueError if its layout is unsupported."""
         self.node = node
         self.name, self.db = next(iter(body)), body["$db"]
         self.target, self.account = body[self.name], connection.account
@@ -147,7 +148,7 @@ class RequestTemplate:
         self.lsid, self.txn_number = self.generic.lsid, self.generic.txn_number
         raw, varying = message.body, _FIELDS[self.name][0]
         first, *rest = bson_codec.iterate(raw)
-        while rest and rest[0][0] in _FIELDS[self.name][1] and rest[0][0] not in _HOLES:
+        while rest and rest[0][0] in _FIELDS[self.name][1] and rest[0][0] not in _PLACEHOLDERS:
             first = rest.pop(0)
         self.varying = tuple(name for name, *_ in rest if name in varying)
         self.body = {name: value for name, value in body.items() if name not in varying}
@@ -158,51 +159,54 @@ class RequestTemplate:
             raise ValueError
         self.head = raw[4 : first[3]]
         self._sequence = message.sequences[0][0].encode() + b"\0" if message.sequences else b""
-        self._cut_tail(raw, rest[count - 1][3] if count else first[3], rest[count:])
+        self._compile_tail(raw, rest[count - 1][3] if count else first[3], rest[count:])
         self.raw = self.elements = self.statement = b""
         self.request_id = 0
         self.after: int | None = None
-        self._is_of_server = connection.kind is PeerKind.SERVER
-        self.lane: FastPath | None = None
+        self._is_from_server = connection.kind is PeerKind.SERVER
+        self.fast_path: FastPath | None = None
 
-    def _cut_tail(self, raw: bytes, at: int, fields: list[tuple[str, int, int, int]]) -> None:
-        """Make the format of what follows the varying fields: constants and holes in turn."""
-        holes: list[tuple[str, int, str]] = []
+    def _compile_tail(self, raw: bytes, at: int, fields: list[tuple[str, int, int, int]]) -> None:
+        """Compile the bytes after the varying fields to alternating constants and placeholders."""
+        placeholders: list[tuple[str, int, str]] = []
         for name, kind, start, _ in fields:
             if name == "txnNumber":
                 if kind != _LONG:
                     raise ValueError
-                holes.append(("number", start, "q"))
+                placeholders.append(("number", start, "q"))
             start += 4
-            for hole, before, form in _HOLES.get(name, ()):
+            for placeholder, before, form in _PLACEHOLDERS.get(name, ()):
                 if not raw.startswith(before, start):
-                    if hole == "proof":  # servers bring none
+                    if placeholder == "proof":  # servers send no signature
                         break
                     raise ValueError
-                holes.append((hole, start + len(before), form))
+                placeholders.append((placeholder, start + len(before), form))
                 start += len(before) + struct.calcsize(form)
         layout = "<"
-        for _, start, form in holes:
+        for _, start, form in placeholders:
             layout += f"{start - at}s{form}"
             at = start + struct.calcsize(form)
         self._tail_bytes = struct.calcsize(layout) + len(raw) - at
         tail = raw[-self._tail_bytes :]
-        if self._sequence:  # its kind, its size, its name, and the size of its first document
+        if self._sequence:  # section kind, size and name, then the first document's size
             layout += f"{len(raw) - at + 1}si{len(self._sequence)}si"
             tail += b"\x01size%bsize" % self._sequence
         else:
             layout += f"{len(raw) - at}s"
         self._tail = struct.Struct(layout)
         self._constants = self._tail.unpack(tail)[::2]
-        places = {hole: 2 * number + 1 for number, (hole, _, _) in enumerate(holes)}
+        places = {
+            placeholder: 2 * number + 1 for number, (placeholder, _, _) in enumerate(placeholders)
+        }
         self._session, self._number, self._time, self._after = (
-            places.get(hole, 0) for hole in ("session", "number", "time", "after")
+            places.get(placeholder, 0) for placeholder in ("session", "number", "time", "after")
         )
 
-    def takes(self, raw: bytes) -> bool:
-        """Read the values of a whole message that has `head`; False when it is another kind.
+    def match(self, raw: bytes) -> bool:
+        """Match a message that starts with `head`, and extract its values.
 
-        So is a client's that tells a later cluster time than the node's: that has to be proved.
+        A client's message with a cluster time ahead of the node's does not match, because the
+        general path must verify its signature.
         """
         self.request_id, kind, size = _OPENING.unpack_from(raw)
         start, end = _FIELDS_AT + len(self.head), BODY_AT + size - self._tail_bytes
@@ -213,7 +217,7 @@ class RequestTemplate:
         if parts[::2] != self._constants:
             return False
         if self._time and parts[self._time] > self.node.clock.number:
-            if not self._believes(parts[self._time]):
+            if not self._adopt_time(parts[self._time]):
                 return False
         if self._after:
             self.after = parts[self._after]
@@ -226,7 +230,7 @@ class RequestTemplate:
         lsid = self.lsid
         if self._session and lsid is not None and parts[self._session] != lsid.id:
             self.lsid = SessionId(parts[self._session], *lsid[1:])
-        if self.name == "find" and self.varying:  # other options may stand behind its filter
+        if self.name == "find" and self.varying:  # other options may follow the filter
             if not raw.startswith(_SIZE.pack(end - start - _FILTER_AT), start + _FILTER_AT):
                 return False
         self.raw, self.elements = raw, raw[start:end]
@@ -248,51 +252,57 @@ class RequestTemplate:
         return node.held_grants.add_statement(account, self.lsid, self.txn_number, required)
 
     def only_element(self) -> bytes | None:
-        """Return the only statement of a write that has an array of them in its body."""
+        """Return the statement in the body's statement array, or None unless it has just one."""
         opening = b"\x04%b\0" % self.varying[0].encode()
         raw = self.elements[len(opening) + len(b"size\x030\0") : -1]
         return raw if self.elements == opening + close_body(b"\x030\0" + raw) else None
 
     @property
     def read_concern(self) -> Document:
-        """That of the latest request."""
+        """The read concern of the latest request."""
         return {} if self.after is None else {"afterClusterTime": time_of(self.after)}
 
-    def _believes(self, time: int) -> bool:
-        """Take over a later cluster time, where a server of the cluster tells it."""
-        if self._is_of_server:
+    def _adopt_time(self, time: int) -> bool:
+        """Adopt a newer cluster time if a server sent it, and return whether the clock has it."""
+        if self._is_from_server:
             with suppress(MongoError):
                 self.node.clock.observe_number(time)
         return time <= self.node.clock.number
 
 
-def follow(connection: Connection, raw: bytes, send: Send) -> Answer:
-    """Answer a message by a precedent, before anybody has taken it apart."""
+def try_fast_path(connection: Connection, raw: bytes, send: Send) -> Answer:
+    """Serve an unparsed message on the fast path, if it matches a template of its connection."""
     if len(raw) > _MESSAGE_BYTES_MAX:
         return None
     account = connection.account
-    known: RequestTemplate
-    for known in connection.templates:
-        if raw.startswith(known.head, _FIELDS_AT) and known.account is account and known.takes(raw):
-            node = known.node
-            if not node.fail_points.active and (account is None or known.is_still_authorized()):
-                lane = known.lane = known.lane or node.lane(known, known.generic.routed)
-                known.send = send
-                if lane is not None and (reply := lane(known, connection)) is not None:
-                    node.operations.counters.express += 1
+    template: RequestTemplate
+    for template in connection.templates:
+        if (
+            raw.startswith(template.head, _FIELDS_AT)
+            and template.account is account
+            and template.match(raw)
+        ):
+            node = template.node
+            if not node.fail_points.active and (account is None or template.is_still_authorized()):
+                fast_path = template.fast_path = template.fast_path or node.open_fast_path(
+                    template, template.generic.routed
+                )
+                template.send = send
+                if fast_path is not None and (reply := fast_path(template, connection)) is not None:
+                    node.operations.counters.fast_path += 1
                     return reply
-            connection.template_misses -= 1  # it needs no other
+            connection.template_misses -= 1  # do not learn a duplicate of this template
             break
     return None
 
 
 def handle(node: Node, connection: Connection, message: Message) -> Result | Awaitable[Result]:
-    """Take a message that has come over a socket down the road; some leave a precedent."""
+    """Handle a message from a socket on the general path, and occasionally learn a template."""
     if message.flags or message.opcode != OP_MSG or len(message.raw) > _MESSAGE_BYTES_MAX:
         return node.handle(connection, message)
     if message.compressor is not None:
-        held: list[bytes] = []  # it has yet to be compressed
-        if (reply := follow(connection, message.raw, held.append)) is not None:
+        held: list[bytes] = []  # hold the reply, which must be compressed first
+        if (reply := try_fast_path(connection, message.raw, held.append)) is not None:
             return held.pop() if held else reply
     connection.template_misses += 1
     if connection.template_misses < LEARN_EVERY:
@@ -313,7 +323,7 @@ async def _learn(node: Node, connection: Connection, message: Message) -> Result
         or body.get("writeConcern", {}) not in _CONCERNS
         or body.get("batchSize", 1) != 1
         or (
-            node.asks_users
+            node.enforces_auth
             and connection.account is None
             and connection.kind is not PeerKind.SERVER
         )
@@ -323,11 +333,11 @@ async def _learn(node: Node, connection: Connection, message: Message) -> Result
     ):
         return reply
     try:
-        known = RequestTemplate(node, connection, message, body)
+        template = RequestTemplate(node, connection, message, body)
     except ValueError:
         return reply
-    connection.templates = (known, *connection.templates[: _KEPT - 1])
-    connection.shortcut = follow
+    connection.templates = (template, *connection.templates[: _TEMPLATES_MAX - 1])
+    connection.shortcut = try_fast_path
     return reply
 
 

@@ -14,7 +14,7 @@ from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_server.dispatch import replies
-from psdb_server.dispatch.command import ALIASES
+from psdb_server.dispatch.aliases import ALIASES
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES, RETRYABLE_WRITE_ERROR, labelled
 from psdb_server.failpoints.registry import ENDS, concerns
 from psdb_server.sessions.transactions import ENDING
@@ -42,7 +42,7 @@ async def answer(
     except ConnectionEnded:
         return None
     except MongoError as error:
-        return node.error_message(error, message, ordered=True)
+        return node.error_message(error, message, injected=True)
     reply = await node.answer(connection, message, body)
     if connection.state.pop(ENDS, False):
         connection.close()
@@ -50,6 +50,15 @@ async def answer(
     if type(reply) is not bytes:
         return reply
     return _with_write_concern_error(node, connection, body, reply)
+
+
+async def answer_if_active(
+    node: Node, connection: Connection, message: Message, body: Document
+) -> bytes | Stream | None:
+    """Run a command, evaluating fail points only if one is enabled."""
+    if node.fail_points.active:
+        return await answer(node, connection, message, body)
+    return await node.answer(connection, message, body)
 
 
 async def before(node: Node, connection: Connection, body: Document) -> None:

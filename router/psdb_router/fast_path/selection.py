@@ -33,7 +33,7 @@ class FastPathSelector:
         if type(target.channel) is not LocalShard:
             return self._relay.answer if may_relay(template) else None
         shard = target.channel.node
-        shard_path = None if shard is None else shard.lane(template, target.routed)
+        shard_path = None if shard is None else shard.open_fast_path(template, target.routed)
         if shard_path is None or template.generic.autocommit is None:
             return shard_path
         return partial(self._transactions.write, target, shard_path)

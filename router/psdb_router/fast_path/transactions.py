@@ -67,6 +67,6 @@ class TransactionFastPath:
             return None
         (channel,) = transaction.participants
         shard = channel.node if type(channel) is LocalShard else None
-        shard_path = None if shard is None else shard.lane(template, None)
+        shard_path = None if shard is None else shard.open_fast_path(template, None)
         transaction.ended = True
         return None if shard_path is None else shard_path(template, connection)

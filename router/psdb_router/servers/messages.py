@@ -21,8 +21,8 @@ _TIMES: Final = ("$clusterTime", "operationTime")
 def as_forwarded(message: Message) -> bytes:
     """Return a client's message with the routing versions, session owner and grants appended."""
     extra = b"" if message.routed is None else message.routed.elements
-    if message.own is not None:
-        extra += bson_codec.encode(message.own)[4:-1]
+    if message.overrides is not None:
+        extra += bson_codec.encode(message.overrides)[4:-1]
     if message.grants is not None:
         extra += bson_codec.encode(message.grants.audit_field())[4:-1]
     return append_fields(message.raw, extra) if extra else message.raw

@@ -157,7 +157,7 @@ class FastPathCommand:
         for step, is_no_op in self._per_epoch:
             if not is_no_op(known, routed):
                 if step == "ownership":
-                    known.lane = None  # the router may have newer routes for the next request
+                    known.fast_path = None  # the router may have newer routes for the next request
                 return False
         collection = context.storage.engine.collection(known.db, known.target)
         if collection is None or collection.options or collection.virtual:

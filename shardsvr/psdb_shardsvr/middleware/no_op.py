@@ -56,10 +56,10 @@ class DeclaredStack(MiddlewareStack):
     """A stack whose steps all declare when they are no-ops."""
 
     def __init__(
-        self, admissions: tuple[Admission, ...] = (), layers: tuple[Middleware, ...] = ()
+        self, admissions: tuple[Admission, ...] = (), middleware: tuple[Middleware, ...] = ()
     ) -> None:
-        super().__init__(admissions, layers)
-        self._steps: tuple[Admission | Middleware, ...] = (*admissions, *layers)
+        super().__init__(admissions, middleware)
+        self._steps: tuple[Admission | Middleware, ...] = (*admissions, *middleware)
         self._conditions: dict[str, FastPathConditions] = {}
 
     def fast_path_conditions(self, command: Command) -> FastPathConditions:
@@ -71,7 +71,7 @@ class DeclaredStack(MiddlewareStack):
             return self._conditions[command.name]
         declared: list[tuple[str, NoOp]] = []
         for step in self._steps:
-            if step.of(command):
+            if step.applies_to(command):
                 if not isinstance(step, DeclaredAdmission | DeclaredMiddleware):
                     raise TypeError(f"the step {step.name!r} does not declare when it is a no-op")
                 declared.append((step.name, step.no_op))

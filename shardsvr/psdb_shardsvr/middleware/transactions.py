@@ -16,7 +16,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.shard_versions import Routed
 from psdb_server.dispatch.command import Reply, Request
 from psdb_server.dispatch.error_labels import is_transient
-from psdb_server.dispatch.middleware import Ask, Run
+from psdb_server.dispatch.middleware import AdmissionCheck, Run
 from psdb_server.dispatch.templates import RequestTemplate
 from psdb_shardsvr.concurrency.session_checkout import SessionCheckout
 from psdb_shardsvr.core.metadata_epoch import MetadataEpoch
@@ -70,7 +70,7 @@ class StatementSteps:
     def has_transactions(self, _known: RequestTemplate, _routed: Routed | None) -> bool:
         return self._role.is_replicated or self._identity.shard_name is not None
 
-    def ownership(self, ask: Ask) -> Ask:
+    def ownership(self, ask: AdmissionCheck) -> AdmissionCheck:
         """Ask whether what a router relies on holds, without waiting for a critical section.
 
         What closed it may wait for a write that waits for this transaction.

@@ -12,7 +12,7 @@ from psdb_base.errors import Code
 from psdb_router.commands.table import ROUTER_COMMANDS
 from psdb_server.auth.builtin_roles import OF_ADMIN, OF_EVERY_DATABASE
 from psdb_server.auth.rules import INTERNAL, PUBLIC
-from psdb_server.dispatch.command import ALIASES
+from psdb_server.dispatch.aliases import ALIASES
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 
 guarded = deployments("up", "replica set")

@@ -28,7 +28,7 @@ def test_every_step_declares_when_it_is_a_no_op(options: dict, tmp_path: Path) -
     "stack",
     [
         DeclaredStack(admissions=(Admission("new", lambda _request: None),)),
-        DeclaredStack(layers=(Middleware("new", lambda run: run),)),
+        DeclaredStack(middleware=(Middleware("new", lambda run: run),)),
     ],
 )
 def test_a_step_without_a_declaration_is_rejected(stack: DeclaredStack) -> None:

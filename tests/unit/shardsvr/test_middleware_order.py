@@ -1,4 +1,4 @@
-"""The order of a member's steps, which answers and waits rely on."""
+"""The order of a member's middleware steps, on which replies and waits depend."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from psdb_shardsvr.member import Member
 from psdb_world.real import real_world
 
 READ = ["read time", "profiling", "ownership"]
-ROADS = {
-    "ping": ["who may", *READ, "run"],
-    "find": ["who may", *READ, "raw data", "defaults", "read concern", "run"],
+STEPS = {
+    "ping": ["authorize", *READ, "run"],
+    "find": ["authorize", *READ, "raw data", "defaults", "read concern", "run"],
     "insert": [
-        "who may",
+        "authorize",
         "history",
         *READ,
         "raw data",
@@ -25,15 +25,15 @@ ROADS = {
         "turn",
         "run",
     ],
-    "drop": ["who may", "history", *READ, "write block", "settle", "fsync lock", "run"],
-    "fsync": ["who may", *READ, "run"],
+    "drop": ["authorize", "history", *READ, "write block", "settle", "fsync lock", "run"],
+    "fsync": ["authorize", *READ, "run"],
 }
 
 
-@pytest.mark.parametrize("name", ROADS)
+@pytest.mark.parametrize("name", STEPS)
 @pytest.mark.parametrize("options", [{}, {"replication": {"replSetName": "rs"}}])
 def test_steps_of_a_command(name: str, options: dict, tmp_path: Path) -> None:
     member = Member(real_world(), MEMBER_COMMANDS, options, str(tmp_path))
-    first, *rest = ROADS[name]
+    first, *rest = STEPS[name]
     primary = ["primary"] if options else []
-    assert member.road.describe(MEMBER_COMMANDS[name]) == [first, *primary, *rest]
+    assert member.stack.describe(MEMBER_COMMANDS[name]) == [first, *primary, *rest]

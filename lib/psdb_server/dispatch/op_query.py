@@ -1,0 +1,52 @@
+"""The legacy OP_QUERY opcode, which drivers still use for their first `hello` or `isMaster`.
+
+As in MongoDB, any other command sent this way fails with UnsupportedOpQueryCommand (352).
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from psdb_base import bson_codec
+from psdb_base.errors import Code, MongoError
+from psdb_server.dispatch import replies
+from psdb_server.failpoints import fail_command
+from psdb_wire.connection import Connection
+from psdb_wire.frames import BODY_AT, Message, build_op_reply
+
+if TYPE_CHECKING:
+    from psdb_server.node import Node
+
+
+async def handle(node: Node, connection: Connection, message: Message) -> bytes:
+    """Run a handshake sent as OP_QUERY, and return its reply as OP_REPLY."""
+    try:
+        body = bson_codec.decode(message.body)
+        if type(body.get("$query")) is dict:
+            body = body["$query"]
+        name = next(iter(body), "")
+        if name.lower() not in ("ismaster", "hello"):
+            raise MongoError(
+                Code.UNSUPPORTED_OP_QUERY_COMMAND,
+                f"Unsupported OP_QUERY command: {name}. The client driver may require an "
+                "upgrade. For more details see "
+                "https://dochub.mongodb.org/core/legacy-opcode-removal",
+            )
+    except MongoError as error:
+        elements = replies.document_elements(replies.error_document(error))
+        return build_op_reply(
+            0, message.request_id, replies.close_body(elements + node.reply_times())
+        )
+    body = {
+        key: value
+        for key, value in body.items()
+        if key not in ("$db", "maxAwaitTimeMS", "topologyVersion")
+    } | {"$db": "admin"}
+    # OP_QUERY flags do not mean what OP_MSG flags do. The reply includes the cluster time, because
+    # drivers start gossiping it from this handshake.
+    reply = await fail_command.answer_if_active(node, connection, replace(message, flags=0), body)
+    if type(reply) is not bytes:
+        return b""  # a fail point closed the connection
+    return build_op_reply(0, message.request_id, reply[BODY_AT:])
