@@ -1,34 +1,34 @@
-"""Changes that are made over several servers: a document with a phase for each, and what runs them.
+"""Recoverable coordinators: persistent state machines for operations that span servers.
 
-To move a chunk, to shard or drop a collection takes steps on several servers, and any server may be
-lost between two of them. The server that drives such a change (a shard, or the config server, which
-is a member too) keeps a document of it in its own log. A kind of change is a row, `Kind`: its
-phases in their order, each a function, and what takes back an attempt that failed.
+Moving a chunk, or sharding or dropping a collection, takes steps on several servers, and any server
+may fail between two steps. The driving server (a shard or the config server) therefore keeps a
+state document in its own log. A `Kind` declares an operation's phases in order, each with a
+function that runs it and optionally one that undoes a failed attempt.
 
-What holds for all of them:
+Every coordinator has these properties:
 
-- **Written first.** The document is committed before another server hears of the change, and each
-  phase before its first step. So a new primary knows of all that somebody may have been told.
-- **A phase may run again**, from its beginning: after an error, a crash, a failover. Each of its
-  steps finds out whether it is done, or has the same result once more.
-- **One entry.** Where a phase ends with an effect on this server, the effect and the next phase
-  are one entry of the log (`Coordinator.end_phase`). The one that ends the change removes the
-  document.
-- **The fence.** What two servers must agree on has an id, and the config servers decide it once
-  for ever (`config.migrationOutcomes`): a commit and a fence exclude each other. Who has lost sight
-  of the other side writes the fence, and knows the outcome then. So every attempt has an id of its
-  own, and of all attempts one is committed at most.
-- **A new primary** takes up every document that it finds, before it serves. An attempt that was
-  under way counts as one that failed: `Phase.undo` takes back what it has left, and the phase
-  begins again if it has attempts left.
-- **What is decided is carried through**: a phase without a limit of attempts is repeated as long as
-  it takes. In another one an error that waiting does not mend ends the change: it is undone, the
-  document goes, and who asked for the change is told.
-- **Who waits** does not matter to the change: it goes on without its client, after `maxTimeMS` and
-  `killOp`. Who asks for the same change (`_id` and all fields) joins it. Where a shard may be away
-  for long, clients wait for 20 seconds and are told then that the rest is still to be done.
-- **Leadership.** What runs here ends with the primary's term. Those who wait are told 11602,
-  which drivers and routers send again: to the next primary, which goes on with the change.
+- **Write-ahead state.** The document is committed before another server is contacted, and each
+  phase before its first step. A new primary thus knows of every message that may have been sent.
+- **Idempotent phases.** A phase may restart after an error, a crash or a failover. Each step either
+  detects that it is done or produces the same result again.
+- **Atomic transitions.** If a phase ends with a local effect, the effect and the next phase are one
+  log entry (`Coordinator.end_phase`). The final entry removes the document.
+- **Fencing.** A decision that two servers must agree on has an id, and the config servers decide
+  each id exactly once (`config.migrationOutcomes`). A participant that loses contact writes an
+  abort record, the fence. If the commit came first, the write returns that outcome. Each attempt
+  has its own id, and at most one attempt commits.
+- **Recovery.** A new primary resumes every stored document before it serves requests. An
+  interrupted attempt counts as failed: `Phase.undo` cleans up, and the phase restarts if it has
+  attempts left.
+- **Retries.** A phase without an attempt limit is retried until it succeeds. In other phases, a
+  non-retryable error aborts the operation: it is undone, the document is removed, and the caller
+  receives the error.
+- **Independence from clients.** The operation continues after a disconnect, `maxTimeMS` or
+  `killOp`. An identical request (`_id` and all fields) joins it. If a shard may be unreachable for
+  long, a client waits for 20 seconds and then receives an error saying that work remains.
+- **Leadership.** Coordinators stop when the primary's term ends. Waiting clients receive
+  InterruptedDueToReplStateChange (11602), so drivers and routers retry on the next primary, which
+  continues the operation.
 """
 
 from __future__ import annotations
@@ -55,21 +55,20 @@ from psdb_world.ports import World
 ContextT = TypeVar("ContextT")
 _PAUSE_SECONDS: Final = 0.2
 _OTHERS_SECONDS: Final = 5.0
-"""How long a change waits for another one of the same name that waits for a shard itself."""
+"""How long to wait for an operation with the same `_id` that is itself waiting for a shard."""
 
 Step = Callable[[Any], Awaitable[None]]
 
 
 class Phase(Struct, frozen=True):
-    """One phase of a kind of change.
+    """One phase of a coordinator.
 
     Attributes:
-        name: As the document says it.
-        run: Does all of it. It may write its end itself, together with its effect.
-        undo: Takes back what an attempt has left that failed or was cut off; it is repeated until
-            it works. When it finds the attempt's effect made it may write the phase's end.
-        attempts: How many there are; None for a phase that is repeated until it works.
-
+        name: The value of the state document's `phase` field.
+        run: Runs the phase. It may call `end_phase` itself to commit its effect atomically.
+        undo: Cleans up after a failed or interrupted attempt, and is retried until it succeeds. It
+            may end the phase if it finds that the attempt took effect.
+        attempts: The maximum number of attempts, or None to retry until the phase succeeds.
     """
 
     name: str
@@ -79,7 +78,7 @@ class Phase(Struct, frozen=True):
 
 
 class GivenUpError(MongoError):
-    """A shard did not wait for this attempt any longer, or failed over."""
+    """A participant abandoned this attempt, because it timed out or failed over."""
 
     def __init__(self) -> None:
         super().__init__(
@@ -88,18 +87,15 @@ class GivenUpError(MongoError):
 
 
 class Coordinator(Generic[ContextT]):
-    """One change under way.
+    """One running multi-phase operation.
 
     Attributes:
-        service: The service that runs it.
-        context: The components that the phases of its kind work with.
-        kind: Its kind.
-        document: Its document, as it was when the phase under way began.
-        is_new: It was begun here, not taken up from an earlier primary.
-        answer: What those who wait for it get: by default `result`, at the end.
-        result: What the change was.
-        op: The operation that it is for `currentOp` and `killOp`.
-
+        context: The components that the phases use.
+        document: The state document as of the start of the current phase.
+        is_new: The operation started on this primary and was not resumed from an earlier one.
+        answer: The reply for waiting clients. By default it is set to `result` at the end.
+        result: The outcome of the operation.
+        op: The entry for `currentOp` and `killOp`.
     """
 
     def __init__(
@@ -125,26 +121,26 @@ class Coordinator(Generic[ContextT]):
 
     @property
     def ns(self) -> str:
-        """The collection or database that is changed."""
+        """The collection or database that the operation changes."""
         return str(self.document.get("ns", self.document["_id"]))
 
-    # -- the document ----------------------------------------------------------------------------
+    # -- state document --------------------------------------------------------------------------
 
     def stored(self) -> Document | None:
-        """Return its document as it is now; None before the beginning and after the end."""
+        """Return the stored state document, or None before the start and after the end."""
         collection = self.service.storage.engine.collection("config", self.kind.collection)
         record = None if collection is None else collection.by_id(self._key)
         return None if record is None else record.document()
 
     async def write(self, **fields: Any) -> None:
-        """Write the document, with these fields changed, and wait until it is committed."""
+        """Update fields of the state document and wait for the commit."""
         await self._ready()
         self.document = {**self.document, **fields}
         self._write([(self.kind.collection, self.document)], [])
         await self.settled()
 
     async def new_attempt(self, **fields: Any) -> Binary:
-        """Return an id for one more attempt; it is written down before somebody hears of it."""
+        """Return a new attempt id, which is committed before any other server can see it."""
         identifier = Binary(self.service.world.random.uuid(), 4)
         await self.write(attempt=identifier, **fields)
         return identifier
@@ -155,7 +151,7 @@ class Coordinator(Generic[ContextT]):
         removed: Iterable[tuple[str, Any]] = (),
         **fields: Any,
     ) -> None:
-        """Write the document for the first time, and an effect as the same entry (`end_phase`)."""
+        """Write the initial state document and an effect as one log entry (see `end_phase`)."""
         self.document = {**self.document, "phase": self.kind.phases[0].name, **fields}
         self._write([*changes, (self.kind.collection, self.document)], removed)
 
@@ -165,13 +161,12 @@ class Coordinator(Generic[ContextT]):
         removed: Iterable[tuple[str, Any]] = (),
         **fields: Any,
     ) -> None:
-        """Write the phase's end and its effect as one entry, without an await.
+        """Advance to the next phase and apply an effect in one log entry, without awaiting.
 
         Args:
-            changes: Documents to be put, with their collections in `config`.
-            removed: `_id`s to be removed, with their collections.
-            fields: What changes in the coordinator's own document.
-
+            changes: Documents to upsert, each with its collection in `config`.
+            removed: The `_id`s to delete, each with its collection.
+            fields: Updates to the state document.
         """
         number, own = self.kind.phase(self.document) + 1, self.kind.collection
         if number == len(self.kind.phases):
@@ -181,7 +176,7 @@ class Coordinator(Generic[ContextT]):
         self._write([*changes, (own, following)], removed)
 
     async def settled(self) -> None:
-        """Wait until what was written is committed; raise when the primary steps down."""
+        """Wait until all writes so far are committed. Raises if the primary steps down."""
         engine = self.service.storage.engine
         engine.writer.check_writable()
         await engine.committed(engine.log_end)
@@ -205,23 +200,23 @@ class Coordinator(Generic[ContextT]):
                 unit.put(collection, document)
             unit.commit()
 
-    # -- those who wait --------------------------------------------------------------------------
+    # -- waiting clients -------------------------------------------------------------------------
 
     def tell(self, answer: Document) -> None:
-        """Answer those who wait; the change itself may go on."""
+        """Reply to the waiting clients. The operation itself may continue."""
         if not self.answer.done():
             self.answer.set_result(answer)
 
     def fail(self, error: Exception) -> None:
-        """Tell those who wait of an error."""
+        """Report an error to the waiting clients."""
         if not self.answer.done():
             self.answer.set_exception(error)
-            self.answer.exception()  # nobody may be waiting
+            self.answer.exception()  # mark it retrieved: there may be no waiter
 
     # -- running ---------------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Carry the change out, from its beginning or from where it was taken up."""
+        """Run the operation from the start, or from the stored phase if it is resumed."""
         try:
             await self._lock()
             if not self.is_new or await self._begin():
@@ -238,9 +233,9 @@ class Coordinator(Generic[ContextT]):
             self.service.forget(self)
 
     async def _begin(self) -> bool:
-        """Write the document, unless there is nothing to do or somebody else does it."""
+        """Write the state document. Return False if there is no work, or a duplicate did it."""
         end = self.service.world.clock.monotonic() + _OTHERS_SECONDS
-        while self.stored() is not None:  # of one that lends its locks
+        while self.stored() is not None:  # it belongs to a coordinator that released its locks
             self._unlock()
             other = self.service.joinable(self.kind, self.document)
             if other is not None:
@@ -272,17 +267,14 @@ class Coordinator(Generic[ContextT]):
             await self.settled()
 
     def _has_moved_on(self) -> bool:
-        """Tell whether the end of the phase under way is written."""
+        """Return whether the end of the current phase has been written."""
         found = self.stored()
         return found is None or found.get("phase") != self.document.get("phase")
 
     async def _carry_out(self, phase: Phase, failure: MongoError | None) -> None:
-        """Run a phase until it works, or has no attempts left.
+        """Run a phase until it succeeds or has no attempts left.
 
-        Args:
-            phase: The phase.
-            failure: Why an attempt before has ended, which was another primary's.
-
+        `failure` is set if an attempt by an earlier primary was interrupted and must be undone.
         """
         attempts = phase.attempts
         while True:
@@ -315,7 +307,7 @@ class Coordinator(Generic[ContextT]):
                 return
 
     async def _forget(self) -> None:
-        """Remove the document of a change that is given up."""
+        """Remove the state document of an aborted operation."""
         self._write([], [(self.kind.collection, self.document["_id"])])
         await self.settled()
 
@@ -345,7 +337,7 @@ class Coordinator(Generic[ContextT]):
             self._held.pop().release()
 
     def describe(self) -> Document:
-        """Return its own fields of a `currentOp` row."""
+        """Return the coordinator's fields for `currentOp`."""
         left = ("_id", "op", "phase", "ns", "attempt", "blocked")
         return {
             "desc": self.kind.title,
@@ -361,19 +353,19 @@ async def _always(_change: Coordinator[Any]) -> bool:
 
 
 class Kind(Struct, frozen=True):
-    """A kind of change.
+    """The declaration of a type of coordinator.
 
     Attributes:
-        name: The field `op` of its documents.
-        title: What `currentOp` calls it.
-        collection: Where in `config` its documents are.
-        phases: In their order.
-        begin: Looks whether there is something to do, with the locks held; False when not.
-        locks: The collections and databases that nobody else changes meanwhile.
-        lends_locks: Others may have the locks while it waits for a shard that is away.
-        late: What a client is told that has waited for long; empty when it goes on waiting.
-        make: The class of its changes under way.
-
+        name: The `op` field of its state documents.
+        title: Its description in `currentOp`.
+        collection: The collection in `config` that holds its state documents.
+        phases: The phases, in order.
+        begin: Checks preconditions with the locks held. Returns False if there is nothing to do.
+        locks: The namespaces whose DDL locks the operation holds.
+        lends_locks: The locks are released while the operation waits for an unreachable shard.
+        late: The error message for a client that has waited too long. If empty, clients keep
+            waiting.
+        make: The `Coordinator` class to instantiate.
     """
 
     name: str
@@ -387,19 +379,19 @@ class Kind(Struct, frozen=True):
     make: type[Coordinator[Any]] = Coordinator
 
     def phase(self, document: Document) -> int:
-        """Return the number of a document's phase; earlier releases wrote none where one is all."""
+        """Return the index of a document's phase. Older single-phase documents have no `phase`."""
         names = [phase.name for phase in self.phases]
         return names.index(document["phase"]) if "phase" in document else 0
 
     def has(self, document: Document) -> bool:
-        """Tell whether a document is of this kind; earlier releases wrote some without `op`."""
+        """Return whether a state document is of this kind. Some older documents have no `op`."""
         if "op" in document:
             return bool(document["op"] == self.name)
         return any(phase.name == document.get("phase") for phase in self.phases)
 
 
 def stepped_down_meanwhile() -> MongoError:
-    """Return what those are told who wait for a change when its primary is none any more."""
+    """Return the error for clients that are waiting when the primary steps down."""
     return MongoError(
         Code.INTERRUPTED_DUE_TO_REPL_STATE_CHANGE,
         "the primary that carried the change out has left office; the next one goes on with it",
@@ -411,11 +403,10 @@ def _may_pass(error: MongoError) -> bool:
 
 
 class PrimaryOnlyService:
-    """The work of one member's term as primary.
+    """Runs coordinators and background tasks for the duration of one term as primary.
 
     Attributes:
-        running: The coordinators under way, oldest first.
-
+        running: The active coordinators, oldest first.
     """
 
     def __init__(
@@ -442,7 +433,7 @@ class PrimaryOnlyService:
         return self._locks.setdefault(name, asyncio.Lock())
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """Run something in the background that ends with this term as primary."""
+        """Start a background task that is canceled when this term as primary ends."""
         task = self._background.keep(work)
         self._tasks.append(task)
         task.add_done_callback(self._note_end)
@@ -457,17 +448,17 @@ class PrimaryOnlyService:
             say(7200010, "Work of a shard's primary has failed", error=repr(error))
 
     def end(self) -> None:
-        """End everything: a later primary recovers it from the log."""
+        """Cancel all work. The next primary recovers it from the log."""
         for task in self._tasks:
             task.cancel()
         self._tasks = []
-        for change in list(self.running):  # some have not even begun
+        for change in list(self.running):  # a task canceled before it starts runs no cleanup
             self.forget(change)
 
     def start(
         self, kind: Kind, context: object, document: Document, *, is_new: bool = True
     ) -> Coordinator[Any]:
-        """Begin a change, or go on with one that another primary began."""
+        """Start a coordinator, or resume one that an earlier primary started."""
         change = kind.make(self, context, kind, document, is_new=is_new)
         self.running.append(change)
 
@@ -475,16 +466,17 @@ class PrimaryOnlyService:
         return change
 
     def forget(self, change: Coordinator[Any]) -> None:
-        """Take note that a change has ended here; those who wait still have been told already."""
+        """Unregister a coordinator, and fail any client that is still waiting for it."""
         change.fail(stepped_down_meanwhile())
         self.operations.end(change.op)
         if change in self.running:
             self.running.remove(change)
 
     def joinable(self, kind: Kind, document: Document) -> Coordinator[Any] | None:
-        """Return the same change where it is under way, with all that was asked for.
+        """Return the running coordinator for an identical request, if there is one.
 
-        Only as long as its document is there: after that somebody may have undone its effect.
+        It can be joined only while its state document exists. After that, another operation may
+        already have undone its effect.
         """
         for change in self.running:
             known = {name: change.document.get(name) for name in document}
@@ -497,12 +489,12 @@ class PrimaryOnlyService:
         return None
 
     async def carry_out(self, kind: Kind, context: object, document: Document) -> Document:
-        """Have a change made as a part of another one; return its answer."""
+        """Start or join a coordinator as a step of another operation, and return its reply."""
         change = self.joinable(kind, document) or self.start(kind, context, document)
         return await asyncio.shield(change.answer)
 
     def resume(self, kinds: tuple[Kind, ...], context: object) -> None:
-        """Go on with all changes of these kinds that the log tells of."""
+        """Resume a coordinator for every stored state document of these kinds."""
         for name in dict.fromkeys(kind.collection for kind in kinds):
             collection = self.storage.engine.collection("config", name)
             for record in [] if collection is None else collection.scan(None, collection.count):

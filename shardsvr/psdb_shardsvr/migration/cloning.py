@@ -1,4 +1,4 @@
-"""Reading the documents of a range of keys, for migration, deletion, sizes and split points."""
+"""Scans of a shard key range, for migration, range deletion, `dataSize` and split points."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _SLICE: Final = 256
 
 
 def shard_index(collection: Collection, pattern: KeyPattern) -> Index | None:
-    """Return an index that has the shard key's keys in their order, None without one."""
+    """Return an index that orders documents by the shard key, or None."""
     for index in collection.indexes.values():
         if (
             pattern.is_prefix_of(index.key_pattern)
@@ -36,10 +36,9 @@ async def records_in(
     high: bytes,
     pause: Callable[[int], Any],
 ) -> AsyncIterator[list[Record]]:
-    """Give the records of a range as they are now, in order of the key where an index has it.
+    """Yield the current records of a range in batches, in key order if an index supports it.
 
-    Between two batches documents may change: what is inserted behind the place reached is seen,
-    what is inserted before it is not.
+    The scan is not a snapshot: it sees inserts ahead of its position, but not those behind it.
     """
     index = shard_index(collection, pattern)
     if index is None:
@@ -86,7 +85,7 @@ async def split_points(
     points_max: int | None,
     pause: Callable[[int], Any],
 ) -> list[Any]:
-    """Return bounds that cut a range into parts of at most so many bytes and documents each."""
+    """Return split points that divide a range into chunks within the size and count limits."""
     points: list[Any] = []
     size = count = 0
     last: bytes | None = None
@@ -115,7 +114,7 @@ async def size_of(
     *,
     enough: int | None = None,
 ) -> tuple[int, int]:
-    """Return bytes and number of the documents of a range, counting no further than `enough`."""
+    """Return a range's size in bytes and its document count, stopping after `enough` bytes."""
     size = count = 0
     async for records in records_in(collection, pattern, low, high, pause):
         size += sum([len(record.raw) for record in records])

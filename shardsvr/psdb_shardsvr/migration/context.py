@@ -21,14 +21,12 @@ from psdb_world.ports import World
 
 @dataclass(slots=True)
 class Incoming:
-    """A migration to here under way.
+    """A chunk migration to this shard that is in progress.
 
     Attributes:
-        ns: The collection.
-        donor: The shard that gives.
-        seen: When it last sent something, by the monotonic clock.
-        measurements: What has come of a time-series collection.
-
+        donor: The name of the donor shard.
+        seen: The monotonic time of the donor's last message.
+        measurements: The records received so far, for a time series collection.
     """
 
     ns: str
@@ -38,13 +36,11 @@ class Incoming:
 
 
 class Arrival:
-    """A move of a database to here.
+    """A `movePrimary` to this shard.
 
     Attributes:
-        identifier: The move's id.
-        accepted: The config server has said that it is still open, and more may come.
-        made: Collections that were made for it.
-
+        accepted: The config server confirmed that the move is undecided, and more data may arrive.
+        made: The collections created for the move.
     """
 
     __slots__ = ("accepted", "identifier", "made")
@@ -56,12 +52,11 @@ class Arrival:
 
 
 class Arrivals:
-    """The moves to here.
+    """The databases that are moving to this shard.
 
     Attributes:
-        latest: The one that was told of last, by database.
-        step: Held by each step of a move.
-
+        latest: The most recently announced move of each database.
+        step: A lock held during each step of a move.
     """
 
     def __init__(self) -> None:
@@ -71,13 +66,11 @@ class Arrivals:
 
 @dataclass(slots=True)
 class Successor:
-    """A collection that is being filled.
+    """The temporary collection that a resharding operation is filling.
 
     Attributes:
-        collection: It, under its temporary name.
-        copies: What each donor has given.
-        taken: The number of the last batch: one that comes late or twice is left alone.
-
+        copies: The records received from each donor.
+        taken: The number of the last applied batch. Late and duplicate batches are ignored.
     """
 
     collection: Collection
@@ -125,7 +118,7 @@ class Migrations:
         self.wake = asyncio.Event()
 
     def reset(self) -> None:
-        """End what a term as primary had under way: a later primary recovers it from the log."""
+        """Discard the state of this term as primary. The next primary recovers from the log."""
         self.sharding.sections.open_all()
         self.incoming = {}
         self.successors = {}
@@ -133,12 +126,12 @@ class Migrations:
 
     @property
     def donating(self) -> Coordinator[Any] | None:
-        """The migration away from here that was begun here, None without one."""
+        """The outgoing chunk migration that this primary started, or None."""
         for change in self.coordinators.running:
             if change.kind.name == "moveRange" and change.is_new:
                 return change
         return None
 
     def donates(self, ns: str) -> bool:
-        """Tell whether a part of a collection is on its way to another shard."""
+        """Return whether a chunk of the collection is migrating to another shard."""
         return self.donating is not None and self.donating.ns == ns

@@ -1,8 +1,9 @@
-"""Copies of other shards' records, known by the numbers that these have there.
+"""Copies of a donor's records, identified by their record ids on the donor.
 
-An `_id` would not do: measurements may share one, and a document that goes from one donor to
-another may be told of by the second before the first. For the same reason a copy may meet a unique
-key that an outdated one still has. It is set aside until all others are up to date.
+The `_id` cannot identify them: time series measurements may share one, and if a document moves
+between two donors, the second may report it before the first. For the same reason, a copy may
+collide with a unique key that an outdated copy still holds. Such a copy is deferred until all the
+others are up to date.
 """
 
 from __future__ import annotations
@@ -25,13 +26,13 @@ _UNIT_DOCUMENTS: Final = 256
 
 
 def insert_copies(unit: WriteUnit, collection: Collection, raws: list[bytes]) -> bool:
-    """Insert documents as a batch, under the next numbers; False when one needs a look."""
+    """Bulk-insert under consecutive record ids. Return False if per-document checks are needed."""
     found = None if collection.options else as_they_are(raws)
     return found is not None and unit.insert_all(collection, raws, *found)
 
 
 class Copies:
-    """What one donor has given to a collection here."""
+    """The records that a local collection has received from one donor."""
 
     def __init__(self, engine: Engine, collection: Collection) -> None:
         self._engine = engine
@@ -40,9 +41,9 @@ class Copies:
         self._aside: dict[int, bytes] = {}
 
     async def take(self, batch: Document, check: Callable[[], object]) -> None:
-        """Take `documents` with their `origins`; what else has `changed` is not for here now.
+        """Apply a batch: upsert `documents` by their `origins`, and delete the rest of `changed`.
 
-        Before each unit `check` is asked, which raises when they are not wanted any more.
+        `check` runs before each write unit and raises if the transfer has been abandoned.
         """
         news: dict[int, bytes | None] = dict.fromkeys(batch["changed"])
         news.update(zip(batch["origins"], bson_codec.split(bytes(batch["documents"])), strict=True))
@@ -90,7 +91,7 @@ class Copies:
             unit.delete(collection, old)
 
     def finish(self) -> None:
-        """Insert what was set aside; 11000 when two documents really have the same key."""
+        """Insert the deferred copies. Raises DuplicateKey (11000) for a real duplicate."""
         with self._engine.unit("migration") as unit:
             for raw in self._aside.values():
                 unit.insert(self._collection, raw)

@@ -1,7 +1,7 @@
-"""A database that moves to another primary shard, on the one that has it.
+"""The donor side of `movePrimary`, which moves a database to another primary shard.
 
-Its collections that are not sharded are copied while its section is closed. They are dropped here
-before that opens, if the move was committed.
+The unsharded collections are copied inside the database's critical section. If the move commits,
+the donor drops them before it leaves the critical section.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ from psdb_shardsvr.sharding import documents as names
 from psdb_store.records.collection import Collection
 
 Tell: TypeAlias = Callable[[Document], Awaitable[Document]]
-"""Runs a command on the shard that the database moves to."""
+"""Runs a command on the recipient shard."""
 _BATCH_DOCUMENTS: Final = 1000
 _BATCH_BYTES: Final = 4 * 1024 * 1024
 
 
 async def clone_database(migrations: Migrations, op: Operation, args: Document) -> None:
-    """Copy the collections that are not sharded; nothing of them is written meanwhile."""
+    """Copy the unsharded collections to the recipient while writes to them are blocked."""
     from psdb_shardsvr.migration.donor import session_parts
 
     identifier, db = args["id"], args["database"]
@@ -43,7 +43,7 @@ async def clone_database(migrations: Migrations, op: Operation, args: Document) 
         command: Document = {"_shardsvrArrive": 1, "id": identifier, "database": db}
         await tell({**command, "step": "begin", "sharded": sharded})
         cloned = [one for one in migrations.storage.engine.collections(db) if one.ns not in sharded]
-        for rows in await session_parts(migrations.storage):  # a write retried there was done here
+        for rows in await session_parts(migrations.storage):  # for retries of writes executed here
             await tell(
                 {"_shardsvrTakeCopies": 1, "id": identifier, "ns": f"{db}.", "sessions": rows}
             )
@@ -100,7 +100,7 @@ async def _clone(op: Operation, tell: Tell, identifier: Any, collection: Collect
 async def drop_what_has_left(
     migrations: Migrations, identifier: Any, database: Document | None
 ) -> None:
-    """Drop the collections that were copied, when the database has another primary shard now."""
+    """Drop the copied collections if the database now has another primary shard."""
     spec = migrations.sharding.records.find(names.COORDINATORS, identifier)
     if database is None or database["primary"] == migrations.identity.shard_name or spec is None:
         return

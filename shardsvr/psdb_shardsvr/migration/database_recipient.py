@@ -1,8 +1,8 @@
-"""A database that moves to here, its new primary shard.
+"""The recipient side of `movePrimary`, which makes this shard a database's primary shard.
 
-This shard takes copies of the move it was told of last only, and after the config server has said
-that this one is still open. It is told that all has come before the commit, so nothing that is late
-or repeated can touch a database that has arrived.
+The shard accepts data only for the most recently announced move, and only after the config server
+has confirmed that the move is undecided. The donor ends the transfer before the commit, so a late
+or duplicate message cannot modify a database that has already moved.
 """
 
 from __future__ import annotations
@@ -16,11 +16,9 @@ from psdb_shardsvr.migration.recipient import make_collection, note_session, put
 
 
 async def expect_database(migrations: Migrations, args: Document) -> None:
-    """Begin to take a database, with nothing left of what an earlier move brought.
+    """Prepare to receive a database, dropping anything left by an earlier move.
 
-    Raises:
-        MongoError: 117 when the move was given up, or a later one has begun.
-
+    Raises ConflictingOperationInProgress (117) if the move was aborted or superseded.
     """
     db, identifier = args["database"], args["id"]
     known = migrations.arrivals.latest.get(db)
@@ -50,7 +48,7 @@ async def expect_database(migrations: Migrations, args: Document) -> None:
 
 
 def _arrival(migrations: Migrations, db: str, identifier: Any, *, accepted: bool = True) -> Arrival:
-    """Return the move under way; 117 when it is another one, or none."""
+    """Return the current move. Raises ConflictingOperationInProgress (117) if the id differs."""
     arrival = migrations.arrivals.latest.get(db)
     if arrival is None or arrival.identifier != bytes(identifier):
         raise _unexpected(db)
@@ -66,14 +64,14 @@ def _unexpected(db: str) -> MongoError:
 
 
 def expect_no_more(migrations: Migrations, args: Document) -> None:
-    """Take no more copies of a move: all have come."""
+    """End the transfer, so that further data for this move is rejected."""
     arrival = migrations.arrivals.latest.get(args["database"])
     if arrival is not None and arrival.identifier == bytes(args["id"]):
         arrival.accepted = False
 
 
 async def forget_copies(migrations: Migrations, args: Document) -> None:
-    """Drop what a move has brought that was fenced, unless another one has begun."""
+    """Drop the collections of an aborted move, unless a later move has started."""
     db, identifier = args["database"], bytes(args["id"])
     async with migrations.arrivals.step:
         arrival = migrations.arrivals.latest.get(db)
@@ -89,7 +87,7 @@ async def forget_copies(migrations: Migrations, args: Document) -> None:
 
 
 async def make_copy(migrations: Migrations, args: Document) -> None:
-    """Make a collection of a database that moves here."""
+    """Create a collection of the incoming database."""
     ns = args["ns"]
     async with migrations.arrivals.step:
         arrival = _arrival(migrations, ns.partition(".")[0], args["id"])
@@ -106,7 +104,7 @@ async def make_copy(migrations: Migrations, args: Document) -> None:
 
 
 async def take(migrations: Migrations, args: Document) -> None:
-    """Take copies of a collection that moves here as a whole, and what sessions have done."""
+    """Apply a batch of documents or retryable-write records of the incoming database."""
     db, _, name = args["ns"].partition(".")
 
     def check() -> None:

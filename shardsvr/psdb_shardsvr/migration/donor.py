@@ -1,15 +1,16 @@
-"""The donor's side of a migration: it drives the other two.
+"""The donor side of a chunk migration, which drives the recipient and the config server.
 
-Phases of the coordinator document, each logged and committed before the next step:
+The coordinator has two phases, each committed to the log before it starts:
 
-- `cloning`: the recipient holds copies under a pending range deletion. A donor that recovers
-  fences: it is aborted.
-- `section`: writes and versioned reads of the collection wait; the commit may have been sent. A
-  donor that recovers keeps the section closed, fences, and takes the outcome.
+- `cloning`: the recipient stores copies under a pending range deletion. A donor that recovers in
+  this phase writes the fence, which aborts the migration.
+- `section`: the critical section blocks writes and versioned reads of the collection, and the
+  commit may have been sent. A donor that recovers re-enters the critical section, writes the fence
+  and applies the outcome.
 
-Invariants: the config server decides, once for each migration id: a commit and a fence exclude
-each other. The new ownership, the range deletion and the end of the coordinator are one entry.
-The recipient owns nothing before the commit; its pending range deletion covers all copies.
+Invariants: the config server decides each migration id once, as either a commit or a fence. The new
+ownership, the range deletion and the removal of the state document are one log entry. The recipient
+owns nothing before the commit, and its pending range deletion covers all copies.
 """
 
 from __future__ import annotations
@@ -50,24 +51,23 @@ _CATCH_UP_ENTRIES: Final = 200
 _CATCH_UP_ROUNDS: Final = 50
 _RETRY_SECONDS: Final = 0.5
 _WRITERS_SECONDS: Final = 5.0
-"""How long all other requests wait for multi-document writes that run when the section closes."""
+"""How long the critical section waits for running multi-document writes.
+"""
 
 
 _SessionRow: TypeAlias = tuple[SessionId, int, list[Run]]
-"""A session, its number, what its statements answered."""
+"""A session id, its transaction number and the results of its statements."""
 
 T = TypeVar("T")
 
 
 class Part:
-    """What is given away: a range of a collection, as this shard owns it.
+    """The shard key range that is being migrated.
 
     Attributes:
-        collection: The collection here.
-        own: What the shard owned of it when this was looked up.
-        low: The range's first key.
-        high: The key behind its last.
-
+        own: The shard's ownership of the collection when the range was looked up.
+        low: The inclusive lower bound.
+        high: The exclusive upper bound.
     """
 
     __slots__ = ("collection", "high", "low", "own")
@@ -78,15 +78,15 @@ class Part:
         self.low, self.high = (own.pattern.bound_key(bounds[side]) for side in ("min", "max"))
 
     def holds(self, document: Document) -> bool:
-        """Tell whether a document lies in the range."""
+        """Return whether a document lies in the range."""
         return self.low <= self.own.pattern.key(document) < self.high
 
 
 class MigrationSource(SectionHolder):
-    """One migration away from this shard.
+    """The coordinator of one outgoing chunk migration.
 
-    Its document is what the config server asked for: `_id` (the migration's id), `ns`, `range`,
-    `toShard`, `toHost` and more.
+    Its state document is the config server's request: `_id` (the migration id), `ns`, `range`,
+    `toShard`, `toHost` and options.
     """
 
     def __init__(
@@ -107,7 +107,7 @@ class MigrationSource(SectionHolder):
         self._unpin: Callable[[], None] | None = None
 
     async def run(self) -> None:
-        """Carry the migration out, or learn how it ended that another primary has begun."""
+        """Run the migration, or resolve one that an earlier primary started."""
         try:
             await super().run()
         finally:
@@ -115,7 +115,7 @@ class MigrationSource(SectionHolder):
                 self._unpin()
 
     def fail(self, error: Exception) -> None:
-        """Tell those who wait, and the log."""
+        """Log the error and report it to the waiting clients."""
         if not self.answer.done():
             self.context.sharding.log.warning(
                 23899, "Migration failed", namespace=self.ns, error=str(error)
@@ -125,13 +125,13 @@ class MigrationSource(SectionHolder):
     # -- phases ------------------------------------------------------------------------------------
 
     async def look_up(self) -> bool:
-        """See that the range is here, and not too large."""
+        """Check that this shard owns the range and that the range is small enough to move."""
         self._part = await self._look_up()
         await self._check_size(self._part)
         return True
 
     async def clone(self) -> None:
-        """Have the recipient take copies, until little is left; then close the section."""
+        """Copy the range and catch up on recent changes, then enter the critical section."""
         engine, part = self.context.storage.engine, self._part
         self._at = engine.commit_index
         self._unpin = engine.log_reader.pin(self._at)
@@ -145,17 +145,17 @@ class MigrationSource(SectionHolder):
                 self._check()
 
     async def hand_over(self) -> None:
-        """Send the rest, have the config server commit, take the outcome over.
+        """Send the last changes, commit on the config server and apply the new ownership.
 
-        Nothing of the collection is written meanwhile.
+        Writes to the collection are blocked throughout.
         """
-        with self._opened_on_error():  # nobody else commits it
+        with self._opened_on_error():  # safe: only this coordinator can send the commit
             await self._send_changes(self._part, self.context.storage.engine.log_end)
             await self._commit()
         await self._take_over()
 
     async def learn_outcome(self) -> None:
-        """Fence the migration: it is given up, unless it turns out to be committed."""
+        """Write the fence, which aborts the migration unless it has already committed."""
         committed = (
             await outcomes.fence(self.context, self.id) == "committed"
             if self.is_new
@@ -170,7 +170,7 @@ class MigrationSource(SectionHolder):
         )
 
     async def _take_over(self) -> None:
-        """Learn what is owned now that the migration is committed; open the section."""
+        """Apply the committed ownership, leave the critical section and notify the recipient."""
         await finish(self.context, self.document)
         self.open_section()
         await tell_recipient(self.context, self.document, committed=True)
@@ -183,10 +183,10 @@ class MigrationSource(SectionHolder):
             self.open_section()
             raise
 
-    # -- what is given away ------------------------------------------------------------------------
+    # -- range checks ------------------------------------------------------------------------------
 
     async def _look_up(self) -> Part:
-        """Find what is to be given away; this shard may not have heard yet that it owns it."""
+        """Look up the range, refreshing the metadata if this shard does not yet know it owns it."""
         try:
             return self._check()
         except MongoError:
@@ -208,7 +208,7 @@ class MigrationSource(SectionHolder):
         return part
 
     async def _check_size(self, part: Part) -> None:
-        """Refuse a chunk that is too large to be moved."""
+        """Raise ChunkTooBig (153) if the range exceeds the size limit."""
         limit = self.document.get("bytesMax")
         if limit is None or self.document.get("forceJumbo"):
             return
@@ -229,7 +229,7 @@ class MigrationSource(SectionHolder):
         try:
             return await self.context.peers.hand_over(self.document["toHost"], command)
         except MongoError as error:
-            # Its code would be taken for this shard's own.
+            # A retryable code from the recipient would be mistaken for a failure of this shard.
             lost = error.code in RETRYABLE_CODES or error.code == NOT_UNDER_WAY
             raise MongoError(
                 Code.OPERATION_FAILED if lost else error.code,
@@ -260,14 +260,14 @@ class MigrationSource(SectionHolder):
     async def _send(
         self, records: list[Record], removed: list[Any], sessions: list[_SessionRow]
     ) -> None:
-        """Send changes, in several messages where one would be too large.
+        """Send changes, split into messages of bounded size.
 
-        The recipient serves nothing of it before it has all, so the order does not matter.
+        The order does not matter, because the recipient serves none of them before the commit.
         """
         rids = (record.rid for record in records)
         for raws in _by_size([record.raw for record in records], len):
             fields: Document = {"documents": Binary(b"".join(raws))}
-            if self._part.collection.is_timeseries:  # measurements are known by their numbers
+            if self._part.collection.is_timeseries:  # measurements are identified by record id
                 fields["origins"] = list(islice(rids, len(raws)))
             await self._send_one(**fields)
         removals = [{"_id": one} for one in removed]
@@ -301,7 +301,7 @@ class MigrationSource(SectionHolder):
         self.op.check()
 
     async def _catch_up(self, part: Part) -> None:
-        """Send what has changed since, until little is left."""
+        """Send the changes made during cloning until the remaining backlog is small."""
         for _ in range(_CATCH_UP_ROUNDS):
             end = self.context.storage.engine.log_end
             sent = end - self._at
@@ -310,7 +310,7 @@ class MigrationSource(SectionHolder):
                 return
 
     async def _send_changes(self, part: Part, end: int) -> None:
-        """Send the changes of the log's entries up to `end`."""
+        """Send the changes in the log entries up to index `end`."""
         engine = self.context.storage.engine
         await engine.committed(end)
         while self._at < end:
@@ -327,14 +327,14 @@ class MigrationSource(SectionHolder):
     def _changes(
         self, part: Part, entries: list[LogEntry]
     ) -> tuple[list[Record], list[Any], list[_SessionRow]]:
-        """Collect the documents that entries changed, as they are now."""
+        """Return the current versions, removals and session records for some log entries."""
         touched: dict[bytes, Any] = {}
         sessions: list[_SessionRow] = []
         collection = part.collection
         uuid = bytes(collection.uuid)
         for entry in entries:
             if entry.kind == "prepare":
-                continue  # nothing has changed yet
+                continue  # its effects appear again in the commit entry
             lsid, number = entry.lsid, entry.txn_number
             if lsid is not None and number is not None:
                 sessions.append((lsid, number, entry.runs))
@@ -354,10 +354,10 @@ class MigrationSource(SectionHolder):
                 removed.append(identifier)
         return copies, removed, sessions
 
-    # -- the end -----------------------------------------------------------------------------------
+    # -- commit ------------------------------------------------------------------------------------
 
     async def _commit(self) -> None:
-        """Ask for the commit; an answer that does not come is found out by the fence."""
+        """Commit on the config server. If the reply is lost, the fence reveals the outcome."""
         try:
             await self.context.peers.config.command(
                 "admin",
@@ -379,10 +379,10 @@ class MigrationSource(SectionHolder):
 
 
 async def session_rows(storage: Storage) -> list[_SessionRow]:
-    """Return what all sessions have done, once that is committed.
+    """Return the retryable-write records of all sessions, after they are committed.
 
-    A recipient keeps it even where the move fails, and answers retries by it: a write that was
-    undone here would be acknowledged there.
+    The recipient keeps them even if the migration fails, and answers retries from them. Without the
+    wait, it could acknowledge a write that was rolled back here.
     """
     rows = [
         (lsid, record.txn_number, record.runs)
@@ -393,7 +393,7 @@ async def session_rows(storage: Storage) -> list[_SessionRow]:
 
 
 async def session_parts(storage: Storage) -> Iterator[list[Document]]:
-    """Give what all sessions have done, as a recipient notes it, in messages of bounded size."""
+    """Return the retryable-write records of all sessions in batches of bounded size."""
     parts = _by_size(await session_rows(storage), _session_bytes)
     return ([_session_document(*row) for row in rows] for rows in parts)
 
@@ -414,7 +414,7 @@ def _session_document(lsid: SessionId, number: int, runs: list[Run]) -> Document
 
 
 def _by_size(items: list[T], size_of: Callable[[T], int]) -> Iterator[list[T]]:
-    """Yield the items in lists of not much more than a batch's bytes."""
+    """Split items into batches of about `_BATCH_BYTES`."""
     sums, start = list(accumulate(map(size_of, items), initial=0)), 0
     while start < len(items):
         end = max(start + 1, bisect_right(sums, sums[start] + _BATCH_BYTES) - 1)
@@ -423,10 +423,10 @@ def _by_size(items: list[T], size_of: Callable[[T], int]) -> Iterator[list[T]]:
 
 
 async def is_committed(migrations: Migrations, spec: Document) -> bool:
-    """Tell, for ever, how a migration ended whose donor was lost.
+    """Return the final outcome of a migration that an earlier primary started.
 
-    An outcome may have been forgotten since. What is owned does not change any more once the
-    fence is there, so it tells as well: a range that is not given away is owned.
+    The config server may have pruned the outcome record. Ownership cannot change after the fence,
+    so it serves as a second source: the migration committed if the range is no longer owned.
     """
     if await outcomes.fence(migrations, spec["_id"]) == "committed":
         return True
@@ -444,7 +444,7 @@ async def is_committed(migrations: Migrations, spec: Document) -> bool:
 
 
 async def finish(migrations: Migrations, spec: Document) -> None:
-    """Take over the outcome of a migration that is committed, in one entry."""
+    """Apply a committed migration in one log entry: new ownership and a range deletion."""
     ns = spec["ns"]
     while True:
         try:
@@ -474,7 +474,7 @@ async def finish(migrations: Migrations, spec: Document) -> None:
 
 
 async def tell_recipient(migrations: Migrations, spec: Document, *, committed: bool) -> None:
-    """Tell the outcome; a recipient that does not hear it finds it out by itself."""
+    """Send the outcome to the recipient. If the message is lost, the recipient resolves it."""
     try:
         await migrations.peers.hand_over(
             spec["toHost"],

@@ -1,4 +1,4 @@
-"""How changes over several servers end: the config servers decide it, once for each id."""
+"""Fencing of migrations. The config servers decide the outcome of each id exactly once."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _RETRY_SECONDS: Final = 0.5
 
 
 async def fence(migrations: Migrations, identifier: Binary) -> str:
-    """Return a change's outcome, `committed` or `aborted`; not committed yet, it never will be."""
+    """Abort an operation unless it has committed, and return `committed` or `aborted`."""
     while True:
         try:
             reply = await migrations.peers.config.command(

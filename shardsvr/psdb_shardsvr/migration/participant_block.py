@@ -1,8 +1,8 @@
-"""Sections closed for changes of the catalog, such as shardCollection and movePrimary.
+"""Critical sections that a shard holds for DDL such as `shardCollection` and `movePrimary`.
 
-The config server closes them, commits the change, and opens them. A member that is not told the
-end (the config server was lost meanwhile) fences the change, as a donor does, and goes on with
-the outcome; its document among the coordinators keeps the section closed over a crash.
+The config server makes the shard enter the critical section, commits the catalog change and then
+releases the shard. If the release never arrives, the shard writes the fence, as a migration donor
+does, and applies the outcome. A coordinator document keeps the critical section across a crash.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ _BUSY_SECONDS: Final = 10.0
 _NEWS_ATTEMPTS: Final = 20
 _NEWS_PAUSE_SECONDS: Final = 0.25
 _SILENT_SECONDS: Final = 20.0
-"""After so long without a step of the change its section is opened by the shard itself."""
+"""After this long without activity, the shard fences the operation and releases itself."""
 
 
 async def close(migrations: Migrations, identifier: Any, ns: str) -> None:
-    """Close a section; a multi-document write that runs ends first."""
+    """Enter the critical section, after running multi-document writes have finished."""
     running = [one for one in migrations.coordinators.running if one.document["_id"] == identifier]
     change = (
         running[0]
@@ -52,10 +52,10 @@ async def _close(change: SectionHolder) -> bool:
 
 
 async def _end_others(migrations: Migrations, ns: str) -> None:
-    """Fence a change that still keeps the section closed; wait a while for a migration.
+    """Fence any earlier DDL operation that holds the section, and wait briefly for a migration.
 
-    The config servers make one change at a time, so the other one is of a primary of theirs that
-    is gone.
+    The config servers run one DDL operation per namespace at a time, so an earlier one must belong
+    to a former config primary.
     """
     for spec in migrations.sharding.records.all(names.COORDINATORS):
         if spec["ns"] == ns and BLOCK.has(spec):
@@ -69,7 +69,7 @@ async def _end_others(migrations: Migrations, ns: str) -> None:
 
 
 async def _hold(change: SectionHolder) -> None:
-    """Wait until the section is opened; when nobody does it, learn how the change has ended."""
+    """Wait for the release. If it does not arrive in time, resolve the outcome by fencing."""
     section = change.section
     assert section is not None
     change.tell({})
@@ -89,10 +89,10 @@ async def _learn_end(change: SectionHolder) -> None:
 
 
 async def _news_of(sharding: ShardingState, ns: str) -> Document:
-    """Ask the config servers for as long as they change their primary.
+    """Fetch the metadata, retrying while the config servers fail over.
 
-    Who tells of a change's end may have just become it, and tells it once: connections to the one
-    before are broken then.
+    The release is sent only once, possibly by a newly elected primary while this shard's
+    connections still lead to the old one.
     """
     left = _NEWS_ATTEMPTS
     while True:
@@ -106,7 +106,7 @@ async def _news_of(sharding: ShardingState, ns: str) -> Document:
 
 
 async def open_again(migrations: Migrations, identifier: Any, ns: str) -> None:
-    """Take over what the config server says now, and open the section."""
+    """Apply the config server's current metadata and leave the critical section."""
     section = migrations.sharding.sections.closed.get(ns)
     if migrations.sharding.records.find(names.COORDINATORS, identifier) is None:
         return
@@ -118,7 +118,7 @@ async def open_again(migrations: Migrations, identifier: Any, ns: str) -> None:
             await replacement.carry_out(migrations, identifier, reply["replacement"])
     await migrations.sharding.records.ready()
     if migrations.sharding.records.find(names.COORDINATORS, identifier) is None:
-        return  # somebody else was first
+        return  # a concurrent call has already done it
     engine = migrations.storage.engine
     with engine.unit() as unit:
         if "." in ns:

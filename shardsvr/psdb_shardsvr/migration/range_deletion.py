@@ -1,7 +1,7 @@
-"""Deleting the ranges that a shard does not own any more, or never came to own.
+"""The range deleter, which removes orphaned documents after a committed or aborted migration.
 
-A range is deleted when no cursor or statement shows documents of it any more. Its document goes
-after its last document is gone.
+A range is deleted once no cursor or operation can still return its documents. The task document in
+`config.rangeDeletions` is removed after the last of them.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ _NO_READERS: Final = frozenset(
         "unshardCollection",
     }
 )
-"""Commands that no range deletion waits for: they wait for one, or for a change of the topology."""
+"""Commands that deletion does not wait for, as they may wait for it or for a topology change."""
 _DELETE_DOCUMENTS: Final = 128
 _IDLE_SECONDS: Final = 1.0
 _WAITING_SECONDS: Final = 0.1
@@ -49,7 +49,7 @@ _GIVEN_UP_SECONDS: Final = 15.0
 
 
 class Readers:
-    """Who may still show documents of ranges that were given away."""
+    """Tracks the operations and cursors that may still read a migrated range."""
 
     def __init__(self, operations: Operations, cursors: Cursors) -> None:
         self._operations = operations
@@ -57,11 +57,10 @@ class Readers:
         self._noted: dict[bytes, tuple[list[int] | None, list[int]]] = {}
 
     def are_left(self, task: Document) -> bool:
-        """Tell whether somebody who began before a range was given away may still show it.
+        """Return whether a reader that started before the migration may still read the range.
 
-        The first look notes the operations that run. When these have ended, the collection's
-        cursors are noted, and deletion waits for their end too. Whoever began later sees what
-        is owned now.
+        The first call records the running operations. Once they end, the collection's open cursors
+        are recorded and awaited too. Later readers use the new ownership.
         """
         identifier = bytes(task["_id"])
         noted = self._noted.get(identifier)
@@ -100,7 +99,7 @@ class RangeDeleter:
         self._readers = Readers(operations, migrations.cursors)
 
     async def run(self) -> None:
-        """Delete the ranges that are not owned, one after the other, for ever."""
+        """Process the range deletion tasks one at a time, until canceled."""
         first_seen: dict[bytes, float] = {}
         while True:
             waiting = False
@@ -128,14 +127,14 @@ class RangeDeleter:
                 pass
 
     def _give_up_silent(self) -> None:
-        """Expect nothing more of a donor that has sent nothing for long."""
+        """Abandon incoming migrations whose donor has been silent for too long."""
         now = self._migrations.world.clock.monotonic()
         for identifier, known in list(self._migrations.incoming.items()):
             if now - known.seen > _GIVEN_UP_SECONDS:
                 self._migrations.incoming.pop(identifier)
 
     async def _look_at_pending(self, task: Document, first_seen: dict[bytes, float]) -> None:
-        """Find out the outcome of a migration to here that has been silent for a while."""
+        """Resolve the outcome of an incoming migration that has been inactive for a while."""
         identifier = bytes(task["_id"])
         now = self._migrations.world.clock.monotonic()
         since = first_seen.setdefault(identifier, now)
@@ -145,7 +144,7 @@ class RangeDeleter:
             await recipient.resolve(self._migrations, task)
 
     async def delete_range(self, task: Document) -> bool:
-        """Delete a range; False when somebody still reads it."""
+        """Delete a range. Return False if it still has readers."""
         pattern = KeyPattern(task["keyPattern"])
         low, high = (pattern.bound_key(task["range"][side]) for side in ("min", "max"))
         collection = self._migrations.storage.engine.catalog.by_uuid.get(
@@ -167,7 +166,7 @@ class RangeDeleter:
         return True
 
     async def _announce(self, task: Document) -> None:
-        """Note that a range begins to be deleted, for readers on the other members."""
+        """Log that the deletion is starting, so that readers on secondaries can detect it."""
         known = self._migrations.sharding.records.find(names.DELETED, task["nss"]) or {
             "_id": task["nss"],
             "ranges": [],
@@ -183,7 +182,7 @@ class RangeDeleter:
         )
 
     async def _delete(self, collection: Collection, found: list[Any]) -> None:
-        """Delete records that are still there and not owned."""
+        """Delete those of the records that still exist and are still orphans."""
         engine = self._migrations.storage.engine
         for at in range(0, len(found), _DELETE_DOCUMENTS):
             while collection.busy is not None:

@@ -1,7 +1,7 @@
-"""The recipient's side of a migration: it takes copies and owns nothing until the commit.
+"""The recipient side of a chunk migration, which stores copies but owns none until the commit.
 
-Before the first copy a pending range deletion is logged. It goes when the shard learns that it
-owns the range (`ShardingState.refresh`), and becomes a deletion when the migration was aborted.
+A pending range deletion is logged before the first copy. It is removed when the shard learns that
+it owns the range (`ShardingState.refresh`), and activated if the migration aborts.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from psdb_store.records.collection import Collection
 from psdb_store.transactions.write_intents import IntentConflictError
 
 NOT_UNDER_WAY: Final = Code.COMMAND_FAILED
-"""A recipient's answer about a migration that another primary of it had begun to take."""
+"""The error code for an unknown migration, such as one that an earlier primary was receiving."""
 _UNIT_DOCUMENTS: Final = 256
 _DELETION_SECONDS: Final = 60.0
 _LOOK_SECONDS: Final = 0.05
@@ -37,12 +37,12 @@ _CLAIMED_SECONDS_MAX: Final = 5.0
 
 
 async def start(migrations: Migrations, args: Document) -> None:
-    """Get ready for a migration: the collection, its indexes, the pending range deletion."""
+    """Prepare for a migration: create the collection, its indexes and a pending range deletion."""
     ns, identifier = args["ns"], args["id"]
     await settle_incoming(migrations, besides=bytes(identifier))
     for busy, known in list(migrations.incoming.items()):
         if busy != bytes(identifier) and known.donor == args["fromShard"]:
-            # A shard donates once at a time: it has given the other one up, or stepped down.
+            # A shard donates one range at a time, so it has aborted the other one or stepped down.
             migrations.incoming.pop(busy)
             task = migrations.sharding.records.find(names.DELETIONS, Binary(busy, 4))
             if task is not None:
@@ -101,7 +101,7 @@ async def _prepare(migrations: Migrations, args: Document) -> None:
 async def _wait_for_deletions(
     migrations: Migrations, ns: str, pattern: KeyPattern, low: bytes, high: bytes, own: bytes
 ) -> None:
-    """Wait until no deletion is left that overlaps the range: it would take the copies away."""
+    """Wait for overlapping range deletions to finish, since they would delete the copies."""
     key = pattern.bound_key
     for _ in range(int(_DELETION_SECONDS / _LOOK_SECONDS)):
         if not any(
@@ -126,7 +126,7 @@ async def make_collection(
     options: Document,
     indexes: list[Document],
 ) -> Collection:
-    """Make a part of a sharded collection here, with uuid, options and indexes of the others."""
+    """Create the local part of a collection with the UUID, options and indexes of the donor's."""
     db, _, name = ns.partition(".")
     collection: Collection | None = storage.engine.collection(db, name)
     if collection is not None and bytes(collection.uuid) != bytes(uuid):
@@ -146,7 +146,7 @@ async def make_collection(
 
 
 async def take(migrations: Migrations, args: Document) -> None:
-    """Take a batch: documents as they are now, `_id`s of those that are gone, sessions."""
+    """Apply a batch of current documents, removed `_id`s and retryable-write records."""
     found = migrations.incoming.get(bytes(args["id"]))
     if found is None:
         raise _not_under_way()
@@ -185,9 +185,9 @@ async def put_copies(
     blob: bytes,
     check: Callable[[], None],
 ) -> None:
-    """Insert or replace documents, given one after the other, by their `_id`.
+    """Upsert concatenated BSON documents by `_id`.
 
-    Before each unit `check` is asked, which raises when they are not wanted any more.
+    `check` runs before each write unit and raises if the transfer has been abandoned.
     """
     raws = list(bson_codec.split(blob))
     for at in range(0, len(raws), _UNIT_DOCUMENTS):
@@ -202,9 +202,9 @@ async def put_copies(
 
 
 async def _end_of(claimed: IntentConflictError) -> None:
-    """Wait for a transaction that is giving this shard a document with the same `_id`.
+    """Wait for a transaction that holds a write intent on the same `_id`.
 
-    Not for long: the donor may keep its writers waiting meanwhile.
+    The wait is short because the donor may be blocking writes in its critical section.
     """
     try:
         async with asyncio.timeout(_CLAIMED_SECONDS_MAX):
@@ -216,7 +216,7 @@ async def _end_of(claimed: IntentConflictError) -> None:
 def _put_all(
     sharding: ShardingState, storage: Storage, collection: Collection, raws: list[bytes]
 ) -> IntentConflictError | None:
-    """Put documents in one unit; return what stands in the way of the others, if something does."""
+    """Upsert documents in one write unit, stopping at and returning the first intent conflict."""
     own = sharding.ownership(collection.ns)
     unit = storage.engine.unit("migration")
     try:
@@ -245,7 +245,7 @@ def _put_all(
 def _remove_all(
     sharding: ShardingState, storage: Storage, collection: Collection, identifiers: list[Any]
 ) -> None:
-    """Delete copies. What the shard owns itself, under the same `_id`, is left alone."""
+    """Delete copies by `_id`, sparing any owned document that has the same `_id`."""
     own = sharding.ownership(collection.ns)
     with storage.engine.unit("migration") as unit:
         for identifier in identifiers:
@@ -256,7 +256,7 @@ def _remove_all(
 
 
 def note_session(storage: Storage, row: Document) -> None:
-    """Take over what a session has done at the donor, as an entry without effect."""
+    """Record the donor's retryable-write results for a session, in an entry without effects."""
     engine = storage.engine
     lsid, number = SessionId.read(row["lsid"]), int(row["txnNumber"])
     known = engine.sessions.get(lsid)
@@ -279,7 +279,7 @@ def note_session(storage: Storage, row: Document) -> None:
 
 
 async def end(migrations: Migrations, args: Document) -> None:
-    """Learn the outcome."""
+    """Apply the outcome that the donor reports."""
     migrations.incoming.pop(bytes(args["id"]), None)
     if args["committed"]:
         await migrations.sharding.refresh(args["ns"])
@@ -288,7 +288,7 @@ async def end(migrations: Migrations, args: Document) -> None:
 
 
 async def make_deletion(migrations: Migrations, identifier: Any) -> None:
-    """Turn a pending range deletion into one that is to be done."""
+    """Activate a pending range deletion."""
     task = migrations.sharding.records.find(names.DELETIONS, identifier)
     if task is not None and task.get("pending"):
         await migrations.sharding.records.write(put=[(names.DELETIONS, _to_be_done(task))])
@@ -296,15 +296,15 @@ async def make_deletion(migrations: Migrations, identifier: Any) -> None:
 
 
 async def settle_incoming(migrations: Migrations, *, besides: bytes = b"") -> None:
-    """Find out whether the migrations to here that are taken to run have ended meanwhile.
+    """Ask the config server whether the migrations that appear to be incoming have ended.
 
-    Whoever is refused because of one asks; a donor that could not tell the end does not matter
-    then.
+    Callers do this before rejecting a conflicting operation, so that a donor that failed to report
+    its outcome does not block them.
     """
     for identifier, known in list(migrations.incoming.items()):
         if identifier == besides:
             continue
-        with contextlib.suppress(MongoError):  # nobody can say: it counts as running
+        with contextlib.suppress(MongoError):  # if unknown, it counts as running
             reply = await migrations.peers.config.command(
                 "admin",
                 {
@@ -323,10 +323,10 @@ async def settle_incoming(migrations: Migrations, *, besides: bytes = b"") -> No
 
 
 async def resolve(migrations: Migrations, task: Document) -> None:
-    """Find out how a migration to here ended of which nobody has told the end.
+    """Resolve an incoming migration whose donor never reported the outcome.
 
-    The recipient writes the fence itself: what is not committed then never will be. So what is
-    owned from then on tells the end; an outcome may be so old that it was forgotten.
+    The recipient writes the fence itself, after which the migration can no longer commit. It then
+    derives the outcome from the ownership, because an old outcome record may have been pruned.
     """
     if bytes(task["_id"]) in migrations.incoming:
         return
@@ -337,7 +337,7 @@ async def resolve(migrations: Migrations, task: Document) -> None:
         task["nss"] in migrations.sharding.sections.closed
         or bytes(task["_id"]) in migrations.incoming
     ):
-        return  # what is owned changes just now: it is looked at once more
+        return  # ownership is changing; the range deleter tries again later
     engine = migrations.storage.engine
     with engine.unit() as unit:
         migrations.sharding.note_ownership(unit, task["nss"], reply.get("ownership"))

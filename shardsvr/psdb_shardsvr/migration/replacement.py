@@ -1,8 +1,8 @@
-"""A collection takes another one's name: the end of a resharding, and of a renaming.
+"""Replacement of one collection by another, the last step of resharding and of a sharded rename.
 
-The config servers tell of a committed replacement until all shards have carried it out, and a shard
-does so before it opens a section. What is owned is logged first, then the name changes. Between the
-two a secondary refuses old versions and new ones (`Versions.mismatch`).
+The config servers report a committed replacement until every shard has applied it, and a shard
+applies it before leaving the critical section. The ownership is logged first, then the rename. In
+between, a secondary rejects both old and new shard versions (`ShardVersionCheck.mismatch`).
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ if TYPE_CHECKING:
 
 
 async def carry_out(migrations: Migrations, block: Any, replacement: Document) -> None:
-    """Give the collection `from` with this `uuid` the name `to`; what has that name goes."""
+    """Rename the collection with this `uuid` from `from` to `to`, dropping the target."""
     source, target = replacement["from"], replacement["to"]
     news = await migrations.sharding.news_of(target)
     await migrations.sharding.records.ready()
     if migrations.sharding.records.find(names.COORDINATORS, block) is None:
-        return  # the section is open again: this news may be old
+        return  # the critical section has ended, so the fetched metadata may be stale
     is_primary = (news["database"] or {}).get("primary") == migrations.identity.shard_name
     engine, uuid = migrations.storage.engine, bytes(replacement["uuid"])
     migrations.successors.pop(uuid, None)
@@ -41,7 +41,7 @@ async def carry_out(migrations: Migrations, block: Any, replacement: Document) -
     if new is old:
         return
     if new is not None:
-        # Of all parts' renamings change streams show one, and none of a resharding.
+        # Change streams show a rename once, on the primary shard, and hide a resharding's rename.
         by = "" if is_primary and replacement.get("shown") else "migration"
         await migrations.catalog.change(
             engine.rename_collection(new, db, name, drop_target=True, by=by)
@@ -56,7 +56,7 @@ async def carry_out(migrations: Migrations, block: Any, replacement: Document) -
 def _note(
     sharding: ShardingState, unit: WriteUnit, replacement: Document, ownership: Document | None
 ) -> None:
-    """Have ownership and range deletions follow the collection to its new name."""
+    """Move the ownership and the range deletions to the collection's new name."""
     source, target = replacement["from"], replacement["to"]
     for task in [*sharding.tasks(source), *sharding.tasks(target)]:
         if task["collectionUuid"] == replacement["uuid"]:

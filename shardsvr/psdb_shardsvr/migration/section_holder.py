@@ -10,14 +10,13 @@ from psdb_shardsvr.sharding.critical_sections import Section
 
 
 class SectionHolder(Coordinator[Migrations]):
-    """A change that keeps a section closed here, in the last of its phases.
+    """A coordinator that holds a critical section during its last phase.
 
-    One that is taken up closes it at once: a request never meets an open section that was closed
-    when the primary before stopped.
+    A resumed coordinator re-enters the section in its constructor, so that no request slips in
+    after a failover.
 
     Attributes:
-        section: The section, None before it is closed.
-
+        section: The critical section, or None before it is entered.
     """
 
     def __init__(
@@ -35,28 +34,28 @@ class SectionHolder(Coordinator[Migrations]):
             self.close_section()
 
     def close_section(self) -> Section:
-        """Close the section of what is changed; 117 when another change has closed it."""
+        """Enter the critical section. Raises ConflictingOperationInProgress (117) if it is held."""
         if self.is_new and self.ns in self.context.sharding.sections.closed:
             raise MongoError(
                 Code.CONFLICTING_OPERATION_IN_PROGRESS, f"{self.ns} is being changed already"
             )
         self.section = self.context.sharding.sections.close(self.ns)
-        # What they have staged would be lost: it is in no log that is caught up with.
+        # Abort open transactions: their staged writes are not in the log that catch-up reads.
         self.context.storage.engine.transactions.end_named(self.ns)
         return self.section
 
     async def writers_end(self, seconds: float) -> None:
-        """Wait until nothing that has begun before writes there any more."""
+        """Wait for the writes that started before the critical section to finish."""
         prepared = self.context.storage.engine.state.prepared
         await self.context.sharding.sections.writers_end(self.ns, seconds, prepared)
 
     def open_section(self) -> None:
-        """Open it, if it is closed."""
+        """Leave the critical section, if it was entered."""
         if self.section is not None:
             self.context.sharding.sections.open(self.ns, self.section)
 
     async def run(self) -> None:
-        """Carry the change out; the section does not outlast it."""
+        """Run the operation, and leave the critical section however it ends."""
         try:
             await super().run()
         finally:

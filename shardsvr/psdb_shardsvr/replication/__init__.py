@@ -1,1 +1,1 @@
-"""Replica sets: the member's side of Raft, and what clients see of it."""
+"""Replica sets: the Raft integration, membership, heartbeats, write concern and the oplog."""

@@ -1,9 +1,9 @@
-"""The replica set's configuration: what `replSetInitiate` and `replSetReconfig` take.
+"""Parsing and validation of the replica set configuration.
 
-A configuration is a document, checked here and kept in the log by entries of kind `config`. Beside
-what clients see it holds each member's id (`memberIds`: `_id` to the id of the dbpath): a folder
-that was emptied is another member, whatever its address. Field names, bounds and messages are those
-of MongoDB's manual ("Replica Set Configuration").
+The configuration is stored in log entries of kind `config`. The stored form has one field that
+clients do not see, `memberIds`, which maps each `_id` to the id of that member's data directory. A
+server whose directory was emptied is thus a new member, even at the same address. Field names,
+limits and messages follow MongoDB's manual ("Replica Set Configuration").
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ MEMBERS_MAX: Final = 50
 VOTERS_MAX: Final = 7
 PRIORITY_MAX: Final = 1000
 MEMBER_IDS: Final = "memberIds"
-"""Field of the stored document that clients do not see."""
+"""The field of the stored configuration that is hidden from clients."""
 
 _CONFIG_FIELDS: Final = FieldSet(
     "ReplSetConfig",
@@ -81,15 +81,14 @@ _SETTINGS_DEFAULTS: Final[Document] = {
 
 
 class MemberConfig(Struct, frozen=True):
-    """One member's row.
+    """One element of the configuration's `members` array.
 
     Attributes:
-        id: Its number in the configuration.
+        id: The `_id` field.
         host: `name:port`.
-        member_id: The id of its dbpath, "" while it is not known.
-        newly_added: It has no vote yet because it has not caught up.
-        votes: 0 or 1 as the client set it, whether newly added or not.
-
+        member_id: The id of the member's data directory, or "" while unknown.
+        newly_added: The member does not vote until it has caught up.
+        votes: The configured number of votes, 0 or 1, regardless of `newly_added`.
     """
 
     id: int
@@ -103,11 +102,11 @@ class MemberConfig(Struct, frozen=True):
 
     @property
     def is_voter(self) -> bool:
-        """Whether its vote counts now."""
+        """Whether the member currently votes."""
         return self.votes == 1 and not self.newly_added and bool(self.member_id)
 
     def document(self, *, internal: bool) -> Document:
-        """Return the row in MongoDB's order."""
+        """Return the member's document, with the fields in MongoDB's order."""
         row: Document = {
             "_id": self.id,
             "host": self.host,
@@ -129,17 +128,15 @@ def _tidy(number: float) -> Any:
 
 
 class ReplSetConfig(Struct, frozen=True):
-    """A whole configuration, checked.
+    """A validated replica set configuration.
 
     Attributes:
-        name: The set's name.
-        version: Ascends with each change.
-        term: Term of the leader that logged it, -1 for a forced one.
-        set_id: Made once, by `replSetInitiate`.
-        members: In the client's order.
-        settings: Given ones and defaults.
-        configsvr: The set is a cluster's config servers.
-
+        version: Increases with each change.
+        term: The term of the leader that logged it, or -1 if it was forced.
+        set_id: Generated once, by `replSetInitiate`.
+        members: In the order given by the client.
+        settings: The given settings merged with the defaults.
+        configsvr: The set is a cluster's config server replica set.
     """
 
     name: str
@@ -150,13 +147,13 @@ class ReplSetConfig(Struct, frozen=True):
     settings: Document
     configsvr: bool = False
 
-    # -- reading ---------------------------------------------------------------------------------
+    # -- parsing ---------------------------------------------------------------------------------
 
     @classmethod
     def parse(cls, document: Document) -> ReplSetConfig:
-        """Check a document alone (not against the set's state).
+        """Validate a document on its own, without regard to the current configuration.
 
-        Raises MongoError 93 InvalidReplicaSetConfig.
+        Raises InvalidReplicaSetConfig (93).
         """
         try:
             return cls._parse(document)
@@ -197,7 +194,7 @@ class ReplSetConfig(Struct, frozen=True):
         return config
 
     def _check(self) -> None:
-        """Check what holds between the rows."""
+        """Check the constraints that span members."""
         count = len(self.members)
         if not 1 <= count <= MEMBERS_MAX:
             raise _bad(
@@ -258,10 +255,10 @@ class ReplSetConfig(Struct, frozen=True):
                         Code.NO_SUCH_KEY, f"Replica set configuration has no tag '{tag}'"
                     )
 
-    # -- writing ---------------------------------------------------------------------------------
+    # -- serialization ---------------------------------------------------------------------------
 
     def document(self, *, internal: bool = False) -> Document:
-        """Return the whole document, as clients see it or as the log keeps it."""
+        """Return the document that clients see or, if `internal`, the one stored in the log."""
         settings: Document = {
             name: dict(value) if type(value) is dict else value
             for name, value in self.settings.items()
@@ -287,27 +284,24 @@ class ReplSetConfig(Struct, frozen=True):
             }
         return document
 
-    # -- asking ----------------------------------------------------------------------------------
+    # -- lookups ---------------------------------------------------------------------------------
 
     @property
     def voters(self) -> list[MemberConfig]:
-        """Members whose vote counts."""
         return [member for member in self.members if member.is_voter]
 
     @property
     def majority(self) -> int:
-        """How many voters are a majority."""
+        """The number of voters that form a majority."""
         return len(self.voters) // 2 + 1
 
     def by_member_id(self, member_id: str) -> MemberConfig | None:
-        """Find a row by the id of a dbpath."""
         for member in self.members:
             if member.member_id == member_id:
                 return member
         return None
 
     def by_host(self, host: str) -> MemberConfig | None:
-        """Find a row by address."""
         for member in self.members:
             if member.host == host:
                 return member

@@ -1,9 +1,7 @@
-"""What members tell each other of themselves, every two seconds.
+"""Status heartbeats, which members exchange every two seconds by default.
 
-It serves `replSetGetStatus`, and tells which dbpath stands behind an address.
-
-Raft's own heartbeats keep leadership and carry the commit index; these carry what people want to
-read.
+They supply the data for `replSetGetStatus` and identify the data directory behind each address.
+They are separate from Raft's heartbeats, which maintain leadership and carry the commit index.
 """
 
 from __future__ import annotations
@@ -26,11 +24,10 @@ from psdb_store.log.segments import FORMAT
 
 
 class Heartbeats:
-    """Asks all other members of the configuration how they are.
+    """Polls the other members of the configuration for their status.
 
     Attributes:
-        views: By address.
-
+        views: The last known status of each member, by address.
     """
 
     def __init__(self, replica_set: ReplicaSetState, peers: Peers) -> None:
@@ -44,22 +41,20 @@ class Heartbeats:
         self._asking: dict[str, asyncio.Task[PeerView]] = {}
 
     def start(self) -> None:
-        """Begin to ask."""
         self._task = asyncio.get_running_loop().create_task(self._run())
 
     def stop(self) -> None:
-        """Ask no more."""
         if self._task is not None:
             self._task.cancel()
         for task in self._asking.values():
             task.cancel()
 
     def ask_now(self) -> None:
-        """Ask at once: something changed here."""
+        """Send heartbeats immediately, because the local state has changed."""
         self._ask_now.set()
 
     def view(self, host: str) -> PeerView:
-        """Return what is known of an address."""
+        """Return the last known status of an address."""
         return self.views.setdefault(host, PeerView())
 
     async def _run(self) -> None:
@@ -78,7 +73,7 @@ class Heartbeats:
             except TimeoutError:
                 pass
             else:
-                await asyncio.sleep(0.02)  # several reasons at once are one
+                await asyncio.sleep(0.02)  # coalesce triggers that arrive together
 
     def _ask(self, host: str) -> None:
         if host not in self._asking:
@@ -87,7 +82,7 @@ class Heartbeats:
             task.add_done_callback(lambda _: self._asking.pop(host, None))
 
     async def ask(self, host: str) -> PeerView:
-        """Ask one member; the view tells whether it answered."""
+        """Send one heartbeat and return the updated view, whose `healthy` shows the result."""
         view = self.view(host)
         config = self._set.config
         seconds = 10.0 if config is None else float(config.settings["heartbeatTimeoutSecs"])
@@ -117,7 +112,7 @@ class Heartbeats:
         return view
 
     def take(self, view: PeerView, said: Document) -> None:
-        """Take in what a member said of itself."""
+        """Update a view from the status that a member reported."""
         view.member_id = str(said.get("memberId", ""))
         view.life = str(said.get("life", ""))
         view.state = int(said.get("state", 6))
@@ -141,7 +136,7 @@ class Heartbeats:
         log_format.upgrade(self._set)
 
     def _note_unwilling(self) -> None:
-        """Tell the core which members do not stand for election."""
+        """Report to the core which members are frozen and will not stand for election."""
         config, driver = self._set.config, self._set.driver
         if config is None or driver is None:
             return
@@ -152,7 +147,7 @@ class Heartbeats:
         )
 
     def received(self, said: Document) -> None:
-        """Take in another member's question, which tells of it as an answer does."""
+        """Process an incoming heartbeat request, which carries the same status as a reply."""
         host = str(said.get("host", ""))
         config = self._set.config
         if config is not None and config.by_host(host) is not None:
@@ -162,7 +157,7 @@ class Heartbeats:
 
 
 def describe(replica_set: ReplicaSetState) -> Document:
-    """Return what a member says of itself."""
+    """Return this member's status for a heartbeat request or reply."""
     config = replica_set.config
     engine, state = replica_set.storage.engine, replica_set.storage.engine.state
     leader = replica_set.leader

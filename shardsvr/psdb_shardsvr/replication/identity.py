@@ -1,12 +1,12 @@
-"""Members that are copies of others.
+"""Detection of members whose data directory is a copy of another member's.
 
-A member's id stands in its folder, together with what it has promised. Whoever copies the folder,
-to begin a member with data or to bring one up to date, has two members with one id. The copy is
-another one: it keeps the data, and takes an id by which it has promised nothing. It learns first.
+A data directory contains the member id, term and vote. Copying it, to seed or resynchronize a
+member, produces two members with one id. The copy keeps the data but takes a new id, under which it
+has never voted, and joins as a learner.
 
-A copy finds that out at its start, when the original answers at the original's address. Else the
-primary tells it, which sees one id at two addresses. Up to then the others answer to the original's
-address, so that a copy is never elected and confirms nothing.
+A copy detects this at startup if the original responds at its configured address. Otherwise the
+primary, which sees one id at two addresses, notifies it. Until then, replies go to the original's
+address, so the copy can neither win an election nor acknowledge entries.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ if TYPE_CHECKING:
 
 _ASK_SECONDS: Final = 1.0
 TAKEN: Final = "idTaken"
-"""In a primary's heartbeat: the receiver's id, which is another member's."""
+"""The heartbeat field in which a primary reports that the receiver's id is already in use."""
 
 
 async def check(replica_set: ReplicaSet, config: ReplSetConfig) -> None:
-    """Before this member listens: take another id if somebody answers to this one's already."""
+    """At startup, before listening, take a new id if another server responds with this one."""
     engine = replica_set.storage.engine
     own = config.by_member_id(engine.member.id)
     if own is None:
@@ -39,9 +39,9 @@ async def check(replica_set: ReplicaSet, config: ReplSetConfig) -> None:
 
 
 async def heed(replica_set: ReplicaSet, question: Document) -> None:
-    """Take another id if a primary says that this one is another member's."""
+    """Take a new id if a primary's heartbeat reports that the current one is in use."""
     if TAKEN in question:
-        # On a slow disk the primary gives up asking; folder and core must still get the same id.
+        # The primary may time out on a slow disk, but the file and the core must get the same id.
         await asyncio.shield(replica_set.tasks.keep(_become_another(replica_set, question)))
 
 
@@ -70,9 +70,9 @@ async def _take_new_id(replica_set: ReplicaSet, host: str) -> None:
 
 
 async def original_of(replica_set: ReplicaSet, host: str) -> MemberConfig | None:
-    """As primary: return the member of which the one at an address, just heard from, is a copy.
+    """On the primary, return the member of which the server at `host` is a copy, if any.
 
-    One server may be reached by two addresses: that is no copy, but a mistake.
+    One process that is reachable at two addresses is a configuration error, not a copy.
     """
     view, config = replica_set.heartbeats.view(host), replica_set.config
     row = None if config is None else config.by_member_id(view.member_id)
@@ -85,7 +85,7 @@ async def original_of(replica_set: ReplicaSet, host: str) -> MemberConfig | None
 
 
 async def part(replica_set: ReplicaSet, host: str) -> None:
-    """As primary: have the member at an address take another id; its next answer has it."""
+    """On the primary, make the member at `host` take a new id, which its reply contains."""
     view = replica_set.heartbeats.view(host)
     reply = await _ask(replica_set, host, {**describe(replica_set), TAKEN: view.member_id})
     if reply:
@@ -93,7 +93,7 @@ async def part(replica_set: ReplicaSet, host: str) -> None:
 
 
 async def _ask(replica_set: ReplicaSet, host: str, said: Document | None = None) -> Document:
-    """Ask a member who it is; an empty answer means that nobody has given one."""
+    """Send a heartbeat to `host`. Return an empty document if there is no reply."""
     question = {"_replSetHeartbeat": 1, "set": replica_set.name, **(said or {})}
     try:
         return await replica_set.transport.peers.request(host, question, _ASK_SECONDS)

@@ -1,9 +1,9 @@
-"""Ways to the other members: one-way messages in order, and requests with answers.
+"""Connections between members: ordered one-way links, and pools for request-reply commands.
 
-A `Link` holds one connection for Raft's messages, which want no reply (`moreToCome`): what is
-sent while there is no connection is lost, as on any network, and Raft sends again what matters.
-A message too large for one frame goes as byte ranges. A connection that is lost is opened again
-at once; if that fails, the owner is told: most likely the other process is gone.
+A `Link` holds one connection for Raft messages, which expect no reply (`moreToCome`). Messages sent
+while it is down are dropped, and Raft retransmits as needed. A message too large for one frame is
+sent in fragments. A lost connection is reopened immediately. If that fails, the owner is notified,
+since the other process has most likely exited.
 """
 
 from __future__ import annotations
@@ -25,21 +25,24 @@ from psdb_world.ports import World
 
 _INT32: Final = struct.Struct("<i")
 FRAME_BYTES_MAX: Final = 8 * 1024 * 1024
-"""No message between members is larger; what is comes in parts."""
+"""The maximum size of a message between members. Larger messages are fragmented."""
 _PART_BYTES: Final = FRAME_BYTES_MAX - 64 * 1024
 _CONNECT_SECONDS: Final = 2.0
 _SILENT_SECONDS_MAX: Final = 3.0
-"""A link that stays longer waits for TCP, which sends again ever more rarely: after an outage there
-would be no primary for as long again."""
+"""A link is reopened after this long without acknowledgment.
+
+Otherwise TCP's exponential backoff would leave the set without a primary long after an outage
+ended.
+"""
 _RETRY_SECONDS: Final = (0.05, 0.1, 0.2, 0.5, 1.0)
 _EARLY_MESSAGES_MAX: Final = 32
-"""So many messages wait for a connection that is being opened for the first time."""
+"""The maximum number of messages queued during the first connection attempt."""
 _BACKLOG_BYTES_MAX: Final = 64 * 1024 * 1024
-"""With more than this unsent a peer takes nothing: messages to it are dropped."""
+"""Messages to a peer are dropped while its send buffer is larger than this."""
 
 
 def with_binary(document: Document, name: str, data: bytes) -> bytes:
-    """Encode a document with one more field: much data, which are copied once."""
+    """Encode a document with an additional large binary field, copying the data only once."""
     head = encode(document)
     mark = b"\x05%b\0%b\0" % (name.encode(), _INT32.pack(len(data)))
     size = len(head) + len(mark) + len(data)
@@ -47,17 +50,12 @@ def with_binary(document: Document, name: str, data: bytes) -> bytes:
 
 
 class Link:
-    """One-way messages to one address.
+    """An ordered, one-way message channel to one member.
+
+    `on_down` is called when the connection is lost and cannot be reopened immediately.
 
     Attributes:
         host: `name:port` of the other member.
-        is_up: Whether there is a connection now.
-
-    Args:
-        world: For the network.
-        host: Where to.
-        on_down: Called when the connection was lost and could not be opened again at once.
-
     """
 
     def __init__(self, world: World, host: str, on_down: Callable[[], None]) -> None:
@@ -73,16 +71,15 @@ class Link:
 
     @property
     def is_up(self) -> bool:
-        """Whether there is a connection now."""
         return self._connection is not None and not self._connection.closed
 
     def open(self) -> None:
-        """Begin to connect; also called again after each loss."""
+        """Start connecting in the background, unless an attempt is in progress."""
         if self._opening is None and not self._closed:
             self._opening = asyncio.get_running_loop().create_task(self._connect())
 
     def send(self, body: bytes) -> bool:
-        """Send a command's whole body; return whether it went out."""
+        """Send an encoded command. Return False if it was dropped."""
         connection = self._connection
         if connection is None or connection.closed:
             if self._failures or len(self._early) >= _EARLY_MESSAGES_MAX:
@@ -110,7 +107,7 @@ class Link:
         return True
 
     async def _connect(self) -> None:
-        """Connect, again and again until it works."""
+        """Connect, retrying with backoff until it succeeds."""
         while not self._closed:
             try:
                 async with asyncio.timeout(_CONNECT_SECONDS):
@@ -144,7 +141,7 @@ class Link:
             self.open()
 
     def close(self) -> None:
-        """Close for good."""
+        """Close the link permanently."""
         self._closed = True
         if self._opening is not None:
             self._opening.cancel()
@@ -153,7 +150,7 @@ class Link:
 
 
 class Parts:
-    """Puts bodies together that came in parts on one connection."""
+    """Reassembles the fragmented messages of one connection."""
 
     def __init__(self) -> None:
         self._number = 0
@@ -161,7 +158,7 @@ class Parts:
         self._size = 0
 
     def take(self, number: int, offset: int, total: int, data: bytes) -> bytes | None:
-        """Take in a part; return the whole body with its last one. Parts out of order are lost."""
+        """Add a fragment, and return the message once complete. A gap discards the message."""
         if offset == 0:
             self._number, self._pieces, self._size = number, [], 0
         if number != self._number or offset != self._size:
@@ -176,7 +173,7 @@ class Parts:
 
 
 class Peers:
-    """Links and request channels by address."""
+    """The links and connection pools to other members, by address."""
 
     def __init__(self, world: World, on_down: Callable[[str], None]) -> None:
         self._world = world
@@ -185,7 +182,7 @@ class Peers:
         self._pools: dict[str, ConnectionPool] = {}
 
     def keep(self, hosts: list[str]) -> None:
-        """Have links to these addresses and to no others."""
+        """Keep links open to exactly these addresses."""
         for host in hosts:
             if host not in self._links:
                 link = Link(self._world, host, lambda host=host: self._on_down(host))  # type: ignore[misc]
@@ -196,18 +193,18 @@ class Peers:
 
     @property
     def any_is_up(self) -> bool:
-        """Whether there is a connection to any of them."""
+        """Whether at least one link is connected."""
         return any(link.is_up for link in self._links.values())
 
     def send(self, host: str, body: bytes) -> bool:
-        """Send one message to a kept address; return whether it went out."""
+        """Send a one-way message over an existing link. Return False if it was dropped."""
         link = self._links.get(host)
         return link is not None and link.send(body)
 
     async def request(
         self, host: str, command: Document, seconds: float | None, *, db: str = "admin"
     ) -> Document:
-        """Run a command on another member; raises MongoError."""
+        """Run a command on another member. Raises MongoError if it fails."""
         pool = self._pools.get(host)
         if pool is None:
             name, port = split_address(host)
@@ -223,7 +220,6 @@ class Peers:
         return await pool.command(db, command, timeout_seconds=seconds)
 
     async def close(self) -> None:
-        """Close everything."""
         for link in self._links.values():
             link.close()
         for pool in self._pools.values():

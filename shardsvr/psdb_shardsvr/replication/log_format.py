@@ -1,9 +1,8 @@
-"""Which format the log's entries have: the newest that every member of the set reads.
+"""Negotiation of the log entry format: the newest one that every member can read.
 
-Each member tells the others the newest format that it reads; who tells nothing reads the first. The
-primary goes over to a newer one when all members of the configuration have told that they read it.
-The entries themselves say it from then on, so that a later primary never goes back, and no member
-joins that would not understand them.
+Each member advertises the newest format that it reads in its heartbeats. The primary upgrades once
+all members of the configuration support a newer one. From then on the entries themselves record the
+format, so a later primary never downgrades, and a member that cannot read it cannot join.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ if TYPE_CHECKING:
     from psdb_shardsvr.replication.peer_view import PeerView
 
 NOT_TOLD: Final = 1
-"""What a member reads that tells nothing: it is older than the second format."""
+"""The format assumed for a member that advertises none, because it predates format 2."""
 
 
 def read_by_all(replica_set: ReplicaSetState, config: ReplSetConfig) -> int:
@@ -37,7 +36,7 @@ def _read_by(replica_set: ReplicaSetState, row: MemberConfig) -> int:
 
 
 def upgrade(replica_set: ReplicaSetState) -> None:
-    """Have a primary write the newest format that all members read, if it does not yet."""
+    """On the primary, switch to the newest format that all members read."""
     engine, config = replica_set.storage.engine, replica_set.config
     if engine.writer.entry_format == FORMAT or config is None or not replica_set.is_primary:
         return
@@ -52,7 +51,7 @@ def upgrade(replica_set: ReplicaSetState) -> None:
 
 
 def check(replica_set: ReplicaSetState, host: str, view: PeerView) -> None:
-    """Refuse a new member that cannot read the log: 188 IncompatibleServerVersion."""
+    """Raise IncompatibleServerVersion (188) if a new member cannot read the log."""
     needed = _needed(replica_set)
     if view.entry_format < needed:
         raise MongoError(
@@ -68,7 +67,7 @@ def _needed(replica_set: ReplicaSetState) -> int:
 
 
 def can_join(replica_set: ReplicaSetState, host: str, view: PeerView) -> bool:
-    """Tell whether a new folder behind a known address may take part; the log says once if not."""
+    """Return whether a new member at a known address can read the log. Warn once if not."""
     try:
         check(replica_set, host, view)
     except MongoError as error:
@@ -81,10 +80,10 @@ def can_join(replica_set: ReplicaSetState, host: str, view: PeerView) -> bool:
 
 
 def understands(replica_set: ReplicaSetState, host: str, lines: list[bytes]) -> bool:
-    """Tell whether a member may be sent entries; one that was never heard of may.
+    """Return whether a member can read these entries, assuming so if it has not reported yet.
 
-    One that could read them may have been started again with an older version, on a folder that
-    has none of them yet: it would take them for what they are not.
+    A member may have been restarted with an older release before it stored any entry in the new
+    format. It would misinterpret such entries.
     """
     view = replica_set.peer_views.get(host)
     return view is None or not view.entry_format or entry_format(lines[-1]) <= view.entry_format

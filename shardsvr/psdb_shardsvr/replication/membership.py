@@ -1,7 +1,7 @@
-"""Founding a set and changing who belongs to it: `replSetInitiate`, `replSetReconfig`.
+"""Replica set membership: `replSetInitiate`, `replSetReconfig` and automatic reconfiguration.
 
-And what the primary does by itself: a member that is new, or whose dbpath was emptied, learns
-first and votes later.
+A new member, or one whose data directory was emptied, joins as a non-voting learner. The primary
+makes it a voter once it has caught up.
 """
 
 from __future__ import annotations
@@ -22,19 +22,19 @@ if TYPE_CHECKING:
     from psdb_shardsvr.replication.replica_set import ReplicaSet
 
 _OWN_CHANGE_SECONDS: Final = 5.0
-"""A user's change waits so long for one that the primary makes by itself."""
+"""How long `replSetReconfig` waits for an automatic reconfiguration to finish."""
 
 
 # -- replSetInitiate -------------------------------------------------------------------------------
 
 
 async def initiate(replica_set: ReplicaSet, document: Document | None) -> None:
-    """Found a set.
+    """Initiate a replica set.
 
     Raises:
-        MongoError: 23 when this member belongs to a set, 93 for a bad configuration, 74 when a
-            member does not answer or none is this one, 95 when another one has data.
-
+        MongoError: AlreadyInitialized (23), InvalidReplicaSetConfig (93), NodeNotFound (74) if a
+            member does not respond, or CannotInitializeNodeWithData (110) if another member has
+            data.
     """
     if replica_set.driver is not None or replica_set.change_in_progress:
         raise MongoError(Code.ALREADY_INITIALIZED, "already initialized")
@@ -92,7 +92,7 @@ def _check_role(replica_set: ReplicaSet, config: ReplSetConfig) -> None:
 
 
 async def _with_member_ids(replica_set: ReplicaSet, config: ReplSetConfig) -> ReplSetConfig:
-    """Ask every member for its id; check that they may found a set together."""
+    """Fetch every member's id, and check that the members can form a new set."""
     own_id = replica_set.storage.engine.member.id
     has_data = replica_set.storage.engine.log_end > 0
     rows: list[MemberConfig] = []
@@ -152,12 +152,12 @@ def _check_newcomer(
 
 
 async def reconfigure(replica_set: ReplicaSet, document: Document) -> None:
-    """Change the configuration.
+    """Replace the configuration.
 
     Raises:
-        MongoError: 10107 not primary, 93 or 103 for a configuration that may not be, 109 while
-            another change is under way, 74 for a member that does not answer.
-
+        MongoError: NotWritablePrimary (10107), InvalidReplicaSetConfig (93),
+            NewReplicaSetConfigurationIncompatible (103), ConfigurationInProgress (109), or
+            NodeNotFound (74) if too few voters respond.
     """
     if not replica_set.is_primary:
         raise MongoError(
@@ -237,7 +237,7 @@ def _check_against(old: ReplSetConfig, new: ReplSetConfig) -> None:
 async def _known_ids(
     replica_set: ReplicaSet, old: ReplSetConfig, new: ReplSetConfig
 ) -> ReplSetConfig:
-    """Fill in the members' ids; who is new, or becomes a voter, learns first."""
+    """Fill in the member ids, and mark new members and new voters as `newly_added`."""
     rows: list[MemberConfig] = []
     for row in new.members:
         before = next((one for one in old.members if one.id == row.id), None)
@@ -307,10 +307,10 @@ def _check_own(replica_set: ReplicaSet, new: ReplSetConfig) -> None:
 
 
 async def _check_quorum(replica_set: ReplicaSet, new: ReplSetConfig) -> None:
-    """Refuse a configuration whose voters could not commit it: it would end the set's leadership.
+    """Reject a configuration unless a majority of its voters is reachable.
 
-    A configuration counts from when it is in the log. One that cannot be committed leaves a set
-    that nobody can lead, for as long as its voters do not come back.
+    A configuration takes effect as soon as it is in the log. If it could not commit, the set would
+    have no leader until those voters returned.
     """
     own_id = replica_set.storage.engine.member.id
     asked = [row for row in new.voters if row.member_id != own_id]
@@ -332,11 +332,11 @@ async def _check_quorum(replica_set: ReplicaSet, new: ReplSetConfig) -> None:
         )
 
 
-# -- what the primary does by itself ---------------------------------------------------------------
+# -- automatic reconfiguration ---------------------------------------------------------------------
 
 
 async def on_heartbeat(replica_set: ReplicaSet, host: str, view: PeerView) -> None:
-    """After a member answered: take in a new dbpath behind an address, or let a learner vote."""
+    """After a heartbeat, admit a new data directory at a known address, or promote a learner."""
     config = replica_set.config
     if not replica_set.is_primary or config is None or replica_set.change_in_progress:
         return

@@ -1,4 +1,4 @@
-"""What a member knows of another member from its heartbeats."""
+"""The status of another member, as reported in its heartbeats."""
 
 from __future__ import annotations
 
@@ -12,23 +12,22 @@ from psdb_base.values import Document
 
 @dataclass(slots=True)
 class PeerView:
-    """What a member last said of itself.
+    """The last status that a member reported. Wall times are in milliseconds.
 
     Attributes:
-        member_id: The id of the dbpath behind the address.
-        life: That of the process; "" for members of earlier releases.
-        healthy: Its last answer came.
-        state: By MongoDB's numbers.
-        applied, durable: Its log positions: `{ts, t}`.
-        applied_wall, durable_wall: Their wall times, ms.
-        last_sent, last_received: Wall times of the last answer from it and request of it, ms.
-        ping_ms: Time that an answer took, averaged.
-        up_since: Wall time since when it answers, ms.
-        frozen: It does not stand for election for now.
-        entry_format: The newest format of log entries that it reads, 0 before it was heard.
-        is_too_old: It cannot take part, and the log says so.
-        error: Why it does not answer.
-
+        member_id: The id of the data directory behind the address.
+        life: The id of the process, or "" for members of earlier releases.
+        healthy: The last heartbeat was answered.
+        state: MongoDB's numeric member state.
+        applied, durable: The member's log positions, as `{ts, t}`.
+        applied_wall, durable_wall: The wall times of those positions.
+        last_sent, last_received: The wall times of its last reply and its last request.
+        ping_ms: The round-trip time of a heartbeat.
+        up_since: The wall time since which it has been responding.
+        frozen: The member currently does not stand for election.
+        entry_format: The newest log entry format that it reads, or 0 before the first contact.
+        is_too_old: The member cannot read the log, and a warning has been logged.
+        error: The reason why the last heartbeat failed.
     """
 
     member_id: str = ""
@@ -58,5 +57,5 @@ class PeerView:
 
 
 def op_time(time: Timestamp, term: int) -> Document:
-    """Return a log position as MongoDB shows it."""
+    """Return a log position as a MongoDB optime."""
     return {"ts": time, "t": Int64(term)}

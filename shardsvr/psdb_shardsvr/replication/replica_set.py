@@ -1,7 +1,7 @@
-"""What a member is in its replica set: its state, its way to the others, who waits for what.
+"""A member's participation in a replica set: wiring, role transitions and command admission.
 
-A member started with `--replSet` is of no set until `replSetInitiate` founds one on it, or the
-leader of one adds it: the first message of Raft that names this member's id makes it a learner.
+A member started with `--replSet` belongs to no set until it runs `replSetInitiate` or a leader adds
+it. In the second case, the first Raft message addressed to its id makes it a learner.
 """
 
 from __future__ import annotations
@@ -35,13 +35,12 @@ from psdb_world.ports import World
 
 
 class ReplicaSet(ReplicaSetState):
-    """The replication side of one member.
+    """The replication subsystem of one member.
 
     Attributes:
-        heartbeats: What the other members last said of themselves.
-        transport: Raft's messages to and from the others.
-        waiters: Who waits for the others.
-
+        heartbeats: Polls the status of the other members.
+        transport: Sends and receives Raft messages.
+        waiters: The operations that are waiting for replication progress.
     """
 
     def __init__(
@@ -64,10 +63,10 @@ class ReplicaSet(ReplicaSetState):
         self.snapshots = Snapshots(self, self.transport)
         self._promotion: asyncio.Task[None] | None = None
 
-    # -- life ------------------------------------------------------------------------------------
+    # -- lifecycle -------------------------------------------------------------------------------
 
     async def start(self, check_identity: Callable[[ReplSetConfig], Awaitable[None]]) -> None:
-        """Take up the role that the log gives this member."""
+        """Rejoin the set whose configuration is in the log, if any, and start heartbeats."""
         engine = self.storage.engine
         engine.writer.refusal = engine.writer.failure or not_primary()
         if engine.state.memberships:
@@ -84,7 +83,7 @@ class ReplicaSet(ReplicaSetState):
         self.heartbeats.start()
 
     def run(self, group: str) -> Driver:
-        """Make the core and let it run, as a member of the set with this id."""
+        """Create and start the Raft driver for the set with id `group`."""
         driver = Driver(self.world, self.storage.engine, group)
         driver.on_role = self._on_role
         driver.on_config = self._take_config
@@ -105,15 +104,15 @@ class ReplicaSet(ReplicaSetState):
             self._promotion.cancel()
         if self.driver is not None:
             self.driver.close()
-        # What is not committed may never be: it stays in the log, outside the last checkpoint.
+        # Uncommitted entries may never commit: keep them in the log, out of the checkpoint.
         self.storage.engine.raft_log.step_down(not_primary(), shutting_down())
         await self.transport.peers.close()
         self.waiters.wake()
 
-    # -- what the driver has done ----------------------------------------------------------------
+    # -- driver callbacks ------------------------------------------------------------------------
 
     async def _install(self, message: InstallSnapshot) -> Engine:
-        """Replace this member's store by a snapshot; it serves no reads meanwhile."""
+        """Replace the store with a snapshot. The member serves no reads in the meantime."""
         self.installing = True
         self.server.topology_has_changed()
         try:
@@ -159,7 +158,7 @@ class ReplicaSet(ReplicaSetState):
         self.transport.update_liveness()
         self.local.show()
         self.local.take_config(config.document())
-        log_format.upgrade(self)  # it may have been the one that has left
+        log_format.upgrade(self)  # the last member of an older release may have left
         self.server.topology_has_changed()
         self._on_progress()
 
@@ -168,7 +167,7 @@ class ReplicaSet(ReplicaSetState):
         if self._promotion is not None:
             self._promotion.cancel()
             self._promotion = None
-        self.server.on_step_down()  # who did not serve yet may have taken things up already
+        self.server.on_step_down()  # an unfinished step-up may already have resumed work
         if self.is_primary:
             self.is_primary = False
             self.log.info(
@@ -183,7 +182,7 @@ class ReplicaSet(ReplicaSetState):
         self.waiters.wake()
 
     def _reason(self, change: RoleChange) -> Document:
-        """Return what the log says of why it stepped down."""
+        """Return the log attributes that explain a step-down."""
         resigned = change.resigned
         if resigned is None:
             return {"reason": "unknown"}
@@ -200,7 +199,7 @@ class ReplicaSet(ReplicaSetState):
         self.waiters.wake()
 
     async def _promote(self) -> None:
-        """Serve: the no-op of this term is committed, and everything before it is applied."""
+        """Become primary, now that this term's no-op is committed and applied."""
         driver = self.driver
         assert driver is not None
         self.storage.engine.writer.refusal = None
@@ -229,7 +228,7 @@ class ReplicaSet(ReplicaSetState):
     # -- commands --------------------------------------------------------------------------------
 
     def admits(self, db: str) -> bool:
-        """Tell at once whether a command may begin, where that is plain; else `admit` does."""
+        """Return whether a command can start without the full checks of `admit`."""
         driver = self.driver
         return (
             self.is_primary
@@ -238,11 +237,11 @@ class ReplicaSet(ReplicaSetState):
         )
 
     async def admit(self, request: Request) -> None:
-        """Let a command in, or raise what this member's state has to say.
+        """Check that the member's state permits a command, waiting out a leadership transfer.
 
         Raises:
-            MongoError: 10107, 13435, 13436.
-
+            MongoError: NotWritablePrimary (10107), NotPrimaryNoSecondaryOk (13435) or
+                NotPrimaryOrSecondary (13436).
         """
         command = request.command
         if request.db == "local":
@@ -267,17 +266,17 @@ class ReplicaSet(ReplicaSetState):
             raise MongoError(Code.NOT_PRIMARY_NO_SECONDARY_OK, "not primary and secondaryOk=false")
 
     async def _admit_local(self, request: Request) -> None:
-        """Tell who reads `local.oplog.rs` how large it is, and keep others from writing it."""
+        """Refresh the oplog's statistics for readers, and reject writes to it."""
         target = request.target if type(request.target) is str else None
         if request.command.writes:
             self.local.check_write(request.db, target, request.command.name)
         elif OPLOG in (target, request.args.get("collection")) or target is None:
             self.local.measure()
 
-    # -- founding and changing -------------------------------------------------------------------
+    # -- membership ------------------------------------------------------------------------------
 
     async def initiate(self, config: ReplSetConfig) -> None:
-        """Found the set: the configuration becomes the first entry that all members share."""
+        """Initiate the set, with the configuration as the first entry that all members share."""
         engine = self.storage.engine
         driver = self.run(str(config.set_id))
         position = driver.core.bootstrap(raft_config(config))
@@ -295,9 +294,9 @@ class ReplicaSet(ReplicaSetState):
             await asyncio.sleep(0.01)
 
     async def change(self, config: ReplSetConfig) -> None:
-        """Log another configuration and wait until it is committed.
+        """Log a new configuration and wait until it is committed.
 
-        Raises MongoError 103 when the core refuses it, 109 when another change is under way.
+        Raises NewReplicaSetConfigurationIncompatible (103) if the Raft core rejects it.
         """
         driver = self.driver
         if driver is None or not self.is_primary:

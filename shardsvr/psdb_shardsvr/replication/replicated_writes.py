@@ -1,11 +1,12 @@
-"""Commands that write, on a replica set: executed at once, answered when the log is committed.
+"""Write commands on a replica set: executed immediately, acknowledged after the log commits.
 
-An answer stands for the term in which the command ran: if the primary stepped down meanwhile, what
-it did may be undone, and the client is told so instead (11602, which drivers retry).
+A reply is valid only for the term in which the command ran. If the primary stepped down in the
+meantime, the write may be rolled back, and the client gets the retryable
+InterruptedDueToReplStateChange (11602) instead.
 
-An entry that is committed proves that its primary was in office. A command that appends none has no
-such proof: a primary that is deposed and does not know it would say "no such transaction" or "done
-already" of what its successor has. Where others act on such an answer for good, the set is asked.
+A committed entry proves that its primary was still the leader. A command that appends no entry has
+no such proof: a deposed primary could reply "no such transaction" or "already done" from stale
+state. If other servers act irrevocably on a reply, leadership is confirmed with a quorum first.
 """
 
 from __future__ import annotations
@@ -29,11 +30,11 @@ if TYPE_CHECKING:
     from psdb_shardsvr.replication.replica_set import ReplicaSet
 
 _MAY_BE_STALE: Final = frozenset({"_configsvrGetDatabase", "_configsvrGetRouting"})
-"""Routes: the shards refuse who comes with old ones."""
+"""Routing lookups may return stale data, because shards reject requests with stale versions."""
 
 
 async def execute(replica_set: ReplicaSet, request: Request, concern: Document, run: Run) -> Reply:
-    """Run a command that writes and wait for its write concern."""
+    """Run a write command and wait for its write concern."""
     term, log_end = replica_set.storage.engine.writer.term, replica_set.storage.engine.log_end
     failed: MongoError | None = None
     reply: Any = None
@@ -47,7 +48,7 @@ async def execute(replica_set: ReplicaSet, request: Request, concern: Document, 
         return _unfinished(replica_set, request, concern, term)
     has_proof = (
         replica_set.storage.engine.log_end > log_end
-    )  # now: what comes later is not waited for
+    )  # checked now, since entries appended later are not awaited
     failure = await settle(replica_set, concern, term, limit)
     if failure is None and not has_proof and _is_final(request.command.name):
         failure = await _confirm_office(replica_set, concern, limit)
@@ -57,7 +58,7 @@ async def execute(replica_set: ReplicaSet, request: Request, concern: Document, 
 
 
 def _is_final(name: str) -> bool:
-    """Tell whether who sends a command takes its answer for the whole set's last word."""
+    """Return whether the sender treats this command's reply as authoritative."""
     return name in ENDING or (name.startswith("_") and name not in _MAY_BE_STALE)
 
 
@@ -80,15 +81,15 @@ def _write_timeout(concern: Document) -> WriteTimeout | None:
 
 
 def _unfinished(replica_set: ReplicaSet, request: Request, concern: Document, term: int) -> Reply:
-    """Answer a command that goes on, since what it waits for was not committed in time.
+    """Reply to a command that is still running when its `wtimeout` expires.
 
-    Counts say what was surely done by now: nothing.
+    The counts report only confirmed work, so they are zero.
     """
     from psdb_shardsvr.replication import write_concern as concerns
 
     replica_set.waiters.check_term(term)
     replica_set.waiters.check_running()
-    # It has its answer: neither the end of its client nor that of its time ends what is left.
+    # The client has its reply, so neither a disconnect nor `maxTimeMS` may stop the remainder.
     request.op.connection = request.op.deadline = None
     assert replica_set.config is not None
     failure = concerns.unsatisfiable(replica_set.config, concern) or concerns.timed_out(concern)
@@ -120,7 +121,7 @@ _NOTHING_DONE: Final[dict[str, Document]] = {
 
 
 def _with_both(error: MongoError, failure: Document) -> MongoError:
-    """Return the error of a command that failed, and whose wait for the log failed as well."""
+    """Return a failed command's error, with the `writeConcernError` attached if it applies."""
     if failure["code"] in (Code.WRITE_CONCERN_FAILED, Code.UNSATISFIABLE_WRITE_CONCERN):
         error.extra = {**error.extra, "writeConcernError": failure}
     return error
@@ -130,9 +131,9 @@ _NOT_PASSED_ON: Final = frozenset({"$clusterTime", "$db", "$readPreference"})
 
 
 async def on_the_primary(replica_set: ReplicaSet, request: Request) -> Document:
-    """Have the primary run a command that reads anywhere but writes (`$out`, `$merge`).
+    """Forward a writing aggregation (`$out`, `$merge`) from a secondary to the primary.
 
-    The whole of it runs there: what it reads is then as new as what it writes.
+    The whole pipeline runs there, so its input is as current as its target.
     """
     leader = replica_set.leader
     if leader is None:
@@ -153,8 +154,8 @@ async def on_the_primary(replica_set: ReplicaSet, request: Request) -> Document:
 async def settle(
     replica_set: ReplicaSet, concern: Document, term: int, limit: WriteTimeout | None = None
 ) -> Document | None:
-    """Wait until all that was executed in `term` is committed and the concern is met."""
-    replica_set.waiters.check_term(term)  # the log's end of who follows may never be committed
+    """Wait until the writes of `term` are committed and the write concern is met."""
+    replica_set.waiters.check_term(term)  # a follower's log tail may never commit
     replica_set.waiters.check_running()
     failure = await _wait(replica_set, concern, limit)
     replica_set.waiters.check_term(term)

@@ -36,19 +36,18 @@ class ReplicaSetState(ReplicationRole):
     """The configuration, role and consensus driver of one member.
 
     Attributes:
-        log: Of replication.
-        name: As given by `--replSet`.
-        config: The configuration in effect, None before there is one.
-        driver: Runs the core; None before the member belongs to a set.
-        life: Names this process among those that the folder has had or will have.
-        is_primary: It takes writes.
-        is_removed: The primary said that this member is not in its configuration any more.
+        name: The set name given by `--replSet`.
+        config: The configuration in effect, or None before there is one.
+        driver: The Raft driver, or None before the member belongs to a set.
+        life: A random id that distinguishes this process from others with the same member id.
+        is_primary: The member accepts writes.
+        is_removed: The primary reported that this member is no longer in the configuration.
         change_in_progress: The configuration is being changed.
-        changes_itself: It is, and nobody asked: a learner becomes a voter, or a folder is new.
+        changes_itself: That change is automatic: it promotes a learner or admits a new directory.
         installing: A snapshot is being installed.
-        election_time: Cluster time of the last election won here, and its wall time in ms.
-        peer_views: What each other member last reported, by address.
-
+        election_time: The cluster time of this member's last election win.
+        election_wall: The wall time of that election, in milliseconds.
+        peer_views: The last reported status of each other member, by address.
     """
 
     is_replicated = True
@@ -76,20 +75,20 @@ class ReplicaSetState(ReplicationRole):
 
     @property
     def own(self) -> MemberConfig | None:
-        """This member's row of the configuration in effect."""
+        """This member's entry in the current configuration."""
         if self.config is None:
             return None
         return self.config.by_member_id(self.storage.engine.member.id)
 
     @property
     def own_host(self) -> str:
-        """This member's address, as the others know it."""
+        """This member's address as the other members know it."""
         own = self.own
         return self.server.host if own is None else own.host
 
     @property
     def state(self) -> int:
-        """The member's state by MongoDB's numbers."""
+        """MongoDB's numeric member state."""
         if self.driver is None or self.config is None:
             return states.STARTUP if self.driver is None else states.STARTUP2
         if self.own is None or self.is_removed:
@@ -102,12 +101,11 @@ class ReplicaSetState(ReplicationRole):
 
     @property
     def state_name(self) -> str:
-        """The member's state by MongoDB's names."""
         return states.NAMES[self.state]
 
     @property
     def leader(self) -> MemberConfig | None:
-        """The primary as far as this member knows."""
+        """The primary, as far as this member knows."""
         driver = self.driver
         if driver is None or self.config is None or driver.core.leader is None:
             return None
@@ -117,11 +115,10 @@ class ReplicaSetState(ReplicationRole):
 
     @property
     def term(self) -> int:
-        """The present term."""
         return self.storage.engine.member.term if self.driver is None else self.driver.core.term
 
     def was_removed(self) -> None:
-        """Take note that the primary has a configuration without this member."""
+        """Record that the primary's configuration no longer includes this member."""
         if not self.is_removed:
             self.is_removed = True
             self.server.topology_has_changed()

@@ -1,8 +1,8 @@
-"""A member whose log is too old gets the primary's data files.
+"""Snapshot transfer (initial sync) for a member that is too far behind to catch up from the log.
 
-The primary pins its newest checkpoint and sends it in pieces, each of which the receiver
-acknowledges, so that neither holds more than a piece in memory and a slow receiver slows only its
-own transfer. The receiver checks every file against the manifest before its core hears of it.
+The primary pins its newest checkpoint and sends the files in acknowledged pieces. Neither side
+holds more than one piece in memory, and a slow receiver delays only its own transfer. The receiver
+verifies every file against the manifest before passing the snapshot to its Raft core.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ from psdb_store.files.manifest import membership_of
 PIECE_BYTES: Final = 1024 * 1024
 _REPLY_SECONDS: Final = 30.0
 _PAUSE_SECONDS: Final = 1.0
-"""After a transfer that failed the next one waits this long."""
+"""The delay before a failed transfer is retried."""
 MANIFEST: Final = -1
-"""The number under which the manifest is sent."""
+"""The file number that identifies pieces of the manifest."""
 
 
 class Snapshots:
-    """Transfers of one member, in both directions."""
+    """The outgoing and incoming snapshot transfers of one member."""
 
     def __init__(self, replica_set: ReplicaSetState, transport: Transport) -> None:
         self._set = replica_set
@@ -46,14 +46,14 @@ class Snapshots:
         self._manifest: list[bytes] = []
 
     def close(self) -> None:
-        """Send nothing more."""
+        """Cancel the outgoing transfers."""
         for task in self._sending.values():
             task.cancel()
 
     # -- sending ---------------------------------------------------------------------------------
 
     def send(self, member_id: str) -> None:
-        """Send a snapshot to a member, as the core ordered."""
+        """Start sending a snapshot to a member, unless a transfer to it is running."""
         if member_id not in self._sending:
             task = asyncio.get_running_loop().create_task(self._send(member_id))
             self._sending[member_id] = task
@@ -66,12 +66,12 @@ class Snapshots:
             if index is None:
                 await asyncio.sleep(_PAUSE_SECONDS)
         finally:
-            # Before the core hears of it: its next order may be for the same member.
+            # Unregister first: once notified, the core may request another for the same member.
             self._sending.pop(member_id, None)
         driver.snapshot_finished(member_id, index)
 
     async def _try(self, member_id: str) -> int | None:
-        """Send a snapshot; return its index once it is installed, None when that failed."""
+        """Send a snapshot. Return its index once installed, or None on failure."""
         log = self._set.log
         host = self._transport.address(member_id)
         index: int | None = None
@@ -92,7 +92,7 @@ class Snapshots:
         self._last_id += 1
         number = self._last_id
         pinned = await snapshot.pin(driver.engine)
-        if membership_of(pinned.manifest) is None:  # it is older than the set
+        if membership_of(pinned.manifest) is None:  # the checkpoint predates the set
             pinned.release()
             await driver.engine.checkpoint()
             pinned = await snapshot.pin(driver.engine)
@@ -107,7 +107,7 @@ class Snapshots:
                     data = await pinned.read(file, offset, PIECE_BYTES)
                     self._check_term(term)
                     await self._piece(host, number, place, offset, data)
-            self._check_term(term)  # the message says who leads this term
+            self._check_term(term)  # the message asserts leadership of this term
             message = self._message(member_id, pinned)
             await self._ask(
                 host,
@@ -118,7 +118,7 @@ class Snapshots:
                 },
             )
         finally:
-            # The receiver needs the log behind the snapshot for a moment yet.
+            # The receiver still needs the entries that follow the snapshot.
             asyncio.get_running_loop().call_later(10.0, pinned.release)
         return pinned.position.index
 
@@ -165,7 +165,7 @@ class Snapshots:
     # -- receiving -------------------------------------------------------------------------------
 
     async def take(self, sender: str, number: int, file: int, offset: int, data: bytes) -> None:
-        """Take in a piece: the manifest's come first, then those of each file in order."""
+        """Store one piece. The manifest arrives first, then each file in order."""
         if file == MANIFEST:
             if offset == 0:
                 await self._begin((sender, number))
@@ -180,7 +180,7 @@ class Snapshots:
             raise await self._given_up(incoming, error) from error
 
     async def _given_up(self, incoming: snapshot.Incoming, error: OSError) -> MongoError:
-        """Make room again after a piece could not be written; return what the sender is told."""
+        """Free the disk space after a failed write, and return the error for the sender."""
         if self._incoming is incoming:
             self._incoming, self._incoming_id = None, ("", 0)
         with contextlib.suppress(OSError):
@@ -191,7 +191,7 @@ class Snapshots:
         before, self._incoming = self._incoming, None
         self._incoming_id, self._manifest = id_, []
         if before is not None:
-            with contextlib.suppress(OSError):  # what is left is removed at the next start
+            with contextlib.suppress(OSError):  # leftovers are removed at the next startup
                 await before.abandon()
 
     def _opened(self, sender: str, number: int) -> snapshot.Incoming:
@@ -203,7 +203,7 @@ class Snapshots:
         return self._incoming
 
     async def end(self, sender: str, number: int, fields: Document) -> None:
-        """Check the whole snapshot, give it to the core, and wait until it is installed."""
+        """Verify the snapshot, pass it to the core and wait until it is installed."""
         incoming = self._opened(sender, number)
         self._incoming, self._incoming_id = None, ("", 0)
         try:
@@ -224,7 +224,7 @@ class Snapshots:
             raise MongoError(Code.OPERATION_FAILED, "the snapshot was not wanted")
 
     async def install(self, message: InstallSnapshot) -> Engine:
-        """Replace the store by a snapshot, as the core ordered."""
+        """Replace the store with a verified snapshot, at the core's request."""
         incoming: Any = message.payload
         assert isinstance(incoming, snapshot.Incoming)
         self._set.log.info(7200013, "Installing a snapshot", index=message.index)

@@ -1,4 +1,4 @@
-"""The states of a member, by MongoDB's numbers and names, and what they have it answer."""
+"""MongoDB's replica set member states, and the errors of a member that is not primary."""
 
 from __future__ import annotations
 
@@ -25,10 +25,10 @@ NAMES: Final = {
 
 
 def not_primary() -> MongoError:
-    """Return what a write is answered on a member that is not primary."""
+    """Return the error for a write on a member that is not primary."""
     return MongoError(Code.NOT_WRITABLE_PRIMARY, "not primary")
 
 
 def stepped_down() -> MongoError:
-    """Return what those are answered who wait for a commit when the primary steps down."""
+    """Return the error for operations that are awaiting a commit when the primary steps down."""
     return MongoError(Code.INTERRUPTED_DUE_TO_REPL_STATE_CHANGE, "operation was interrupted")

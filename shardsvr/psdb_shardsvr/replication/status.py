@@ -1,4 +1,4 @@
-"""`hello` on a replica set, and `replSetGetStatus` (manual: "replSetGetStatus", "hello")."""
+"""The replica set fields of `hello`, and the reply of `replSetGetStatus`."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def election_id(term: int) -> ObjectId:
 
 
 def describe(replica_set: ReplicaSet, primary: str) -> Document:
-    """Return the fields of `hello` that tell the role; `primary` names the writability field."""
+    """Return the role fields of `hello`. `primary` is the name of the writability field."""
     config, own = replica_set.config, replica_set.own
     if config is None or own is None or replica_set.state == states.REMOVED:
         return {

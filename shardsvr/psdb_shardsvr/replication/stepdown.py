@@ -1,4 +1,4 @@
-"""Handing leadership over: `replSetStepDown`, and before a member stops."""
+"""Leadership transfer for `replSetStepDown` and for shutdown."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from psdb_shardsvr.replication.replica_set import ReplicaSet
 
 STOPPED_SECONDS: Final = 60
-"""A member that stops does not stand for election for so long, which is to its end."""
+"""How long a stopping member refrains from elections, which is enough for it to exit."""
 STOPPING: Final = "stopping"
 _SUCCESSION_SECONDS: Final = 2.0
 
@@ -26,14 +26,13 @@ async def step_down(
     force: bool,
     why: str = "replSetStepDown",
 ) -> None:
-    """Hand leadership to a caught-up member; do not stand again for `seconds`.
+    """Transfer leadership to a caught-up member, and do not campaign for `seconds`.
 
-    The log says `why`, unless it is that it was handed over.
+    `why` is logged as the reason if the member steps down without a transfer.
 
     Raises:
-        MongoError: 10107 when this member is not primary, 262 when no electable member caught up
-            within `catch_up_seconds` and `force` is not set.
-
+        MongoError: NotWritablePrimary (10107), or ExceededTimeLimit (262) if no electable member
+            caught up within `catch_up_seconds` and `force` is not set.
     """
     driver = replica_set.driver
     if driver is None or not replica_set.is_primary:
@@ -56,7 +55,7 @@ async def step_down(
 
 
 async def _give_away(replica_set: ReplicaSet, term: int, seconds: float) -> bool:
-    """Hand leadership over within the time; tell whether it is gone."""
+    """Try to transfer leadership within `seconds`. Return whether this member lost it."""
     driver = replica_set.driver
     assert driver is not None
     try:
@@ -76,7 +75,7 @@ def _leads(driver: Driver, term: int) -> bool:
 
 
 async def before_shutdown(replica_set: ReplicaSet, seconds: int, *, force: bool) -> None:
-    """Step down as `shutdown` demands it of a primary; a set of one voter has nobody to ask."""
+    """Step down for the `shutdown` command, unless this member is the only voter."""
     driver = replica_set.driver
     if driver is None or not replica_set.is_primary or len(driver.core.config.voters) == 1:
         return
@@ -85,9 +84,9 @@ async def before_shutdown(replica_set: ReplicaSet, seconds: int, *, force: bool)
 
 
 async def _succeeded(replica_set: ReplicaSet) -> None:
-    """Stay until the next leader is known, for a moment, while anybody is there to be one.
+    """Wait briefly until the next leader is known, as long as any peer is reachable.
 
-    The heir may need this member's vote: the others' logs can be shorter than the heir's.
+    The successor may need this member's vote to win its election.
     """
     driver = replica_set.driver
     assert driver is not None
@@ -98,7 +97,7 @@ async def _succeeded(replica_set: ReplicaSet) -> None:
 
 
 async def before_stop(replica_set: ReplicaSet, seconds: float) -> None:
-    """Hand leadership over before this member stops; return at once where nobody can take it."""
+    """Transfer leadership before stopping. Return immediately if there is no candidate."""
     driver = replica_set.driver
     if driver is None or not driver.core.is_leader:
         return

@@ -1,4 +1,4 @@
-"""Raft's messages between members: whom they reach, how they look, and what is done with them."""
+"""The Raft transport: addressing, encoding and delivery of messages between members."""
 
 from __future__ import annotations
 
@@ -31,14 +31,13 @@ _RAFT_FIELD: Final = b"\x10_replSetRaft\0"
 
 
 class Transport:
-    """Takes messages from the other members to this one's core, and its own to them.
+    """Carries messages between the local Raft core and the other members.
 
-    There is a link to each member of the configuration, and to each other one that has written: a
-    new member hears of its leader before it has a configuration.
+    It keeps a link to each configured member and to any other sender, because a new member hears
+    from its leader before it has a configuration.
 
     Attributes:
-        peers: Links and request channels by address.
-
+        peers: The links and connection pools, by address.
     """
 
     def __init__(
@@ -57,11 +56,11 @@ class Transport:
         self._last_lines: tuple[list[bytes], bytes] = ([], b"")
 
     def take(self, body: Document) -> None:
-        """Take in a message of the core that names its sender's address."""
+        """Process a Raft message whose `host` field gives the sender's address."""
         self.receive(body, CHECKS["string"](body.get("host"), "_replSetRaft.host"))
 
     def receive(self, body: Document, sender: str) -> None:
-        """Take in a message of another member's core."""
+        """Decode a Raft message and pass it to the core, joining the set if necessary."""
         try:
             lines = bytes(body["e"]).split(b"\n") if "e" in body else None
             message = from_fields(body["m"], lines)
@@ -78,26 +77,26 @@ class Transport:
         if driver is None:
             self._before_join()  # the leader repeats its message
             if replica_set.change_in_progress or replica_set.storage.engine.log_end:
-                return  # its data are of no set: they cannot become those of this one
+                return  # a member with standalone data cannot join a set
             driver = self._start_driver(message.group)
         if message.group != driver.core.group:
             return
         if type(time) is Timestamp:
             replica_set.clock.observe(time)
         if lines and self._fail_points.fire("stopReplProducer") is not None:
-            return  # as if it were lost; who leads is heard all the same
+            return  # drop the entries; heartbeats from the leader still arrive
         if message.sender not in self._addresses and not self._is_configured(message.sender):
             self._addresses[message.sender] = sender
             self.keep_links()
         driver.step(message)
 
     def _is_configured(self, member_id: str) -> bool:
-        """Tell whether the configuration has the address of a member."""
+        """Return whether the configuration includes a member."""
         config = self._set.config
         return config is not None and config.by_member_id(member_id) is not None
 
     def send(self, message: Message, lines: list[bytes]) -> None:
-        """Send a message of this member's core, with the lines that it brings."""
+        """Send a message from the local core, with its log lines."""
         host = self.address(message.to)
         if host is None:
             return
@@ -114,12 +113,12 @@ class Transport:
             asyncio.get_running_loop().call_soon(driver.unreachable, message.to)
 
     def update_liveness(self) -> None:
-        """Say what goes out beside what this member's loop sends: it leads, or follows, and lives.
+        """Set the keepalive messages that the liveness thread sends while the event loop is busy.
 
-        Both messages promise nothing: a heartbeat that commits nothing, the answer to none. So
-        they may be sent without asking the loop, whose turns with documents of 16 MB, on a machine
-        that has other things to do, leave it no time for heartbeats for longer than an election
-        takes. What they say ends with the leadership, or with the belief in the leader.
+        A leader's keepalive is a heartbeat that commits nothing, and a follower's is a response
+        that confirms nothing, so both are safe to send without consulting the core. They prevent
+        needless elections when large documents on a loaded machine stall the loop for longer than
+        the election timeout. They are replaced whenever the role or the leader changes.
         """
         liveness, driver = self._set.world.liveness, self._set.driver
         if liveness is None or driver is None:
@@ -156,19 +155,19 @@ class Transport:
         }
 
     def _joined(self, lines: list[bytes]) -> bytes:
-        """Join lines; all followers mostly get the same ones."""
+        """Join log lines, caching the result because followers usually get the same ones."""
         if lines != self._last_lines[0]:
             self._last_lines = lines, b"\n".join(lines)
         return self._last_lines[1]
 
     def address(self, member_id: str) -> str | None:
-        """Return the address of a member, None when it is not known."""
+        """Return the address of a member, or None if it is unknown."""
         config = self._set.config
         row = None if config is None else config.by_member_id(member_id)
         return self._addresses.get(member_id) if row is None else row.host
 
     def keep_links(self) -> None:
-        """Have links to the members of the configuration, and to who else has written."""
+        """Keep links to the configured members and to any other member that sent a message."""
         hosts: dict[str, None] = {}
         own_id, config = self._set.storage.engine.member.id, self._set.config
         if config is not None:
@@ -182,7 +181,7 @@ class Transport:
         self.peers.keep(list(hosts))
 
     def _on_down(self, host: str) -> None:
-        """Stand for election at once when it is the leader that cannot be reached any more."""
+        """Handle a lost link: campaign immediately if it led to the leader."""
         driver, config = self._set.driver, self._set.config
         if driver is None:
             return
@@ -195,7 +194,7 @@ class Transport:
 
 
 def parts_of(connection: Connection) -> Parts:
-    """Return what puts together the messages that come in parts on a connection."""
+    """Return the connection's buffer for reassembling fragmented messages."""
     parts: Parts = connection.state.setdefault("replicationParts", Parts())
     return parts
 
@@ -203,15 +202,15 @@ def parts_of(connection: Connection) -> Parts:
 def dispatch(
     node: Node, transport: Transport, connection: Connection, wire_message: WireMessage
 ) -> Awaitable[Result] | Result:
-    """Answer a message over a socket: those of the core at once, all else as a command.
+    """Dispatch an incoming message, passing Raft messages directly to the core.
 
-    A set exchanges many times more of them than clients send commands. They want no answer,
-    take no time and are listed nowhere; only a fail point has them go the way of commands.
+    Raft messages far outnumber client commands, need no reply and do not appear in `currentOp`.
+    They go through the command dispatcher only while a fail point is active.
     """
     if not wire_message.flags & MORE_TO_COME or not wire_message.body.startswith(_RAFT_FIELD, 4):
         return templates.handle(node, connection, wire_message)
     if connection.kind is PeerKind.UNKNOWN and not node.world.cluster_keys:
-        # The thread by which a member of an earlier release shows that it lives greets nobody.
+        # The liveness thread of an earlier release connects without a handshake.
         connection.greeted(PeerKind.SERVER)
     if connection.kind is not PeerKind.SERVER or node.fail_points.active:
         return node.handle(connection, wire_message)

@@ -1,4 +1,4 @@
-"""Who waits for the replica set: for a cluster time, for a write concern, for its leadership."""
+"""Waits for replication progress: a cluster time, a write concern or confirmed leadership."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from psdb_shardsvr.replication.states import stepped_down
 
 
 class ReplicationWaiters:
-    """Everybody waits for `progress` and looks again: whatever moves, `wake` is called."""
+    """A condition variable: any progress calls `wake`, and each waiter rechecks its condition."""
 
     def __init__(self, replica_set: ReplicaSetState, peers: Peers) -> None:
         self._set = replica_set
@@ -27,14 +27,13 @@ class ReplicationWaiters:
         self._asking: dict[str, asyncio.Future[Document]] = {}
 
     def wake(self) -> None:
-        """Have everybody look again."""
         waiting, self._waiting = self._waiting, []
         for waiter in waiting:
             if not waiter.done():
                 waiter.set_result(None)
 
     async def progress(self) -> None:
-        """Return when something moved: commit index, a peer's position, the role."""
+        """Wait for a change of the commit index, a peer's position or the role."""
         waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiting.append(waiter)
         await waiter
@@ -42,13 +41,13 @@ class ReplicationWaiters:
     async def wait_for_time(
         self, request: Request, after: Timestamp, *, committed: bool = False
     ) -> None:
-        """Return when this member has applied everything up to a cluster time, or committed it.
+        """Wait until this member has applied, or `committed`, everything up to a cluster time.
 
-        A primary moves its log there; a secondary waits, and asks its primary to do so.
+        A primary appends a no-op to reach that time. A secondary asks its primary to do so.
         """
         asked = 0.0
         while True:
-            engine = self._set.storage.engine  # a snapshot brings another
+            engine = self._set.storage.engine  # installing a snapshot replaces the engine
             reached = engine.state.last_time >= after
             if not reached and self._set.is_primary:
                 engine.writer.append_noop()
@@ -77,22 +76,22 @@ class ReplicationWaiters:
     def _asked(self, host: str, done: asyncio.Future[Document]) -> None:
         del self._asking[host]
         if not done.cancelled():
-            done.exception()  # the waiter asks again
+            done.exception()  # ignore the error: the waiter retries
 
     def check_term(self, term: int) -> None:
-        """Raise 11602 if leadership was lost since `term`: what was done then may be undone."""
+        """Raise InterruptedDueToReplStateChange (11602) unless this member still leads `term`."""
         driver = self._set.driver
         if driver is None or not driver.is_serving or self._set.storage.engine.writer.term != term:
             raise stepped_down()
 
     def check_running(self) -> None:
-        """Raise 91 when this member takes no part any more: what is waited for may never come."""
+        """Raise ShutdownInProgress (91) if replication has stopped, as a wait would never end."""
         driver, engine = self._set.driver, self._set.storage.engine
         if driver is not None and driver.is_closed and engine.writer.failure is None:
             raise shutting_down()
 
     async def linearize(self) -> None:
-        """Confirm that this member still leads; raise 10107 or 11602 when it does not."""
+        """Confirm with a quorum that this member is still the leader, or raise."""
         driver = self._set.driver
         if driver is None or not self._set.is_primary:
             raise MongoError(
@@ -103,9 +102,9 @@ class ReplicationWaiters:
             raise shutting_down() if driver.is_closed else stepped_down()
 
     async def wait_for(self, index: int, concern: Document) -> Document | None:
-        """Wait until a write concern is met for the log up to `index`, which is committed.
+        """Wait until a write concern is met for the committed log up to `index`.
 
-        Returns the `writeConcernError`, None when the concern is met.
+        Return the `writeConcernError`, or None if the concern is met.
         """
         config = self._set.config
         assert config is not None
@@ -129,9 +128,9 @@ class ReplicationWaiters:
             await self.progress()
 
     def has_reached(self, row: MemberConfig, index: int) -> bool:
-        """Tell whether a member has applied the log up to `index`, as the leader knows.
+        """Return whether the leader knows that a member has applied the log up to `index`.
 
-        A read there shows it then; on its disk it has been for longer.
+        Applied entries are both durable and visible to reads on that member.
         """
         if row.member_id == self._set.storage.engine.member.id:
             return True

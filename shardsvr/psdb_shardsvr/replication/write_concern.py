@@ -1,8 +1,7 @@
-"""Write concerns on a replica set: which members a write has to have reached.
+"""Evaluation of write concerns against a replica set configuration.
 
-Every acknowledged write has reached a majority's disks already; what is left are the concerns
-that ask for more: a number of members, or a mode of `settings.getLastErrorModes` (manual: "Write
-Concern").
+Every acknowledged write is already durable on a majority. Only stricter concerns need further
+waiting: a larger number of members, or a mode from `settings.getLastErrorModes`.
 """
 
 from __future__ import annotations
@@ -21,14 +20,14 @@ Reached = Callable[[MemberConfig], bool]
 
 
 def is_more_than_majority(config: ReplSetConfig, w: Any) -> bool:
-    """Tell whether a concern asks for more than what every acknowledged write has."""
+    """Return whether `w` may require more than the majority that every write reaches."""
     if is_number(w):
         return int(w) > config.majority
     return bool(w != "majority")
 
 
 def unsatisfiable(config: ReplSetConfig, concern: Document) -> Document | None:
-    """Return the `writeConcernError` of a concern that this set can never meet, None otherwise."""
+    """Return the `writeConcernError` if this set can never meet the concern, or else None."""
     w = concern.get("w", 1)
     if is_number(w):
         if int(w) <= len(config.members):
@@ -47,7 +46,7 @@ def unsatisfiable(config: ReplSetConfig, concern: Document) -> Document | None:
 
 
 def is_met(config: ReplSetConfig, w: Any, reached: Reached) -> bool:
-    """Tell whether the members reached are enough."""
+    """Return whether the members that have the write satisfy `w`."""
     if is_number(w):
         return sum(1 for row in config.members if reached(row)) >= int(w)
     if w == "majority":
@@ -57,7 +56,7 @@ def is_met(config: ReplSetConfig, w: Any, reached: Reached) -> bool:
 
 
 def _mode(config: ReplSetConfig, w: Any) -> Document | None:
-    """Return how many values of which tags a concern wants; None for what is not configured."""
+    """Return the number of distinct values required per tag, or None for an unknown mode."""
     if type(w) is dict:
         known = {tag for row in config.members for tag in row.tags}
         return w if known.issuperset(w) else None

@@ -1,4 +1,4 @@
-"""What the reply of a write says of its write concern."""
+"""Write concern handling in replies: `writeConcernError` and unacknowledged writes."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from psdb_server.dispatch.replies import document_elements
 
 
 def with_failure(reply: Reply, failure: Document | None) -> Reply:
-    """Return a write's reply with this `writeConcernError`, as it is for None."""
+    """Return the reply with `failure`, if any, as its `writeConcernError`."""
     if failure is None:
         return reply
     if isinstance(reply, RawReply):
@@ -30,12 +30,12 @@ _NOT_TOLD: Final[dict[str, Document]] = {
 
 
 def answer(request: Request, reply: Reply, concern: Document) -> Reply:
-    """Return a write's reply: with `w: 0` a client is told neither counts nor errors."""
+    """Return a write's reply, omitting the counts and errors for `w: 0`."""
     name = request.command.name
     if concern.get("w") != 0 or name not in _NOT_TOLD:
         return reply
     if request.message.routed is not None or request.generic.routed is not None:
-        return reply  # the router needs to know
+        return reply  # the router needs the real result
     return dict(_NOT_TOLD[name])
 
 
@@ -55,7 +55,7 @@ def failure(code: Code, message: str, concern: Document) -> Document:
 
 
 def unknown(w: str | Document, concern: Document) -> Document:
-    """Return the failure of a mode that is not set, or of tags that no member has."""
+    """Return the `writeConcernError` for an undefined mode or a tag that no member has."""
     if type(w) is dict:
         tag = next(iter(w))
         return failure(Code.NO_SUCH_KEY, f"No replica set tag key {tag} in config", concern)
@@ -64,7 +64,7 @@ def unknown(w: str | Document, concern: Document) -> Document:
 
 
 def on_one_member(concern: Document) -> Document | None:
-    """Tell why a write concern cannot be met on one member, None when it can."""
+    """Return the `writeConcernError` if a single member cannot meet the concern, or else None."""
     w = concern.get("w", 1)
     if is_number(w):
         if int(w) <= 1:

@@ -1,1 +1,1 @@
-"""A shard's part in laying a collection out anew; `psdb_configsvr.resharding` drives it."""
+"""The donor and recipient roles of resharding, driven by `psdb_configsvr.resharding`."""

@@ -1,11 +1,11 @@
-"""Reading a collection for its new owners, a batch at a time, while it is written to.
+"""The resharding donor, which reads a collection in batches while writes to it continue.
 
-The donor remembers nothing: a request says where the last one has ended, in the collection and in
-the log. An answer leaves when what it shows is committed, and numbers of records are the same on
-all members, so a new primary goes on from the same position.
+The donor is stateless: each request carries the position reached in the collection and in the log.
+A reply is sent only after its data is committed, and record ids are the same on all members, so a
+new primary can continue from the same position.
 
-Invariant: once a batch is taken, the copies of all records up to `scanned` are as new as the log
-up to `entry`, or newer.
+Invariant: after a batch is applied, the copies of all records up to `scanned` are at least as new
+as log index `entry`.
 """
 
 from __future__ import annotations
@@ -28,18 +28,17 @@ BATCH_DOCUMENTS: Final = 1000
 _BATCH_BYTES: Final = 4 * 2**20
 _LOG_SLICE: Final = 500
 _PIN_SECONDS: Final = 60.0
-"""So long the log is kept for the next request."""
+"""How long the log is retained for the next request."""
 
 
 class Batch:
-    """Documents by the shard that gets them.
+    """A batch of documents, grouped by recipient shard.
 
     Args:
-        plan: The new `key` and its `chunks`; of a sharded collection what is `owned` here.
+        plan: The new `key` and its `chunks`, and for a sharded collection the ranges `owned` here.
 
     Attributes:
-        changed: Records whose earlier copies are out of date, wherever they are.
-
+        changed: The ids of records whose earlier copies, on any recipient, are outdated.
     """
 
     def __init__(self, plan: Document) -> None:
@@ -55,7 +54,7 @@ class Batch:
         self.changed: dict[int, None] = {}
 
     def add(self, record: Record) -> bool:
-        """Take a record, unless it is an orphan; False when there is no room for it."""
+        """Add a record unless it is an orphan. Return False if the batch is full."""
         if self._bytes and self._bytes + len(record.raw) > _BATCH_BYTES:
             return False
         document = record.document()
@@ -66,7 +65,7 @@ class Batch:
         return True
 
     def parts(self) -> list[Document]:
-        """Return what each shard gets."""
+        """Return the documents for each recipient."""
         return [
             {"shard": shard, "origins": list(part), "documents": Binary(b"".join(part.values()))}
             for shard, part in self._parts.items()
@@ -76,7 +75,7 @@ class Batch:
 async def read(
     engine: Engine, collection: Collection, plan: Document, position: Document | None
 ) -> Document:
-    """Return the next batch, the position behind it, and whether all is copied and up to date."""
+    """Return the next batch, the new position, and whether cloning and catch-up are done."""
     position = dict(position or {"entry": engine.commit_index, "effect": 0, "scanned": 0})
     asyncio.get_running_loop().call_later(_PIN_SECONDS, engine.log_reader.pin(position["entry"]))
     batch, end = Batch(plan), engine.log_end
@@ -101,10 +100,10 @@ async def read(
 async def _add_changes(
     engine: Engine, collection: Collection, batch: Batch, position: Document
 ) -> None:
-    """Add the records that have changed since they were copied, as they are now."""
+    """Add the current versions of the records that changed after they were copied."""
     uuid = bytes(collection.uuid)
     for entry in await engine.log_reader.read(position["entry"], _LOG_SLICE):
-        effects = [] if entry.kind == "prepare" else entry.effects  # its commit has them again
+        effects = [] if entry.kind == "prepare" else entry.effects  # repeated in the commit
         for effect in effects[position["effect"] :]:
             rid = effect.rid
             if effect.uuid == uuid and 0 < rid <= position["scanned"] and rid not in batch.changed:

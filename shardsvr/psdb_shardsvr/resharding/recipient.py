@@ -1,7 +1,7 @@
-"""The collection that is filled beside the old one, and takes its place at the commit.
+"""The resharding recipient, which fills a temporary collection that replaces the original.
 
-Its uuid is the id of the attempt. Which record is a copy of which is known in memory only: a new
-primary knows of no such attempt, and the coordinator begins another one.
+The collection's UUID is the attempt id. The mapping from donor records to copies is kept only in
+memory, so after a failover the attempt is unknown and the coordinator starts a new one.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ PREFIX: Final = "system.resharding."
 
 
 def temporary_ns(ns: str, identifier: Binary) -> str:
-    """Return the name under which an attempt fills a collection's successor."""
+    """Return the namespace of an attempt's temporary collection."""
     return f"{ns.partition('.')[0]}.{PREFIX}{identifier.as_uuid()}"
 
 
 async def begin(migrations: Migrations, args: Document) -> None:
-    """Make the collection, unless the attempt is over."""
+    """Create the temporary collection, unless the attempt has already ended."""
     identifier = args["id"]
     ns = temporary_ns(args["ns"], identifier)
     async with migrations.coordinators.lock(ns):
@@ -59,7 +59,7 @@ def _successor(migrations: Migrations, args: Document) -> Successor:
 
 
 async def take(migrations: Migrations, args: Document) -> None:
-    """Take a donor's batch."""
+    """Apply a donor's batch, ignoring a duplicate."""
     found = _successor(migrations, args)
     async with migrations.coordinators.lock(found.collection.ns):
         if args["number"] <= found.taken:
@@ -72,13 +72,13 @@ async def take(migrations: Migrations, args: Document) -> None:
 
 
 async def finish(migrations: Migrations, args: Document) -> None:
-    """Make the collection whole: all batches have come."""
+    """Insert the deferred copies, after all batches have arrived."""
     for copies in _successor(migrations, args).copies.values():
         copies.finish()
 
 
 async def discard(migrations: Migrations, args: Document) -> None:
-    """Drop the collection of an attempt that is fenced."""
+    """Drop the temporary collection of an aborted attempt."""
     ns = temporary_ns(args["ns"], args["id"])
     async with migrations.coordinators.lock(ns):
         migrations.successors.pop(bytes(args["id"]), None)

@@ -1,7 +1,6 @@
-"""Where the config servers are, as the shard's identity keeps it: it follows their set's members.
+"""Keeps the config servers' connection string in the shard identity document up to date.
 
-A shard that starts again finds them by what it has written down, also when all members that it
-was told of once are gone.
+A restarted shard can then find the config servers even if all their original members are gone.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ async def follow(
     peers: ClusterPeers,
     log: Logger,
 ) -> None:
-    """Write down each change of the config servers' set, for ever."""
+    """Persist each membership change of the config server replica set, until canceled."""
     while True:
         await asyncio.sleep(_LOOK_SECONDS)
         if not role.is_primary or identity.shard_name is None or identity.config_host is None:

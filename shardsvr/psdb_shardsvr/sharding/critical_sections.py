@@ -1,7 +1,7 @@
-"""Critical sections: while one is closed, nothing of a collection (or database) is read or written.
+"""Critical sections, which block reads and writes of a collection or database during a change.
 
-Requests that carry versions wait before they begin. A write of many documents that has begun keeps
-its collection's section from closing.
+A section is "closed" while it blocks requests. Versioned requests wait before they start. The
+holder waits for multi-document writes that were already running (`writers_end`).
 """
 
 from __future__ import annotations
@@ -21,12 +21,11 @@ T = TypeVar("T")
 
 
 class Section:
-    """A closed critical section; `opened` is set when it ends.
+    """An active critical section.
 
     Attributes:
-        opened: Set at its end.
-        busy: How many steps of the change that closed it are under way here.
-
+        opened: Set when the section ends.
+        busy: The number of steps that the section's holder is running on this shard.
     """
 
     __slots__ = ("busy", "opened")
@@ -37,12 +36,11 @@ class Section:
 
 
 class CriticalSections:
-    """The sections of one member.
+    """The critical sections of one member.
 
     Attributes:
-        closed: Those that are closed, by namespace (or database name).
-        multi_writes: Running multi-document writes by namespace.
-
+        closed: The active sections, by namespace or database name.
+        multi_writes: The number of running multi-document writes, by namespace.
     """
 
     def __init__(self) -> None:
@@ -51,24 +49,24 @@ class CriticalSections:
         self._idle = asyncio.Event()
 
     def close(self, ns: str) -> Section:
-        """Close a section; from now on nothing begins there."""
+        """Enter a critical section, blocking new requests on the namespace."""
         section = self.closed[ns] = Section()
         return section
 
     def open(self, ns: str, section: Section) -> None:
-        """Open a section; one that somebody else has closed since stays closed."""
+        """Leave a critical section. A later section on the same namespace is unaffected."""
         if self.closed.get(ns) is section:
             del self.closed[ns]
         section.opened.set()
 
     def open_all(self) -> None:
-        """Open all: this member is no primary any more, and its successor closes them again."""
+        """Leave all critical sections on step-down. The next primary re-enters them."""
         for section in self.closed.values():
             section.opened.set()
         self.closed = {}
 
     async def wait(self, request: Request, ns: str) -> None:
-        """Return when neither the collection's section is closed nor its database's."""
+        """Wait until neither the collection nor its database is in a critical section."""
         db = ns.partition(".")[0]
         while True:
             section = self.closed.get(ns) or self.closed.get(db)
@@ -81,14 +79,10 @@ class CriticalSections:
                 request.op.check()
 
     async def writers_end(self, ns: str, seconds: float, prepared: PreparedTransactions) -> None:
-        """Wait until nothing writes to a collection, or a database, any more.
+        """Wait for the multi-document writes and prepared transactions on a namespace to end.
 
-        That is a multi-document write that is running, or a prepared transaction: it would be
-        committed behind what is handed over.
-
-        Raises:
-            MongoError: 24 LockBusy when one does not end.
-
+        Otherwise they could commit after the data has been handed over. Raises LockBusy (46) on
+        timeout.
         """
         try:
             async with asyncio.timeout(seconds):
@@ -102,7 +96,7 @@ class CriticalSections:
             ) from None
 
     async def multi_write(self, ns: str, work: Callable[[], Awaitable[T]]) -> T:
-        """Run a multi-document write; no section of its collection closes meanwhile."""
+        """Run a multi-document write, registered so that `writers_end` waits for it."""
         self.multi_writes[ns] = self.multi_writes.get(ns, 0) + 1
         try:
             return await work()

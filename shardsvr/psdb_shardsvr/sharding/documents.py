@@ -1,16 +1,16 @@
-"""The shard's own sharding documents: ordinary collections of its `config` database.
+"""A shard's persistent sharding metadata, kept in ordinary collections of its `config` database.
 
-They change through the log as all documents do, so they survive crashes, are undone with the
-entries that made them, and are the same on every member of a replica set.
+The documents change through the log like any others, so they survive crashes, roll back with their
+entries and are identical on all members of a replica set.
 
-| collection | a document is |
+| collection | each document holds |
 |---|---|
-| `cache.collections` | what this shard owns of a sharded collection |
-| `cache.databases` | the version of a database whose primary this shard is |
-| `migrationCoordinators` | a migration away from here, with its phase |
-| `rangeDeletions` | a range that may hold documents that are not owned |
-| `cache.deletions` | which ranges of a collection were deleted last |
-| `cache.keys` | how a collection got its shard key: an event to change streams |
+| `cache.collections` | the ranges and version that this shard owns of a collection |
+| `cache.databases` | the version of a database whose primary shard this is |
+| `migrationCoordinators` | the state of an outgoing migration or a DDL critical section |
+| `rangeDeletions` | a range that may contain orphans |
+| `cache.deletions` | the most recently deleted ranges of a collection |
+| `cache.keys` | the last shard key change of a collection, for change streams |
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ _PARSED_MAX: Final = 10_000
 
 
 class Records:
-    """Reading and writing them, with what was read kept until it changes."""
+    """Access to the metadata collections, with a cache of parsed documents."""
 
     def __init__(self, storage: Storage, catalog: LocalCatalog) -> None:
         self._storage = storage
@@ -49,36 +49,34 @@ class Records:
         self._parsed: dict[tuple[str, str], tuple[Any, Any]] = {}
 
     async def ready(self) -> None:
-        """Make the collections; no await may come between this and a `put` in a unit."""
+        """Create the collections. Do not await between this call and `put`."""
         for name in ALL:
             await self._catalog.for_write("config", name)
 
     def collection(self, name: str) -> Collection | None:
-        """Return one of the collections, None before the first use."""
+        """Return a metadata collection, or None before its first use."""
         return self._storage.engine.collection("config", name)
 
     def get(self, name: str, identifier: Any) -> Record | None:
-        """Return the record of a document, None when there is none."""
         collection = self._storage.engine.collection("config", name)
         return None if collection is None else collection.by_id(order.key(identifier))
 
     def changed_at(self, name: str, identifier: Any) -> int:
-        """Return the time of a document's latest change, 0 when there is none."""
+        """Return the time of a document's last change, or 0 if it does not exist."""
         record = self.get(name, identifier)
         return 0 if record is None else record.at
 
     def find(self, name: str, identifier: Any) -> Document | None:
-        """Return a document by its `_id`."""
         record = self.get(name, identifier)
         return None if record is None else record.document()
 
     def parsed(self, name: str, identifier: str, parse: Callable[[Document], T]) -> T | None:
-        """Return a document parsed; parsed again only when its record has changed."""
+        """Return a parsed document, cached until its record changes."""
         record = self.get(name, identifier)
         if record is None:
             return None
         if len(self._parsed) > _PARSED_MAX:
-            self._parsed.clear()  # a secondary is not told what was removed
+            self._parsed.clear()  # on a secondary, `remove` never runs to evict entries
         known = self._parsed.get((name, identifier))
         if known is not None and known[0] is record:
             same: T = known[1]
@@ -95,13 +93,13 @@ class Records:
         return [record.document() for record in collection.scan(None, 1_000_000)]
 
     def put(self, unit: WriteUnit, name: str, document: Document) -> None:
-        """Insert or replace a document within a unit."""
+        """Insert or replace a document within a write unit."""
         collection = self._storage.engine.collection("config", name)
         assert collection is not None, "ready() comes first"
         unit.put(collection, document)
 
     def remove(self, unit: WriteUnit, name: str, identifier: Any) -> None:
-        """Delete a document within a unit, if it is there."""
+        """Delete a document within a write unit, if it exists."""
         if type(identifier) is str:
             self._parsed.pop((name, identifier), None)
         collection = self._storage.engine.collection("config", name)
@@ -114,7 +112,7 @@ class Records:
         put: list[tuple[str, Document]] | None = None,
         remove: list[tuple[str, Any]] | None = None,
     ) -> None:
-        """Put and remove documents as one entry, and wait until it is committed."""
+        """Upsert and delete documents in one log entry, and wait for the commit."""
         await self.ready()
         engine = self._storage.engine
         with engine.unit() as unit:

@@ -8,17 +8,15 @@ from psdb_base.values import Document
 
 
 class Ownership:
-    """A document of `config.cache.collections`, parsed. Never changed; a change makes another.
+    """An immutable, parsed document of `config.cache.collections`.
 
     Attributes:
-        ns: The collection.
-        row: The document.
-        version: This shard's version of it.
+        row: The stored document.
+        version: This shard's version of the collection.
         pattern: The shard key.
-        ranges: The keys it owns.
-        age: Orders what the config server says of the collection: the later is the greater. A
-            shard's own version does not: it is (0, 0) for one that has nothing any more.
-
+        ranges: The key ranges that this shard owns.
+        age: Orders the config server's reports; newer is greater. The shard version cannot do so,
+            because it is (0, 0) for a shard that has no chunks left.
     """
 
     __slots__ = ("age", "ns", "pattern", "ranges", "row", "version")
@@ -33,7 +31,7 @@ class Ownership:
         self.ranges = self.pattern.ranges(row["ranges"])
 
     def updated(self, news: Document) -> Document:
-        """Return the row with what has changed since (`changed`) in its place."""
+        """Return the document that results from applying an incremental refresh (`changed`)."""
         key = self.pattern.bound_key
         bounds: dict[bytes, Document] = {}
         gone: list[Range] = []
@@ -51,5 +49,5 @@ class Ownership:
         }
 
     def owns(self, document: Document) -> bool:
-        """Tell whether a document is this shard's."""
+        """Return whether a document's shard key is in an owned range."""
         return self.ranges.contains(self.pattern.key(document))

@@ -1,4 +1,4 @@
-"""What one statement on a shard relies on, and which attempt at it counts."""
+"""The routing assumptions of one statement on a shard, which are rechecked before its effects."""
 
 from __future__ import annotations
 
@@ -18,17 +18,17 @@ _ATTEMPTS_MAX: Final = 10_000
 
 
 class Attempts:
-    """The latest attempts at statements without the shard key."""
+    """The latest attempt of each write statement that has no shard key."""
 
     def __init__(self) -> None:
         self._latest: dict[str, Any] = {}
 
     def begin(self, attempt: Document) -> None:
-        """Note the latest attempt at a statement; an earlier one has no effect any more.
+        """Register a new attempt of a statement, which invalidates the earlier ones.
 
-        A router that looks for what a statement without the shard key is to hit begins one on
-        all shards. What it saw was before any effect of an earlier attempt, or that effect itself:
-        a message of the earlier one that is still on its way must not be carried out.
+        A router starts an attempt on all shards when it searches for the statement's target. The
+        search either sees an earlier attempt's effect or precedes it. In the second case, a delayed
+        message of the earlier attempt must not execute.
         """
         of = attempt["of"]
         self._latest.pop(of, None)
@@ -37,7 +37,7 @@ class Attempts:
             del self._latest[next(iter(self._latest))]
 
     def check(self, attempt: Document) -> None:
-        """Refuse an attempt that a later one has overtaken; the router knows it by its field."""
+        """Reject a superseded attempt. The router recognizes the error by `overtaken`."""
         if self._latest.get(attempt["of"], attempt["id"]) != attempt["id"]:
             raise MongoError(
                 Code.CONFLICTING_OPERATION_IN_PROGRESS,
@@ -57,12 +57,11 @@ class VersionCheck(Protocol):
 
 
 class Scope:
-    """What one statement relies on.
+    """The versions and ownership that one statement depends on.
 
     Attributes:
-        routed: The versions, None for a client that speaks to the shard directly.
-        ownership: What the shard owned when the statement began, None where nothing is sharded.
-
+        routed: The router's metadata, or None for a client connected directly to the shard.
+        ownership: The shard's ownership when the statement started, or None if unsharded.
     """
 
     __slots__ = ("_db", "_in_past", "_ns", "_state", "_versions", "ownership", "routed")
@@ -87,15 +86,15 @@ class Scope:
 
     @property
     def supplied(self) -> Document | None:
-        """The document that an upsert inserts, where the router has made it."""
+        """The document that an upsert inserts, if the router supplied it."""
         return None if self.routed is None else self.routed.upserted
 
     def is_of(self, ns: str) -> bool:
-        """Tell whether the statement's own collection has this name."""
+        """Return whether `ns` is the statement's own collection."""
         return self._ns == ns
 
     def check(self) -> None:
-        """Raise when what the statement relies on does not hold (any more)."""
+        """Raise if the statement's versions are stale or its attempt is superseded."""
         routed = self.routed
         if routed is not None and routed.attempt is not None:
             self._versions.attempts.check(routed.attempt)
@@ -105,20 +104,19 @@ class Scope:
                 raise problem
 
     def guarded(self, filter_: Filter, *, writes: bool = False, at_once: bool = False) -> Filter:
-        """Return a filter that shows only what the shard owns.
+        """Return the filter combined with a shard filter that hides orphans.
 
         Args:
-            filter_: The statement's own.
-            writes: The statement is checked again before each of its effects.
-            at_once: The whole statement is run before anything else happens.
-
+            filter_: The statement's own filter.
+            writes: Recheck the versions before each effect.
+            at_once: The statement runs to completion without yielding.
         """
         own = self.ownership
         if own is None or self.routed is None:
             return filter_
         if at_once and self.shows_all:
             return filter_
-        # A multi-document write keeps its section open: it needs no check, and must not stop.
+        # A multi-document write needs no recheck, and must not stop: critical sections wait for it.
         guard = ShardFilter(
             self._state,
             own,
@@ -130,7 +128,7 @@ class Scope:
 
     @property
     def shows_all(self) -> bool:
-        """Every document of the collection may be counted at this moment."""
+        """Whether every document of the collection is currently visible to the statement."""
         own = self.ownership
         return own is None or (
             self.routed is not None

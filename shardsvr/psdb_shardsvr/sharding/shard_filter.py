@@ -1,11 +1,11 @@
 """Orphan filtering: the shard filter hides documents in ranges that the shard does not own.
 
-Invariant: every document of a sharded collection lies in an owned range or in the range of a
-document of `config.rangeDeletions`. So where no such document is, nothing has to be hidden.
+Invariant: every document of a sharded collection lies in an owned range or in a range listed in
+`config.rangeDeletions`. A collection without range deletions therefore needs no filtering.
 
-A range that was given away is deleted when no reader of the primary shows it any more. On the other
-members somebody may still do so: before the first document goes, the range is noted in
-`config.cache.deletions`, and whoever shows a part of it ends when he looks for more (175).
+A migrated range is deleted once it has no readers on the primary, but secondaries may still have
+some. The range is therefore recorded in `config.cache.deletions` before its first document is
+deleted, and an affected cursor fails with QueryPlanKilled (175) on its next batch.
 """
 
 from __future__ import annotations
@@ -21,22 +21,21 @@ from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_shardsvr.sharding.state import ShardingState
 
 DELETED_MAX: Final = 16
-"""How many deletions of a collection are noted; who missed more of them ends to be sure."""
+"""The number of deletions recorded per collection. A cursor that missed as many is killed."""
 
 
 class ShardFilter:
-    """Hides documents that the shard did not own when a statement began.
+    """Hides the documents that the shard did not own when a statement started.
 
-    A guard of a write also sees that what it relies on still holds at the moment of the write.
+    For a write, it also rechecks the statement's versions at the moment of the write.
 
     Args:
-        state: The shard.
-        ownership: As it was.
-        rows: Only the keys between their `min` and `max`, None for all that is owned. A row with
-            a former shard `key` narrows that down to its `ranges`.
-        check: Called before documents are let through; raises when the statement is stale.
-        in_past: What is read is not the latest state.
-
+        state: The shard's sharding state.
+        ownership: The ownership when the statement started.
+        rows: Restricts the filter to these `min`/`max` ranges; None means all owned ranges. An
+            element with a former shard `key` restricts it further to that key's `ranges`.
+        check: Called before documents pass. Raises if the statement is stale.
+        in_past: The statement reads from a snapshot rather than the latest state.
     """
 
     __slots__ = (
@@ -79,11 +78,11 @@ class ShardFilter:
 
     @property
     def lets_all_through(self) -> bool:
-        """Nothing has to be hidden at this moment."""
+        """Whether there is currently nothing to hide."""
         return self._rows is None and self._state.is_clean(self.ownership, in_past=self._in_past)
 
     def verify(self) -> None:
-        """Raise 175 when a range that may be seen has begun to be deleted since."""
+        """Raise QueryPlanKilled (175) if the deletion of a visible range has started."""
         deleted = self._state.records.get(names.DELETED, self.ownership.ns)
         if deleted is self._deleted or deleted is None:
             return
@@ -102,7 +101,6 @@ class ShardFilter:
         self._deleted = deleted
 
     def matches(self, document: Document) -> bool:
-        """Tell whether a document may be seen."""
         if self._check is not None:
             self._check()
         if self.lets_all_through:
@@ -112,7 +110,7 @@ class ShardFilter:
         )
 
     def select(self, documents: list[Any]) -> list[Any]:
-        """Return those that may be seen, in order."""
+        """Return the visible documents, in order."""
         if self._check is not None and documents:
             self._check()
         if self.lets_all_through:

@@ -25,13 +25,11 @@ if TYPE_CHECKING:
 
 
 class ShardingState:
-    """What one member knows as a shard.
+    """One member's view of its shard's metadata.
 
     Attributes:
-        log: Of what concerns shards.
-        records: Its sharding documents.
-        sections: Its critical sections.
-
+        records: The persistent metadata documents.
+        sections: The critical sections.
     """
 
     def __init__(
@@ -51,31 +49,31 @@ class ShardingState:
         self._tasks_at: tuple[Any, ...] = ()
         self._tasks: dict[str, list[Document]] = {}
 
-    # -- what is known ---------------------------------------------------------------------------
+    # -- lookups ---------------------------------------------------------------------------------
 
     def ownership(self, ns: str) -> Ownership | None:
-        """Return what this shard owns of a collection, None when it is not sharded."""
+        """Return this shard's ownership of a collection, or None if it is not sharded."""
         found: Ownership | None = self.records.parsed(names.COLLECTIONS, ns, Ownership)
         return found
 
     def shard_key(self, collection: Collection) -> KeyPattern | None:
-        """Return the shard key of a collection, None when it is not sharded."""
+        """Return the shard key of a collection, or None if it is not sharded."""
         rows = self.records.collection(names.COLLECTIONS)
         if rows is not None and rows.count:
             own = self.ownership(collection.ns)
             if own is not None and bytes(own.row["uuid"]) == bytes(collection.uuid):
                 return own.pattern
-        for task in self.tasks(collection.ns):  # the first part of it may be on its way to here
+        for task in self.tasks(collection.ns):  # its first chunk may be migrating here
             if bytes(task["collectionUuid"]) == bytes(collection.uuid):
                 return KeyPattern(task["keyPattern"])
         return None
 
     def database(self, db: str) -> Document | None:
-        """Return the row of a database whose primary this shard is."""
+        """Return the metadata of a database if this is its primary shard, or else None."""
         return self.records.find(names.DATABASES, db)
 
     async def is_primary_shard(self, db: str) -> bool:
-        """Tell whether this shard is a database's primary, also before it relied on that."""
+        """Return whether this is a database's primary shard, asking the config server if needed."""
         if self.database(db) is not None:
             return True
         reply: Document = await self._peers.config.command(
@@ -89,7 +87,7 @@ class ShardingState:
         collection = self.records.collection(names.DELETIONS)
         if collection is None or not collection.count:
             return []
-        at = tuple(collection.records.values())  # tasks change in place, and may be undone
+        at = tuple(collection.records.values())  # tasks can be updated or rolled back
         if at != self._tasks_at:
             self._tasks = {}
             for task in self.records.all(names.DELETIONS):
@@ -98,29 +96,30 @@ class ShardingState:
         return self._tasks.get(ns, [])
 
     def is_clean(self, ownership: Ownership, *, in_past: bool = False) -> bool:
-        """Tell whether every document of a collection is owned, as the ownership says it.
+        """Return whether `ownership` is current and the collection has no orphans.
 
-        A read `in_past` may still see what was given away and is deleted by now.
+        A snapshot read (`in_past`) may still see documents that have since migrated and been
+        deleted.
         """
         if in_past and ownership.version.major > 1:
             return False
         return self.ownership(ownership.ns) is ownership and not self.tasks(ownership.ns)
 
-    # -- news from the config server -------------------------------------------------------------
+    # -- refresh from the config server ----------------------------------------------------------
 
     async def refresh(self, ns: str) -> None:
-        """Take over from the config server what this shard owns of a collection.
+        """Fetch and store this shard's ownership of a collection.
 
-        A pending range deletion within what is owned now was a migration to here that has been
-        committed: it goes in the same entry.
+        A pending range deletion inside an owned range belongs to a committed incoming migration,
+        and is removed in the same log entry.
         """
         before = self.records.get(names.COLLECTIONS, ns)
         reply = await self.news_of(ns)
         await self.records.ready()
         if ns in self.sections.closed:
-            return  # its outcome is about to be learnt and logged by the migration itself
+            return  # the section's holder is about to fetch and log the outcome
         if self.records.get(names.COLLECTIONS, ns) is not before:
-            return  # somebody else has learnt something meanwhile
+            return  # a concurrent refresh may have stored newer metadata
         engine = self._storage.engine
         with engine.unit() as unit:
             self.note_ownership(unit, ns, reply.get("ownership"))
@@ -130,11 +129,10 @@ class ShardingState:
         await engine.committed(engine.log_end)
 
     async def news_of(self, ns: str) -> Document:
-        """Ask the config server what this shard owns; it sends what has changed since it knew.
+        """Fetch this shard's metadata from the config server, incrementally if possible.
 
         Returns:
-            `ownership` and `database`, whole rows or None.
-
+            A reply with `ownership` and `database`, each a complete document or None.
         """
         own = self.ownership(ns)
         command: Document = {
@@ -151,7 +149,7 @@ class ShardingState:
         return reply
 
     def note_ownership(self, unit: WriteUnit, ns: str, row: Document | None) -> None:
-        """Put what the config server says into a unit, unless something newer is known."""
+        """Write fetched ownership in a write unit, unless the stored ownership is newer."""
         known = self.ownership(ns)
         if row is None:
             if known is not None:
@@ -168,9 +166,9 @@ class ShardingState:
                 self.records.remove(unit, names.DELETIONS, task["_id"])
 
     def note_key(self, unit: WriteUnit, ns: str, before: Ownership | None, row: Document) -> None:
-        """Have the entry tell change streams that a collection has another shard key now.
+        """Record a shard key change, from which change streams derive an event.
 
-        The primary shard of its database does so, and no other.
+        Only the database's primary shard does this, so that the event appears once.
         """
         told: Document = {
             "_id": ns,
@@ -187,7 +185,7 @@ class ShardingState:
         self.records.put(unit, names.KEYS, told)
 
     def note_database(self, unit: WriteUnit, db: str, row: Document | None) -> None:
-        """Put what the config server says of a database into a unit."""
+        """Write fetched database metadata in a write unit."""
         if row is None or row["primary"] != self._identity.shard_name:
             if self.database(db) is not None:
                 self.records.remove(unit, names.DATABASES, db)

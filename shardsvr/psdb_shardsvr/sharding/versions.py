@@ -1,8 +1,8 @@
-"""Versions: what a router's request relies on, checked when it begins and before each effect.
+"""The shard versioning protocol: checks a router's versions at the start and before each effect.
 
-There is no await between a check and the effect. A request that relies on another version is
-refused with StaleConfig or StaleDbVersion; a shard that seems to know less asks the config server
-first.
+There is no await between a check and its effect. A request with a different version fails with
+StaleConfig (13388) or StaleDbVersion (249). If the shard itself may be the stale side, it first
+refreshes from the config server.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _ADMITTED_MAX: Final = 10_000
 
 
 class Admitted:
-    """What a request on an unsharded collection was once admitted by."""
+    """A cached successful version check for an unsharded collection."""
 
     __slots__ = ("collections", "databases", "db_key", "ns_key", "record", "version")
 
@@ -54,7 +54,7 @@ class Admitted:
         self.version = version
 
     def holds(self, version: Document | None) -> bool:
-        """Tell whether it is so still: the database's row is the same, the collection has none."""
+        """Return whether the database version is unchanged and the collection is unsharded."""
         collections, databases = self.collections, self.databases
         return (
             databases.by_id(self.db_key) is self.record
@@ -66,7 +66,7 @@ class Admitted:
 
 
 class ShardVersionCheck:
-    """Checks the versions that requests carry against what a shard knows."""
+    """Checks the versions in requests against the shard's metadata."""
 
     def __init__(
         self, state: ShardingState, storage: Storage, role: ReplicationRole, identity: ShardIdentity
@@ -79,15 +79,15 @@ class ShardVersionCheck:
         self._admitted: dict[str, Admitted] = {}
 
     def admits(self, request: Request, routed: Routed) -> bool:
-        """Tell at once whether a request on one unsharded collection may begin, if that is plain.
+        """Return whether a request on one unsharded collection can start without `admit`.
 
-        What was found is kept with the records it rests on: while these are the same, it holds.
+        The result is cached for as long as the metadata records behind it are unchanged.
         """
         target = request.target
         return type(target) is str and self.holds(f"{request.db}.{target}", request.db, routed)
 
     def holds(self, ns: str, db: str, routed: Routed) -> bool:
-        """Tell whether what a request on an unsharded collection relies on plainly holds now."""
+        """Return True if the collection is unsharded and the versions match; False if in doubt."""
         if self._state.sections.closed or routed.shard is not UNSHARDED:
             return False
         known = self._admitted.get(ns)
@@ -108,7 +108,7 @@ class ShardVersionCheck:
         return True
 
     async def admit(self, request: Request, routed: Routed, target: Any) -> None:
-        """Return when a request may begin; raise StaleConfig or StaleDbVersion when it may not."""
+        """Wait until a request may start. Raises StaleConfig or StaleDbVersion on a mismatch."""
         if routed.sources is not None:
             for source in routed.sources:
                 ns = source["ns"]
@@ -132,9 +132,9 @@ class ShardVersionCheck:
             if not self._role.is_primary:
                 await self._wait_to_apply(ns)
             elif self._identity.config_host is None:
-                raise problem  # a shard that was removed: whoever asks it relies on old routes
+                raise problem  # this shard was removed, so the sender's routing is stale
             else:
-                await self._state.refresh(ns)  # without the config server nobody can say what holds
+                await self._state.refresh(ns)  # fails if the config server is unreachable
 
     async def _wait_to_apply(self, ns: str) -> None:
         """Give a secondary that is behind the requested version a moment to apply it."""
@@ -145,7 +145,7 @@ class ShardVersionCheck:
                 return
 
     def mismatch(self, ns: str, routed: Routed) -> MongoError | None:
-        """Return the error for a request that relies on what does not hold, None when it does."""
+        """Return the error for a request with stale versions, or None if they match."""
         db = ns.partition(".")[0]
         if routed.shard is not None:
             own = self._state.ownership(ns)
@@ -154,7 +154,7 @@ class ShardVersionCheck:
                 return self._stale(ns, routed.shard, known)
             if own is not None:
                 part = self._storage.engine.catalog.by_uuid.get(bytes(own.row["uuid"]))
-                if part is not None and part.ns != ns:  # it is about to take this name
+                if part is not None and part.ns != ns:  # it is about to be renamed to `ns`
                     return self._stale(ns, routed.shard, known)
         if routed.database is not None:
             row = self._state.database(db)
@@ -183,7 +183,7 @@ class ShardVersionCheck:
         )
 
     def _may_know_less(self, ns: str, routed: Routed) -> bool:
-        """Tell whether the config server may have news that a request relies on."""
+        """Return whether the shard's metadata may be older than the request's."""
         own = self._state.ownership(ns)
         if routed.shard is not None and own is not None and routed.shard.is_sharded:
             known, received = own.version, routed.shard
@@ -196,7 +196,7 @@ class ShardVersionCheck:
     # -- during a statement ----------------------------------------------------------------------
 
     def scope(self, request: Request, name: str) -> Scope:
-        """Return what a statement on a collection relies on."""
+        """Return the versions and ownership that a statement on a collection depends on."""
         routed: Routed | None = request.message.routed or request.generic.routed
         ns = f"{request.db}.{name}"
         if routed is None:
@@ -209,17 +209,17 @@ class ShardVersionCheck:
         return Scope(self._state, self, ns, routed, own, in_past=request.op.snapshot is not None)
 
     def shows_all(self, request: Request) -> bool:
-        """Tell whether every document of a command's collection may be shown at this moment."""
+        """Return whether every document of the command's collection is currently visible."""
         routed: Routed | None = request.message.routed or request.generic.routed
         if routed is None or (routed.shard is UNSHARDED and routed.sources is None):
             return True
         return self.scope(request, request.target).shows_all
 
     def check_past(self, collection: Collection, at: int) -> None:
-        """Raise 246 where a snapshot is older than what this shard owns of a collection.
+        """Raise SnapshotUnavailable (246) if a snapshot predates the last ownership change.
 
-        Documents that came from another shard since have the times of their copies: the snapshot
-        would lack them. Where nothing has ever moved, nothing has come.
+        Migrated documents carry the time at which they were copied, so the snapshot would miss
+        them. The check is skipped if nothing has ever moved.
         """
         records, ns, db = self._state.records, collection.ns, collection.db
         changed = 0
@@ -236,13 +236,13 @@ class ShardVersionCheck:
             )
 
     def refuse_sharded(self, ns: str) -> None:
-        """Raise StaleConfig when a collection that a router takes to be local is sharded."""
+        """Raise StaleConfig (13388) if the collection is sharded, contrary to the router's view."""
         own = self._state.ownership(ns)
         if own is not None:
             raise self._stale(ns, UNSHARDED, own.version)
 
     async def admit_renaming(self, request: Request, *namespaces: str) -> None:
-        """Return when no other shard has to do with any of these names; else StaleConfig."""
+        """Wait out critical sections, then raise StaleConfig (13388) if a namespace is sharded."""
         sections = self._state.sections
         while closed := [ns for ns in namespaces if ns in sections.closed]:
             await sections.wait(request, closed[0])

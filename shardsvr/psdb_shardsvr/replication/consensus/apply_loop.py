@@ -1,4 +1,4 @@
-"""Applying what is committed, without keeping clients from their turns."""
+"""Application of committed log entries, in batches that do not block the event loop."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from psdb_store.engine import Engine
 from psdb_world.log import Logger
 
 APPLY_ENTRIES: Final = 128
-"""A follower applies so many entries between two turns of the loop."""
+"""The maximum number of entries that a follower applies per loop iteration."""
 
 
 class ApplyDriver(Protocol):
@@ -30,14 +30,14 @@ class ApplyDriver(Protocol):
 
 
 class ApplyLoop:
-    """Has the engine follow the core's commit index.
+    """Advances the engine to the Raft commit index.
 
-    A leader's state has the entries already, so all go at once; another's takes a slice a turn, and
-    an index is built in slices before the entry that brings it is applied.
+    A leader has already executed the entries, so it advances in one step. A follower applies one
+    batch per loop iteration, and builds an index incrementally before applying the entry that
+    creates it.
 
     Attributes:
-        committed: The core's commit index.
-
+        committed: The Raft commit index.
     """
 
     def __init__(self, driver: ApplyDriver, committed: int) -> None:
@@ -46,11 +46,10 @@ class ApplyLoop:
         self._building: asyncio.Task[None] | None = None
 
     def advance(self, index: int) -> None:
-        """Take note that the core has committed more."""
         self.committed = max(self.committed, index)
 
     def run(self) -> None:
-        """Apply what may be applied in this turn."""
+        """Apply the next batch of committed entries."""
         driver, engine = self._driver, self._driver.engine
         if driver.storage.is_busy or self._building is not None or driver.is_closed:
             return
@@ -76,12 +75,12 @@ class ApplyLoop:
         driver.schedule()
 
     async def _build(self, index: int) -> None:
-        """Build the index that an entry brings, in slices; then apply the entry."""
+        """Build the index that an entry creates, incrementally, and then apply the entry."""
         driver, engine = self._driver, self._driver.engine
         try:
             await engine.state.applier.prepare_build(engine.options.slice_documents)
         except MongoError as error:
-            # Applying the entry fails in the same way, and says what that means for the store.
+            # Applying the entry fails in the same way, and handles the consequences for the store.
             driver.log.bind(component="INDEX").error(
                 7200004, "Cannot build an index", error=str(error)
             )
@@ -94,6 +93,6 @@ class ApplyLoop:
         self.run()
 
     def cancel(self) -> None:
-        """Give up the index that is being built."""
+        """Cancel the running index build."""
         if self._building is not None and self._building is not asyncio.current_task():
             self._building.cancel()

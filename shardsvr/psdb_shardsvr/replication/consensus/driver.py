@@ -1,17 +1,16 @@
-"""The layer around the consensus core: carries out its orders, and tells it of the results.
+"""The Raft driver, which performs the I/O that the pure Raft core (`psdb_raft`) requests.
 
-The core (`psdb_raft`) holds positions only; the lines are in the engine's journal. One turn of the
-loop collects what happened (entries appended, messages, a finished write), then `_pump` takes the
-core's bundles until there is nothing left to do:
+The core tracks only log positions; the entries themselves are in the engine's journal. Each loop
+iteration collects events (appended entries, messages, finished writes). Then `_pump` processes the
+core's `Ready` batches until none is left:
 
-- a term or vote is saved first; the core holds back what relies on it;
-- entries go to the followers (`LogSender`) while this member's own disk writes them;
-- orders to the log are carried out one after the other (`StorageQueue`);
-- what is committed is applied (`ApplyLoop`).
+- The term and vote are persisted first. The core withholds messages that depend on them.
+- Entries are sent to followers (`LogSender`) in parallel with the local disk write.
+- Log operations run in order (`StorageQueue`).
+- Committed entries are applied (`ApplyLoop`).
 
-Invariants: only a leader's core hears of entries that the engine appended by itself; the engine
-steps down in the same turn in which the core does; nothing is applied that the core did not
-commit.
+Invariants: entries that the engine appended are reported only to a core that is the leader. The
+engine steps down in the same loop iteration as the core. Only committed entries are applied.
 """
 
 from __future__ import annotations
@@ -40,22 +39,20 @@ DISK_FAILED: Final = "the disk failed"
 
 
 class Driver:
-    """One member's core, and the engine that it drives.
+    """Connects one member's Raft core to its storage engine.
 
     Attributes:
-        core: The state machine.
-        engine: The store; installing a snapshot brings another.
-        storage: Orders to the log.
-        is_closed: It does nothing more.
-        noop_index: The no-op of this leadership, 0 when this member does not lead.
-        on_role: Called after the role, term or leader changed.
-        on_config: Called after another configuration is in effect.
-        on_progress: Called after the commit index or a peer's position moved.
+        core: The Raft state machine.
+        engine: The storage engine. Installing a snapshot replaces it.
+        storage: The queue of log operations.
+        noop_index: The index of this term's initial no-op, or 0 if the member is not the leader.
+        on_role: Called after the role, term or leader changes.
+        on_config: Called after a new configuration takes effect.
+        on_progress: Called after the commit index or a peer's position advances.
         on_snapshot: Called when a peer needs a snapshot.
-        on_install: Carries out the installation of a snapshot.
-        applies: Whether a follower applies entries now.
-        send: Sends a message with its lines to a member.
-
+        on_install: Installs a received snapshot.
+        applies: Returns whether a follower may currently apply entries.
+        send: Sends a message and its log lines to a member.
     """
 
     def __init__(self, world: World, engine: Engine, group: str) -> None:
@@ -86,10 +83,10 @@ class Driver:
         self.core = self._make_core(group)
         self._bind()
 
-    # -- life ------------------------------------------------------------------------------------
+    # -- lifecycle -------------------------------------------------------------------------------
 
     def _make_core(self, group: str) -> Raft:
-        """Make the core of what the engine recovered."""
+        """Create the Raft core from the state that the engine recovered."""
         engine = self.engine
         configs = [
             (index, raft_config(ReplSetConfig.parse(document)))
@@ -123,12 +120,12 @@ class Driver:
         return list(log.runs(log.before.index + 1, min(index, log.last_index)))
 
     def start(self) -> None:
-        """Begin to let time pass."""
+        """Start the tick timer."""
         self._timer = asyncio.get_running_loop().call_later(TICK_SECONDS, self._tick)
         self.schedule()
 
     def close(self) -> None:
-        """Do nothing more, and show no sign of life."""
+        """Stop all activity, including the liveness messages."""
         self.is_closed = True
         if self._world.liveness is not None:
             self._world.liveness.close()
@@ -153,7 +150,7 @@ class Driver:
         self.core.tick()
         self.engine.journal.is_sole_copy = self.is_serving and len(self.core.config.voters) == 1
         if not self.storage.is_busy:
-            # Not after each entry: nobody waits for it.
+            # Reported once per tick rather than per entry, as no peer is waiting for it.
             self.core.applied_to(self.engine.commit_index)
         first = self.engine.journal.first_index
         if first - 1 > self.core.log.before.index and not self.storage.is_busy:
@@ -161,37 +158,37 @@ class Driver:
         if self._waiting_for_transfer and not self.core.is_transferring:
             self._end_transfer()
         self._pump()
-        self._apply_loop.run()  # a fail point may have held it back
+        self._apply_loop.run()  # a fail point may have paused it
 
     def schedule(self) -> None:
-        """Have the core's orders carried out in the next turn of the loop."""
+        """Process the core's output in the next loop iteration."""
         if not self._scheduled and not self.is_closed:
             self._scheduled = True
             asyncio.get_running_loop().call_soon(self._pump)
 
-    # -- what happened ---------------------------------------------------------------------------
+    # -- events ----------------------------------------------------------------------------------
 
     def _on_append(self, index: int, size_bytes: int) -> None:
         self._appended.append((index, size_bytes))
         self.schedule()
 
     def orders_done(self) -> None:
-        """Go on after orders that had to wait for the disk."""
+        """Continue after the storage queue has drained."""
         if not self.is_closed:
             self._on_durable()
             self._apply_loop.run()
 
     def _on_durable(self) -> None:
-        self._tell_appended()  # a write on the loop's own thread ends before the next pump
+        self._tell_appended()  # a synchronous disk write finishes before the next `_pump`
         if not self.storage.is_busy:
             self.core.durable_to(self.engine.journal.durable.index, self.storage.generation)
             self.schedule()
 
     def _on_failed(self) -> None:
-        """Stop for good: a member whose disk failed promises nothing any more.
+        """Stop permanently, because a member with a failed disk cannot guarantee durability.
 
-        Who waits here is told to ask again: the others have the write, or will take it. Where there
-        are no others, the engine says what is wrong.
+        Waiting clients get a retryable error, since the other members have the write or will accept
+        it. If there are no other voters, clients get the disk error instead.
         """
         alone = len(self.core.config.voters) == 1
         self.core.step_down(cause=DISK_FAILED)
@@ -200,26 +197,26 @@ class Driver:
         self.on_role(RoleChange(Role.FOLLOWER, self.core.term, None, self.core.resigned))
 
     def step(self, message: Message) -> None:
-        """Take in another member's message."""
+        """Process a Raft message from another member."""
         if self.is_closed:
             return
         self._tell_appended()
         self.core.step(message)
         if self.noop_index and not self.core.is_leader:
-            self._pump()  # at once: the engine must not append in a term that is over for it
+            self._pump()  # immediately: the engine must not append in a term that has ended
         else:
             self.schedule()
 
     def unreachable(self, member_id: str) -> None:
-        """Take note that a message to a member did not go out."""
+        """Report that a message to a member could not be sent."""
         if not self.is_closed:
             self.core.unreachable(member_id)
             self.schedule()
 
     def bootstrap(self, membership: Document, entries: int) -> None:
-        """Append the first configuration at the position that `core.bootstrap` gave.
+        """Append the first configuration at the position that `core.bootstrap` assigned.
 
-        `entries` is the format that all members read.
+        `entries` is the newest entry format that all members can read.
         """
         position = self.core.log.last
         self.engine.writer.on_append = None
@@ -228,7 +225,7 @@ class Driver:
         assert index == position.index, "the log moved while the group was founded"
 
     def _tell_appended(self) -> None:
-        """Tell the core of the entries that the engine appended as leader."""
+        """Report to the core the entries that the engine appended as leader."""
         while self._appended:
             index, size = self._appended.popleft()
             config = None
@@ -236,7 +233,7 @@ class Driver:
                 config = raft_config(ReplSetConfig.parse(self.engine.state.memberships[-1][1]))
             self.core.appended(index, self.engine.writer.term, size_bytes=size, config=config)
 
-    # -- orders ----------------------------------------------------------------------------------
+    # -- output of the core ----------------------------------------------------------------------
 
     def _pump(self) -> None:
         self._scheduled = False
@@ -277,13 +274,13 @@ class Driver:
             self.on_progress()
 
     def _save(self, state: HardState) -> None:
-        """Make term and vote durable; the core is told when they are."""
+        """Persist the term and vote in the background, and then notify the core."""
         self._promise = state
         if self._saving is None:
             self._saving = asyncio.get_running_loop().create_task(self._save_promises())
 
     async def _save_promises(self) -> None:
-        """Save one promise after the other; a newer one stands for those that wait."""
+        """Persist hard states one at a time. A newer one supersedes any that is waiting."""
         try:
             while self._promise is not None and not self.is_closed:
                 state, self._promise = self._promise, None
@@ -296,15 +293,15 @@ class Driver:
         finally:
             self._saving = None
 
-    # -- the log ---------------------------------------------------------------------------------
+    # -- snapshots -------------------------------------------------------------------------------
 
     async def install(self, message: InstallSnapshot) -> bool:
-        """Have the store replaced, and go on with the new one; tell whether that was possible."""
+        """Replace the engine with a received snapshot. Return whether that succeeded."""
         assert self.on_install is not None
         try:
             self.engine = await self.on_install(message)
         except (MongoError, OSError) as error:
-            # The old store is closed, and maybe replaced: only the next start can go on.
+            # The old engine is closed and its files may be replaced, so a restart is required.
             self.engine.fail_disk(error, "a snapshot")
             return False
         self._bind()
@@ -312,12 +309,12 @@ class Driver:
         return True
 
     async def settled(self) -> None:
-        """Return when no order to the log is left to be carried out, or this one is closed."""
+        """Wait until the storage queue is empty or the driver is closed."""
         self._pump()
         await self.storage.settled()
 
     def snapshot_finished(self, member_id: str, index: int | None) -> None:
-        """Tell the core how the transfer of a snapshot ended."""
+        """Report the result of a snapshot transfer: its index, or None if it failed."""
         if not self.is_closed:
             self.core.snapshot_finished(member_id, index)
             self.schedule()
@@ -339,7 +336,7 @@ class Driver:
             self.engine.raft_log.step_down(not_primary(), interruption or stepped_down())
 
     def _begin_term(self) -> None:
-        """Append the no-op of the new term, before which nothing is served."""
+        """Append the new term's no-op, which must commit before requests are served."""
         assert self._elected is not None
         change, self._elected = self._elected, None
         self.noop_index = self.engine.raft_log.begin_term(change.term)
@@ -347,14 +344,14 @@ class Driver:
 
     @property
     def is_serving(self) -> bool:
-        """Whether it leads, may serve, and its no-op is committed and applied."""
+        """Whether this member is an electable leader whose no-op is committed and applied."""
         index = self.noop_index
         return 0 < index <= self.engine.commit_index and self.core.priority > 0
 
-    # -- questions -------------------------------------------------------------------------------
+    # -- linearizable reads ----------------------------------------------------------------------
 
     async def read_index(self) -> int | None:
-        """Confirm leadership after this call; None when it was lost."""
+        """Confirm leadership with a quorum (Raft's ReadIndex). Return None if it was lost."""
         self._read_number += 1
         number = self._read_number
         waiter: asyncio.Future[int | None] = asyncio.get_running_loop().create_future()
@@ -363,13 +360,13 @@ class Driver:
         self.schedule()
         return await waiter
 
-    # -- hand-over -------------------------------------------------------------------------------
+    # -- leadership transfer ---------------------------------------------------------------------
 
     def transfer_leadership(self) -> bool:
-        """Begin to hand leadership over to the best member; tell whether there is one to take it.
+        """Start transferring leadership to the best candidate. Return whether there is one.
 
-        The core must know of all that the engine appended: an heir whose log lacks some of it
-        would campaign at once, and lose.
+        The core must first know of every appended entry. Otherwise a candidate with an incomplete
+        log would campaign immediately and lose.
         """
         self._tell_appended()
         begun = self.core.transfer() is None
@@ -377,17 +374,17 @@ class Driver:
         return begun
 
     def step_down(self, freeze_ticks: int, cause: str) -> None:
-        """Step down at once, and do not campaign for so many ticks; the log says why.
+        """Step down immediately and do not campaign for `freeze_ticks`. `cause` is logged.
 
-        The engine steps down in the same turn: an entry that it appended after the core did
-        would be of no term that it leads.
+        The engine steps down in the same loop iteration, so that it cannot append an entry in a
+        term that this member no longer leads.
         """
         self._tell_appended()
         self.core.step_down(freeze_ticks, cause)
         self._pump()
 
     async def transfer_ended(self) -> None:
-        """Wait while leadership is being handed over: nothing new is written meanwhile."""
+        """Wait for a leadership transfer to end. New writes are held back during a transfer."""
         while self.core.is_transferring and not self.is_closed:
             waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
             self._waiting_for_transfer.append(waiter)
@@ -401,12 +398,12 @@ class Driver:
 
 
 def _nothing() -> None:
-    """Stand in for a callback not yet set."""
+    """Do nothing: the default for a callback."""
 
 
 def _ignore(_: Any) -> None:
-    """Stand in for a callback not yet set."""
+    """Do nothing: the default for a callback."""
 
 
 def _ignore_message(_: Message, _lines: list[bytes]) -> None:
-    """Stand in for a callback not yet set."""
+    """Do nothing: the default for a callback."""

@@ -1,4 +1,4 @@
-"""Sending the core's messages with the lines of the log that they bring."""
+"""Log shipping: attaches journal lines to outgoing Raft messages."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ class SendDriver(Protocol):
 
 
 class LogSender:
-    """Each peer gets its messages in order, also while lines of some are read from the disk."""
+    """Sends each peer's messages in order, even while some wait for a disk read."""
 
     def __init__(self, driver: SendDriver) -> None:
         self._driver = driver
         self._queues: dict[str, deque[Message]] = {}
 
     def send(self, message: Message) -> None:
-        """Send a message, with its lines if it brings any."""
+        """Send a message, with its log lines if it is an `Append`."""
         queue = self._queues.get(message.to)
         if queue is not None:
             queue.append(message)
@@ -48,7 +48,7 @@ class LogSender:
             self._driver.send(message, [])
 
     async def _drain(self, to: str) -> None:
-        """Send a peer's messages in order while lines of some have to be read from the disk."""
+        """Send a peer's queued messages, reading their lines from disk."""
         queue = self._queues[to]
         try:
             while queue and not self._driver.is_closed:
@@ -65,7 +65,7 @@ class LogSender:
             del self._queues[to]
 
     async def _read(self, message: Append) -> list[bytes] | None:
-        """Read a message's lines; None when the log they were of is another one now."""
+        """Read a message's lines. Return None on a read error or a change of term or log."""
         after, last = message.previous_index, message.last_index
         unpin = self._driver.engine.log_reader.pin(after)
         try:

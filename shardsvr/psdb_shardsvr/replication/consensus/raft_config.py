@@ -1,4 +1,4 @@
-"""A replica set's configuration as the consensus core takes it."""
+"""Conversion of a replica set configuration to the Raft core's configuration and timeouts."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from psdb_store.log.entry import membership_in
 from psdb_store.log.segments import is_membership
 
 _DISK_TICKS_MIN: Final = 120
-"""A write of many megabytes takes its time on a disk that others use; a disk that hangs, longer."""
+"""The minimum disk timeout, long enough for a write of many megabytes to a busy disk."""
 TICK_SECONDS: Final = 0.05
 
 
 def raft_config(config: ReplSetConfig) -> Config:
-    """Return what the core needs of a configuration; the whole of it rides along."""
+    """Return the core's view of a configuration, with the full document attached."""
     members = tuple(
         Voter(row.member_id, row.is_voter, row.priority) for row in config.members if row.member_id
     )
@@ -27,10 +27,10 @@ def raft_config(config: ReplSetConfig) -> Config:
 
 
 def with_configs(message: Append, lines: list[bytes]) -> Append:
-    """Return a message that names the configurations in the lines that it brings.
+    """Return the message with every configuration that its log lines contain.
 
-    The core knows those since the manifest's only, and a peer may need older lines: it has to
-    put into effect each configuration that its log holds, as it would after a restart.
+    The core knows only the configurations since the last checkpoint, but a peer may need older
+    entries. The peer must activate each configuration in its log, as it would after a restart.
     """
     found = [membership_in(line) for line in lines if is_membership(line)]
     if not found and not message.configs:
@@ -42,7 +42,7 @@ def with_configs(message: Append, lines: list[bytes]) -> Append:
 
 
 def settings_of(config: ReplSetConfig | None) -> Settings:
-    """Return the core's times for a configuration's `electionTimeoutMillis`."""
+    """Derive the core's timeouts from `electionTimeoutMillis`."""
     if config is None:
         return Settings()
     ticks = max(4, round(config.settings["electionTimeoutMillis"] / 1000 / TICK_SECONDS))

@@ -1,8 +1,8 @@
-"""The core's orders to the log, carried out one after the other.
+"""The queue that runs the Raft core's log operations in order.
 
-Appending takes no time and is done in place. What waits for the disk (cutting the log, installing a
-snapshot) makes later orders wait; until then the core hears nothing of what is durable, and nothing
-is applied.
+An append is buffered and runs inline. Truncation and snapshot installation wait for the disk and
+delay later operations. In the meantime, durability is not reported to the core and no entry is
+applied.
 """
 
 from __future__ import annotations
@@ -28,12 +28,11 @@ class StorageDriver(Protocol):
 
 
 class StorageQueue:
-    """Orders that are not carried out yet.
+    """The pending log operations.
 
     Attributes:
-        generation: Of the log, by the core's count; it goes up when the log's end is replaced.
-        working: Carries out what waits for the disk; None while there is nothing of it.
-
+        generation: The core's log generation, which increases when the log's tail is replaced.
+        working: The task that drains the queue, or None if the queue is idle.
     """
 
     def __init__(self, driver: StorageDriver) -> None:
@@ -44,11 +43,11 @@ class StorageQueue:
 
     @property
     def is_busy(self) -> bool:
-        """Whether an order waits for the disk."""
+        """Whether an operation is waiting for the disk."""
         return self.working is not None
 
     def put(self, order: StorageOrder) -> None:
-        """Carry out an order, now or behind those that wait."""
+        """Run an operation now, or queue it behind the pending ones."""
         if self.working is None and not self._orders and type(order) is Store:
             self._store(order)
             return
@@ -77,16 +76,16 @@ class StorageQueue:
         self._driver.engine.raft_log.receive(lines[order.skip :])
 
     def cancel(self) -> None:
-        """Give up what waits for the disk."""
+        """Cancel the pending operations."""
         if self.working is not None and self.working is not asyncio.current_task():
             self.working.cancel()
 
     async def settled(self) -> None:
-        """Return when no order is left, or the driver is closed."""
+        """Wait until the queue is empty or the driver is closed."""
         while (working := self.working) is not None:
             try:
                 await asyncio.shield(working)
             except asyncio.CancelledError:
                 if not working.cancelled():
-                    raise  # it is the caller that is cancelled
+                    raise  # the caller itself was canceled
                 return

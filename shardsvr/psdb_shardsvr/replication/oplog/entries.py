@@ -1,7 +1,7 @@
-"""Entries of the log in the shape of MongoDB's oplog: a document for each operation.
+"""Conversion of log entries to documents in MongoDB's oplog format.
 
-A transaction's effects are one `applyOps`. Any other entry gives a document for each effect, whose
-times follow each other: the log keeps as many of them free (`LogWriter`).
+A transaction becomes one `applyOps` document. Any other entry becomes one document per effect, with
+consecutive timestamps that `LogWriter` reserved for this purpose.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from psdb_store.transactions.prepared import OUTCOME
 from psdb_world.hybrid_clock import number_of, time_of
 
 _MOVES: Final = ("migration", "rangeDeletion")
-"""Who writes what is no change of a document, only of the shard that has it."""
+"""The writers whose effects only move documents between shards, shown as `fromMigrate`."""
 _NO_TIME: Final[Document] = {"ts": Timestamp(0, 0), "t": Int64(-1)}
 _NOTES: Final = {
     "abort": "abortTransaction",
@@ -32,7 +32,7 @@ _NOTES: Final = {
 
 
 def documents_of(entry: LogEntry) -> list[Document]:
-    """Return an entry as the oplog shows it, in the order of `ts`."""
+    """Return the oplog documents for a log entry, in `ts` order."""
     operations = _operations(entry)
     first = number_of(entry.time)
     written = {"t": Int64(entry.term), "v": Int64(2), "wall": DatetimeMS(entry.wall)}
@@ -40,7 +40,7 @@ def documents_of(entry: LogEntry) -> list[Document]:
 
 
 def _operations(entry: LogEntry) -> list[Document]:
-    effects = [] if entry.kind == "prepare" else entry.effects  # which come with the commit
+    effects = [] if entry.kind == "prepare" else entry.effects  # shown with the commit instead
     if not effects:
         return [_note(_NOTES.get(entry.kind, "no-op"))]
     session = _session(entry)
@@ -78,7 +78,7 @@ def _note(message: str, **more: Any) -> Document:
 
 
 def _shown(effects: list[Effect]) -> list[Document]:
-    """Return effects as operations; a rename tells by itself of the collection that it drops."""
+    """Convert effects to operations, folding a rename's drop into its `dropTarget`."""
     found: list[Document] = []
     for at, effect in enumerate(effects):
         following: Any = effects[at + 1].document if at + 1 < len(effects) else None
@@ -99,7 +99,7 @@ def _operation(effect: Effect) -> Document:
         return _command(effect, shown)
     if effect.ns == f"config.{OPLOG_NOTE[0]}" and effect.document:
         return {"op": "n", "ns": "", "o": effect.document.get("data", {})}
-    if effect.ns == f"config.{LOGINS}":  # A monitoring user may read the oplog, but no password.
+    if effect.ns == f"config.{LOGINS}":  # a monitoring user may read the oplog, but not passwords
         return _note("shard login changed")
     if effect.op == "i":
         return {**shown, "o": effect.document, "o2": effect.document_key}
@@ -130,17 +130,17 @@ def _delta(delta: Document) -> Document:
     return shown
 
 
-# -- changes of the catalog ----------------------------------------------------------------------
+# -- catalog changes -----------------------------------------------------------------------------
 
 
 def _command(effect: Effect, shown: Document) -> Document:
-    """Return a catalog change as the command that it is in MongoDB's oplog."""
+    """Return a catalog change as the equivalent command entry of MongoDB's oplog."""
     change: Any = effect.document
     verb = next(iter(change))
     if verb == "membership":
         return _note("Reconfig set", version=change["membership"]["version"])
     shape = _COMMANDS.get(verb)
-    if shape is None:  # nothing that other servers know
+    if shape is None:  # MongoDB has no equivalent
         return _note(verb)
     shown["ns"] = f"{effect.ns.partition('.')[0]}.$cmd"
     return shown | shape(change)

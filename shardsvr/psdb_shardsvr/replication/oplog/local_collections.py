@@ -1,7 +1,7 @@
-"""`local.oplog.rs` and `local.system.replset`: what other tools read of a replica set.
+"""The virtual collections `local.oplog.rs` and `local.system.replset`.
 
-The oplog is the log. Its collection in the catalog is empty: whoever reads it reads the log's
-entries, as far back as there are any (`psdb_shardsvr.reads.oplog`).
+The oplog's collection in the catalog is an empty placeholder. Queries on it read the retained
+entries of the replicated log (`psdb_shardsvr.reads.oplog`).
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ VIRTUAL: Final = (OPLOG, CONFIG)
 
 
 class LocalCollections:
-    """The collections of `local` that replication shows; in the engine's catalog, unsaved."""
+    """The replication collections of `local`, which are in the catalog but never persisted."""
 
     def __init__(self, storage: Storage) -> None:
         self._storage = storage
@@ -28,7 +28,7 @@ class LocalCollections:
         self._config: Collection | None = None
 
     def show(self) -> None:
-        """Enter the collections into the catalog: the member belongs to a set now."""
+        """Add the collections to the catalog, once the member belongs to a set."""
         if self._oplog is not None:
             return
         engine = self._storage.engine
@@ -41,7 +41,7 @@ class LocalCollections:
             engine.catalog.add(c)
 
     def take_config(self, document: Document) -> None:
-        """Have `local.system.replset` hold this configuration."""
+        """Make this configuration the only document of `local.system.replset`."""
         c = self._config
         if c is None:
             return
@@ -52,14 +52,14 @@ class LocalCollections:
         c.dirty.clear()
 
     def measure(self) -> None:
-        """Tell how large the log is, for statistics of the collection that shows it."""
+        """Update the oplog collection's count and size from the log, for statistics."""
         oplog, engine = self._oplog, self._storage.engine
         if oplog is not None:
             oplog.count = max(0, engine.commit_index - engine.journal.first_index + 1)
             oplog.data_size_bytes = engine.journal.size_bytes
 
     def check_write(self, db: str, target: Any, name: str) -> None:
-        """Raise when a command would change what replication keeps in `local`."""
+        """Raise IllegalOperation (20) if a command would modify a replication collection."""
         if db != "local":
             return
         if name == "dropDatabase":
@@ -73,5 +73,5 @@ class LocalCollections:
 
 
 def is_log(collection: Collection) -> bool:
-    """Tell whether a collection shows the log."""
+    """Return whether a collection is the virtual oplog."""
     return collection.virtual and collection.name == OPLOG

@@ -1,4 +1,4 @@
-"""What a quiet primary writes: entries without effect, by which readers see time pass."""
+"""Periodic no-op entries, which advance the cluster time on an idle primary."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ ENABLED: Final = "writePeriodicNoops"
 
 
 async def write(storage: Storage, role: ReplicationRole, parameters: Parameters) -> None:
-    """Append one whenever nothing was written for as long as the parameter says."""
+    """Append a no-op after each `periodicNoopIntervalSecs` without a write."""
     seen = 0
     while True:
         await asyncio.sleep(parameters[INTERVAL])
@@ -23,6 +23,6 @@ async def write(storage: Storage, role: ReplicationRole, parameters: Parameters)
         if role.is_primary and parameters[ENABLED] and engine.log_end == seen:
             try:
                 engine.writer.append_noop()
-            except MongoError:  # the disk has failed, which others are told
+            except MongoError:  # the disk has failed, which is reported elsewhere
                 return
         seen = engine.log_end
