@@ -264,7 +264,7 @@ def merge(store: CatalogStore, chunk_map: Map, parts: list[Document]) -> None:
     store.write([("chunks", merged)], [("chunks", part["_id"]) for part in parts[1:]])
 
 
-def hand_over(
+def reassign(
     store: CatalogStore, chunk_map: Map, bounds: Document, donor: str, recipient: str, more: Changes
 ) -> None:
     """Reassign a range within one chunk to `recipient`, and write `more` in the same log entry.

@@ -61,7 +61,7 @@ def required_shard(store: CatalogStore, name: str) -> Document:
     return row
 
 
-def whole(pattern: KeyPattern, bound: Document) -> Document:
+def full_bound(pattern: KeyPattern, bound: Document) -> Document:
     """Extend a bound on a prefix of the shard key to the full key, padding with MinKey."""
     given = tuple(bound)
     if given != pattern.names[: len(given)]:

@@ -76,7 +76,7 @@ async def commit_migration(request: Request[ConfigMember]) -> Reply:
     chunks.check_may_migrate(chunk_map.row)
     if cluster.store.find("shards", args["toShard"]) is None:
         raise MongoError(Code.SHARD_NOT_FOUND, f"Shard {args['toShard']} does not exist")
-    chunks.hand_over(
+    chunks.reassign(
         cluster.store,
         chunk_map,
         args["range"],

@@ -5,7 +5,13 @@ from __future__ import annotations
 from psdb_base.errors import Code, MongoError
 from psdb_base.shard_keys import KeyPattern
 from psdb_configsvr.catalog import chunks
-from psdb_configsvr.catalog.zones import check_overlap, required_shard, tag_row, whole, zones_of
+from psdb_configsvr.catalog.zones import (
+    check_overlap,
+    full_bound,
+    required_shard,
+    tag_row,
+    zones_of,
+)
 from psdb_configsvr.member import ConfigMember
 from psdb_query.describe import text_of
 from psdb_server.arguments.fields import Field, type_name
@@ -55,8 +61,8 @@ async def update_zone_key_range(request: Request[ConfigMember]) -> Reply:
     collection = collection if chunks.is_sharded(collection) else None
     names = collection["key"] if collection is not None else args["min"]
     pattern = KeyPattern(dict.fromkeys(names, 1) if collection is None else names)
-    low = whole(pattern, args["min"])
-    high = whole(pattern, args["max"])
+    low = full_bound(pattern, args["min"])
+    high = full_bound(pattern, args["max"])
     if pattern.bound_key(low) >= pattern.bound_key(high):
         raise MongoError(
             Code.FAILED_TO_PARSE, f"max: {text_of(high)} should be greater than min: {text_of(low)}"

@@ -73,8 +73,8 @@ def zone_rows(args: Document) -> list[Document]:
         (
             zones.tag_row(
                 args["_id"],
-                zones.whole(pattern, item["min"]),
-                zones.whole(pattern, item["max"]),
+                zones.full_bound(pattern, item["min"]),
+                zones.full_bound(pattern, item["max"]),
                 item["zone"],
             )
             for item in args.get("zones", ())

@@ -21,7 +21,7 @@ from psdb_server.dispatch.command import RawReply, Request, StreamReply
 from psdb_server.dispatch.error_labels import (
     INJECTED_STATE_CHANGE_CODES,
     STATE_CHANGE_CODES,
-    labelled,
+    labeled,
 )
 from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.parsing import parse
@@ -85,7 +85,7 @@ async def answer(
         raw = replies.close_body(elements + node.reply_times(op))
     except Exception as error:  # noqa: BLE001 -- the one place where errors become replies
         failure = error
-        return node.error_message(labelled(error, body), message)
+        return node.error_message(labeled(error, body), message)
     except asyncio.CancelledError:
         if op is None or op.killed is None or connection.closed:
             raise

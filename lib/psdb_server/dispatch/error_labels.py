@@ -118,7 +118,7 @@ def _label(code: int, body: Document) -> str | None:
     return TRANSIENT_TRANSACTION_ERROR if is_transient(code) else None
 
 
-def labelled(error: Exception, body: Document) -> Exception:
+def labeled(error: Exception, body: Document) -> Exception:
     """Return the error with the label that applies to this command, if any.
 
     The argument is never modified, because several requests may fail with the same error object.

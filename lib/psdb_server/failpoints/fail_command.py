@@ -15,7 +15,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_server.dispatch import replies
 from psdb_server.dispatch.aliases import ALIASES
-from psdb_server.dispatch.error_labels import RETRYABLE_CODES, RETRYABLE_WRITE_ERROR, labelled
+from psdb_server.dispatch.error_labels import RETRYABLE_CODES, RETRYABLE_WRITE_ERROR, labeled
 from psdb_server.failpoints.registry import ENDS, concerns
 from psdb_server.sessions.transactions import ENDING
 from psdb_wire.frames import BODY_AT, append_fields
@@ -84,7 +84,7 @@ async def before(node: Node, connection: Connection, body: Document) -> None:
         labels=tuple(data.get("errorLabels", ())),
         extra=data.get("errorExtraInfo"),
     )
-    raise error if "errorLabels" in data else labelled(error, body)
+    raise error if "errorLabels" in data else labeled(error, body)
 
 
 def _block_seconds(data: Document) -> float:

@@ -18,7 +18,7 @@ from psdb_router.catalog.routing_table import REROUTE_CODES, RoutingTable, Targe
 from psdb_router.query_sampler import QuerySampler
 from psdb_router.servers.messages import NOT_OK, observe_cluster_time
 from psdb_router.writes.statements import REROUTE_WRITE_CODES
-from psdb_server.dispatch.error_labels import labelled
+from psdb_server.dispatch.error_labels import labeled
 from psdb_server.dispatch.operations import Operations
 from psdb_server.dispatch.templates import Answer, RequestTemplate
 from psdb_server.sessions.logical import LogicalSessions
@@ -105,7 +105,7 @@ class Relay:
         try:
             reply = await target.channel.forward(connection, message)
         except MongoError as error:
-            return self._error_message(labelled(error, template.body), message)
+            return self._error_message(labeled(error, template.body), message)
         except asyncio.CancelledError:
             if op.killed is None or connection.closed:
                 raise

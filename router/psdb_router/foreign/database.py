@@ -20,7 +20,7 @@ from psdb_router.servers.messages import decoded
 from psdb_router.servers.selection import only_reads
 from psdb_router.servers.shards import Shard, StandaloneServer
 from psdb_server.dispatch import replies
-from psdb_server.dispatch.error_labels import labelled
+from psdb_server.dispatch.error_labels import labeled
 from psdb_wire.channel import LocalConnection
 from psdb_wire.connection import Connection
 from psdb_wire.frames import OP_MSG, Message, build_op_msg, parse
@@ -70,7 +70,7 @@ class ForeignDatabase(StandaloneServer):
         try:
             elements = await self._run(connection, body, message.sequences)
         except MongoError as error:
-            labeled = labelled(error, body) if self._engine["replicaSet"] else error
+            labeled = labeled(error, body) if self._engine["replicaSet"] else error
             elements = replies.document_elements(replies.error_document(labeled))
         raw = replies.close_body(elements + self._reply_times())
         return build_op_msg(message.request_id, message.request_id, raw)

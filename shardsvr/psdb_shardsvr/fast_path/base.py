@@ -18,7 +18,7 @@ from msgspec import Struct
 
 from psdb_base.errors import MongoError, without_frames
 from psdb_base.shard_versions import Routed
-from psdb_server.dispatch.error_labels import labelled
+from psdb_server.dispatch.error_labels import labeled
 from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.replies import document_elements, success
 from psdb_server.dispatch.templates import Answer, RequestTemplate
@@ -235,4 +235,4 @@ class FastPathCommand:
     def _failure(self, known: RequestTemplate, error: MongoError) -> bytes | None:
         self.context.node.operations.counters.failed[known.name] += 1
         message = Message(b"", known.request_id, 0, OP_MSG, 0, b"")
-        return self.context.node.error_message(labelled(error, known.body), message)
+        return self.context.node.error_message(labeled(error, known.body), message)
