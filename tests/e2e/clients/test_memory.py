@@ -89,6 +89,7 @@ BOUNDED = {
     "RequestTemplate.body": "as RequestTemplate",
     "Record.doc": "as Collection.dirty",
     "ShardVersionCheck._admitted": "what 10,000 unsharded collections rest on",
+    "SlowQueries._entries": "the last 200 slow operations of getLog",
     "psdb_base.namespaces._VALID_NAMES": "1024 legal names",
 }
 """Bounded structures that may still refer to a dropped collection."""
