@@ -84,7 +84,7 @@ SHOWN_BY: dict[str, tuple[str, ...]] = {
     ),
     "a busy member loses its leadership": (
         "unit/base/test_real_liveness.py::test_heartbeats_continue_while_the_loop_stalls",
-        "unit/base/test_real_liveness.py::test_a_loop_that_goes_on_is_spoken_for_as_well",
+        "unit/base/test_real_liveness.py::test_heartbeats_continue_while_the_loop_is_slow",
         "sim/test_long_turns.py::test_long_turns_cost_no_election",
     ),
     "a statement that is sent again over a failover has its effect twice": (

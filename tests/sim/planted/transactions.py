@@ -1,4 +1,4 @@
-"""Rules of transactions, left out one at a time: a test plays what each prevents, or seeds do."""
+"""Planted faults that each remove one transaction rule. A test or a simulation must detect it."""
 
 from __future__ import annotations
 
