@@ -70,8 +70,8 @@ class ForeignDatabase(StandaloneServer):
         try:
             elements = await self._run(connection, body, message.sequences)
         except MongoError as error:
-            labeled = labeled(error, body) if self._engine["replicaSet"] else error
-            elements = replies.document_elements(replies.error_document(labeled))
+            failure = labeled(error, body) if self._engine["replicaSet"] else error
+            elements = replies.document_elements(replies.error_document(failure))
         raw = replies.close_body(elements + self._reply_times())
         return build_op_msg(message.request_id, message.request_id, raw)
 
