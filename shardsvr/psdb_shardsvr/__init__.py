@@ -1,1 +1,1 @@
-"""Floor 6: the replica-set member that holds data and executes commands."""
+"""The shard server: a replica set member or standalone that stores data and runs commands."""

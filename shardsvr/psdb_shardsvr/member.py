@@ -328,26 +328,26 @@ class Member(Node):
         self.peers.connect = connect
 
     def check_database(self, name: str) -> None:
-        """Take the name of a database that is there: earlier versions made some without a name."""
+        """Validate a new database name. An earlier release may have stored an empty one."""
         if name not in self.storage.engine.catalog.by_name:
             super().check_database(name)
 
     @property
     def handler(self) -> Handler:
-        """Messages between members, which want no answer, do not go the way of commands."""
+        """The message handler. In a replica set, Raft messages bypass command dispatch."""
         if self.replica_set is None:
             return super().handler
         return partial(transport.dispatch, self, self.replica_set.transport)
 
     def open_fast_path(self, known: RequestTemplate, routed: Routed | None) -> FastPath | None:
-        """Return what answers requests that have this precedent; see `psdb_shardsvr.fast_path`."""
+        """Return the fast path for a request template; see `psdb_shardsvr.fast_path`."""
         return super().open_fast_path(known, routed) or fast_path.open_fast_path(
             self._fast_path, known, routed
         )
 
     @property
     def watches_requests(self) -> bool:
-        """Whether some database is profiled."""
+        """Whether any database is profiled."""
         return self.profiler.active
 
     async def start(self) -> None:
@@ -376,7 +376,7 @@ class Member(Node):
         )
 
     async def on_step_up(self) -> None:
-        """Write what a primary sees to before it serves: on a standalone at the start."""
+        """Recover the primary's work before serving. A standalone does this at startup."""
         await compatibility.ensure(self.engine)
         self.coordinators.end()
         self.migrations.reset()
@@ -384,7 +384,7 @@ class Member(Node):
         self.commits.resume()
 
     def on_step_down(self) -> None:
-        """End what only a primary does."""
+        """Stop the work that only a primary does."""
         self.transactions.forget_all()
         self.coordinators.end()
         self.migrations.reset()
@@ -394,13 +394,13 @@ class Member(Node):
         self.change_streams.follow(engine)
 
     async def parameter(self, name: str) -> Any:
-        """Return what `getParameter` tells; the version of the data stands in the data."""
+        """Return a value for `getParameter`. The feature compatibility version is stored data."""
         if name == compatibility.IDENTITY:
             return {"version": compatibility.version_of(self.engine)}
         return await super().parameter(name)
 
     def parameter_changed(self, name: str) -> None:
-        """Keep as much history as was asked for, from now on; wake who waits for a time."""
+        """Apply a new snapshot history window or TTL interval."""
         super().parameter_changed(name)
         if name == ttl.SLEEP:
             self.ttl.rescheduled.set()
@@ -413,11 +413,11 @@ class Member(Node):
 
     @property
     def is_primary(self) -> bool:
-        """Whether this member takes writes."""
+        """Whether this member accepts writes."""
         return self.replication.is_primary
 
     def status_sections(self) -> Document:
-        """Sections of `serverStatus` that only a member has."""
+        """Return the `serverStatus` sections that only a member has."""
         repl = None
         if self.replica_set is not None:
             role = self.describe_role("isWritablePrimary")
@@ -433,33 +433,33 @@ class Member(Node):
         )
 
     async def reap(self) -> None:
-        """Release what has expired."""
+        """Release expired resources."""
         await super().reap()
         await self._reaper.reap()
 
     def end_transaction(self, lsid: SessionId) -> None:
-        """End a session's open transaction."""
+        """Abort a session's open transaction."""
         self.transactions.end_session(lsid)
 
     def idle_session_rows(self) -> list[Document]:
-        """Return the rows of open transactions that wait for their client."""
+        """Return the `currentOp` entries of open transactions that have no running command."""
         return [
             describing.idle_row(self.host, self.world.clock, one)
             for one in self.transactions.idle()
         ]
 
     async def end_session(self, lsid: SessionId) -> None:
-        """Forget a session, its transaction included."""
+        """Discard a session and its transaction."""
         self.transactions.forget_session(lsid)
         await super().end_session(lsid)
 
     async def before_shutdown(self, *, force: bool, timeout_seconds: int) -> None:
-        """Hand leadership over first; 262 when nobody takes it in time and `force` is not set."""
+        """Transfer leadership. Raises ExceededTimeLimit (262) on failure, unless `force` is set."""
         if self.replica_set is not None:
             await stepdown.before_shutdown(self.replica_set, timeout_seconds, force=force)
 
     async def stop(self) -> None:
-        """Hand leadership over, stop serving, write a checkpoint, release the dbpath."""
+        """Transfer leadership, stop serving, write a checkpoint and release the dbpath."""
         if self.replica_set is not None:
             await lifecycle.stop(self.replica_set)
         await super().stop()
@@ -469,14 +469,14 @@ class Member(Node):
         await self.storage.engine.close()
 
     def slow_fields(self, op: Operation) -> Document:
-        """Return the plan in a few words, and what it looked at."""
+        """Return the plan summary and the examined counts for the slow-operation log."""
         if op.execution is None and not (op.by_id or op.counted):
             return {}
         fields = profiler.execution_fields(op)
         return {"planSummary": fields["planSummary"], **profiler.examined_counts(op)}
 
     def lock_fields(self) -> Document:
-        """Tell of `fsync` with lock."""
+        """Return the `currentOp` fields that report the fsync lock."""
         if not self.fsync_lock.locks:
             return {}
         return {
@@ -485,7 +485,7 @@ class Member(Node):
         }
 
     def ended(self, op: Operation, micros: int, raw: bytes | None, error: Exception | None) -> None:
-        """Count what an operation did; keep it where its database is profiled."""
+        """Count a finished operation, and record it if its database is profiled."""
         keys, docs = op.examined() if op.execution is not None or op.by_id else (0, 0)
         collection = self.storage.engine.collection(op.db, op.ns[len(op.db) + 1 :])
         account(self.operations.counters, collection, op.name, micros, keys, docs, op.returned)
@@ -495,13 +495,13 @@ class Member(Node):
             )
 
     def operation_time(self, op: Operation | None) -> int:
-        """Cluster time of the newest entry in the log, or of what the operation could see of it."""
+        """Return the cluster time of the newest log entry that the operation could see."""
         if op is not None and op.committed:
             return self.storage.engine.versions.committed_at
         return self.storage.engine.state.last_at
 
     def describe_role(self, primary: str) -> Document:
-        """Fields of `hello`: a member without a replica-set name is a standalone."""
+        """Return the role fields of `hello`."""
         if self.replica_set is None:
             return {primary: True}
         return replication_status.describe(self.replica_set, primary)

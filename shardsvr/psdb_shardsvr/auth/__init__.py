@@ -1,1 +1,1 @@
-"""Where a member keeps users and roles."""
+"""Storage of users and roles on a member."""

@@ -1,4 +1,4 @@
-"""Users and roles in a member's own `admin` database."""
+"""The account store: users and roles in `admin.system.users` and `admin.system.roles`."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 USERS: Final = "system.users"
 ROLES: Final = "system.roles"
 _SCHEMA: Final[Document] = {"_id": "authSchema", "currentVersion": 5}
-"""Without it `mongorestore` takes no users of a dump."""
+"""The auth schema document, without which `mongorestore` refuses to restore a dump's users."""
 _MANY: Final = 1_000_000
 
 
@@ -29,9 +29,9 @@ def _key(name: Name) -> bytes:
 
 
 class AccountStore:
-    """Reads and writes the two collections; `psdb_server.auth.accounts.Accounts` for a member.
+    """A member's implementation of `psdb_server.auth.accounts.Accounts`.
 
-    An account stays good while the records that it was made of are the same.
+    A cached account is valid as long as the records that it was built from are unchanged.
     """
 
     def __init__(self, storage: Storage, catalog: LocalCatalog) -> None:
@@ -50,11 +50,11 @@ class AccountStore:
         return None if record is None else dict(record.document())
 
     def role(self, name: Name) -> Document | None:
-        """Return the document of a role that somebody made."""
+        """Return the document of a user-defined role."""
         return self.get(ROLES, name)
 
     def all(self, kind: str, db: str | None = None) -> list[Document]:
-        """Return all users or roles, of one database where it is given, in order."""
+        """Return the users or roles, optionally of one database, sorted by `_id`."""
         collection = self._storage.engine.collection("admin", kind)
         if collection is None:
             return []
@@ -63,11 +63,11 @@ class AccountStore:
         return sorted(mine, key=lambda document: str(document["_id"]))
 
     async def document(self, name: Name) -> Document | None:
-        """Return a user's document with the credentials."""
+        """Return a user's document, including the credentials."""
         return self.get(USERS, name)
 
     async def account(self, name: Name) -> Account | None:
-        """Return what a user may do now, None where there is no such user any more."""
+        """Return a user's current roles and privileges, or None if the user does not exist."""
         record = self._record(USERS, _key(name))
         if record is None:
             return None
@@ -83,22 +83,22 @@ class AccountStore:
         return Account(name, roles, effective_roles(roles, lookup), document.get("userId"), basis)
 
     def is_current(self, account: Account) -> bool:
-        """Tell whether nothing has changed that an account rests on."""
+        """Return whether the user and role records behind an account are unchanged."""
         basis: list[tuple[str, bytes, Record | None]] = account.basis
         return all(self._record(kind, key) is record for kind, key, record in basis)
 
     def changed(self) -> None:
-        """Do nothing: what is known is compared with the records at each use."""
+        """Do nothing: cached accounts are validated against the records on each use."""
 
     async def is_empty(self) -> bool:
-        """Tell whether there is no user at all."""
+        """Return whether no user exists."""
         collection = self._storage.engine.collection("admin", USERS)
         return collection is None or not collection.count
 
     # -- writing ---------------------------------------------------------------------------------
 
     async def ready(self, kind: str) -> Collection:
-        """Return a collection that may be written to at once, making it where it is not there."""
+        """Return the users or roles collection ready for writing, creating it if necessary."""
         versions = await self._collection("system.version")
         if versions.by_id(order.key(_SCHEMA["_id"])) is None:
             with self.unit() as unit:
@@ -108,12 +108,12 @@ class AccountStore:
     async def _collection(self, kind: str) -> Collection:
 
         if self._storage.engine.collection("admin", kind) is None:
-            await self._catalog.create_quietly("admin", kind, {})  # no client may make it
+            await self._catalog.create_quietly("admin", kind, {})  # a name reserved from clients
         return await self._catalog.for_write("admin", kind)
 
     @contextmanager
     def unit(self) -> Iterator[WriteUnit]:
-        """Write within: all of it or nothing; no `await` may come before its end."""
+        """Open a write unit that commits at the end of the block. Do not await inside it."""
         with self._storage.engine.unit() as unit:
             yield unit
             unit.commit()

@@ -1,1 +1,1 @@
-"""Collections and settings: options, kinds of collections, what the cluster is set to."""
+"""The catalog: collection access, collection options and cluster-wide settings."""

@@ -78,10 +78,10 @@ class CollectionAccess:
         return source, pipeline, collation
 
     def get(self, op: Operation, db: str, name: str) -> Collection | None:
-        """Return the collection that a name means to an operation, None when there is none.
+        """Return the collection that a name refers to for an operation, or None.
 
-        To the commands of a transaction one that it has made itself is there, also when others
-        have made one of that name meanwhile: then its commit will fail.
+        A transaction sees a collection that it created, even if another operation has since created
+        one with that name. Its commit then fails.
         """
         found = self.latest(op, db, name)
         if op.snapshot is not None:
@@ -93,9 +93,9 @@ class CollectionAccess:
         return found
 
     def state_of(self, op: Operation, collection: Collection) -> State:
-        """Return the state of a collection that an operation reads.
+        """Return the state of a collection that an operation reads: latest, committed or snapshot.
 
-        What is virtual shows the latest only.
+        Virtual collections have no committed state, so they show the latest one.
         """
         self.check_granted(op, collection.db, collection.name, Access.READ)
         if op.snapshot is not None:

@@ -1,4 +1,4 @@
-"""Options of capped collections: collections of a fixed size that overwrite their oldest."""
+"""Options of capped collections, which have a fixed size and overwrite their oldest documents."""
 
 from __future__ import annotations
 
@@ -11,16 +11,14 @@ COUNT_MAX: Final = 2**31 - 1
 
 
 def _count(count: int) -> int:
-    """Return how many documents there may be; what is below one is no limit."""
+    """Return the document limit. A value below 1 means no limit."""
     return count if count > 0 else COUNT_MAX
 
 
 def capped_options(args: Document) -> Document:
-    """Return the options of `create` that make a collection capped, {} for an ordinary one.
+    """Return the capped options of a `create` command, or {} for an ordinary collection.
 
-    Raises:
-        MongoError: 72 when they do not go together.
-
+    Raises InvalidOptions (72) if they are inconsistent.
     """
     if not args.get("capped"):
         if "size" in args or "max" in args:
@@ -39,12 +37,12 @@ def capped_options(args: Document) -> Document:
 def resized_options(options: Document, args: Document) -> Document | None:
     """Return a collection's options after `collMod` with `cappedSize` or `cappedMax`.
 
-    None when neither is given. What is too much is removed with the next insert.
+    Return None if neither is given. Excess documents are removed by the next insert.
     """
     if "cappedSize" not in args and "cappedMax" not in args:
         return None
     if "timeseries" in options:
-        return None  # as MongoDB: nothing is said, nothing changes
+        return None  # MongoDB silently ignores these options here
     if not options.get("capped"):
         raise MongoError(Code.INVALID_OPTIONS, "Collection must be capped.")
     changed = dict(options)

@@ -23,33 +23,33 @@ def not_on_view(collection: Collection) -> MongoError:
 
 
 def dropped(collection: Collection) -> MongoError:
-    """Return the error for a cursor whose collection is gone."""
+    """Return the error for a cursor whose collection was dropped."""
     return MongoError(
         Code.QUERY_PLAN_KILLED, f"collection dropped. UUID {collection.uuid.as_uuid()}"
     )
 
 
 def not_the_views(view: Collection) -> MongoError:
-    """Return the error for a pipeline whose collation is not that of a view it reads."""
+    """Return the error for a pipeline whose collation differs from that of a view it reads."""
     return MongoError(
         Code.OPTION_NOT_SUPPORTED_ON_VIEW, f"Cannot override a view's default collation: {view.ns}"
     )
 
 
 def check_writable_name(db: str, name: str) -> None:
-    """Raise 73 for a collection that the server alone writes."""
+    """Raise InvalidNamespace (73) for a collection that only the server may write."""
     if name == PROFILE:
         raise MongoError(Code.INVALID_NAMESPACE, f"cannot write to '{db}.{name}'")
 
 
 def made_inside(op: Operation, db: str, name: str) -> Collection:
-    """Return the collection that a transaction has made, or makes now."""
+    """Return the transaction's private collection of this name, creating it if necessary."""
     transaction: Transaction | None = op.snapshot
     assert transaction is not None
     return transaction.made.get(f"{db}.{name}") or transaction.make(db, name, {})
 
 
 def full_collation(contexts: QueryContexts, spec: Document) -> Document:
-    """Return a collation with all its fields, as the catalog keeps and shows it."""
+    """Return a collation with all its fields, as the catalog stores and reports it."""
     collation: Any = contexts.context(spec).collation
     return {"locale": "simple"} if collation is None else collation.document()

@@ -1,6 +1,6 @@
-"""The feature compatibility version: a document that every member keeps about its own data.
+"""The feature compatibility version, stored in `admin.system.version`.
 
-It is kept and told, for the tools that ask; no feature of PSDB depends on it.
+It is stored and reported for tools that check it. No feature of PSDB depends on it.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ VERSIONS: Final = ("8.0", "8.2")
 
 
 async def ensure(engine: Engine) -> None:
-    """Write the document into `admin.system.version`, once in a dbpath's life."""
+    """Write the default version document unless one exists."""
     collection = engine.collection("admin", VERSION_COLLECTION)
     if collection is None:
         collection = await engine.create_collection("admin", VERSION_COLLECTION, {})
@@ -31,7 +31,7 @@ async def ensure(engine: Engine) -> None:
 
 
 def version_of(engine: Engine) -> str:
-    """Return the version that was set last."""
+    """Return the current feature compatibility version."""
     collection = engine.collection("admin", VERSION_COLLECTION)
     record = None if collection is None else collection.by_id(order.key(IDENTITY))
     stored = None if record is None else record.document().get("version")

@@ -1,4 +1,4 @@
-"""Options for MongoDB's own storage engines: they are checked and kept, and mean nothing here."""
+"""Validation of options for MongoDB's storage engines, which PSDB stores but does not use."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _SETTINGS: Final = frozenset(
         "tiered_storage", "type", "value_format", "verbose", "write_timestamp_usage",
     )
 )  # fmt: skip
-"""What a WiredTiger table may be configured by."""
+"""The configuration keys of a WiredTiger table."""
 _SETTING: Final = re.compile(
     r"\s*([a-z_]+)\s*(?:[=:]\s*(\([^()]*\)|\[[^][]*\]|[^,()\[\]{}]*))?(?:,|$)"
 )
@@ -31,9 +31,10 @@ _COMPRESSORS: Final = ("", "none", "snappy", "zlib", "zstd")
 
 
 def check_engine_options(options: Any) -> None:
-    """Check a `storageEngine`: `{wiredTiger: {configString: "name=value,…"}}`.
+    """Validate a `storageEngine` option: `{wiredTiger: {configString: "name=value,…"}}`.
 
-    Raises MongoError 72 (no such engine, no such option), 2 (no document, a bad setting), 14, 9.
+    Raises InvalidOptions (72) for an unknown engine or option, and BadValue (2), TypeMismatch (14)
+    or FailedToParse (9) for a malformed value.
     """
     for engine, settings in options.items():
         if engine not in _ENGINES:

@@ -1,10 +1,10 @@
-"""Query settings: what an administrator says of all queries of a shape, on the whole cluster.
+"""Query settings: cluster-wide index hints and rejections for all queries of a shape.
 
-They are kept as MongoDB keeps them, in the cluster parameter `querySettings`: rows of a shape's
-hash, its settings and a query that has the shape. The router tells the config server and every
-shard, and each member looks a query up by the shape of the command that reaches it.
+As in MongoDB, they are stored in the cluster parameter `querySettings`. Each element holds a shape
+hash, its settings and a representative query. The router writes the parameter to the config server
+and to every shard, and each member looks up the shape of the command that it receives.
 
-A router that cuts a command up for several shards sends the shape of the whole along.
+A router that rewrites a command for the shards includes the shape hash of the original.
 """
 
 from __future__ import annotations
@@ -35,25 +35,24 @@ NEVER_REJECTED: Final = frozenset(
         "$queryStats",
     )
 )
-"""Stages with which an administrator looks for the queries to be rejected."""
+"""Stages that are never rejected, because administrators use them to find queries to reject."""
 
 
 def namespace_of(db: str, hint: Document) -> str:
-    """Return the collection that an entry of `indexHints` is about."""
+    """Return the namespace that an element of `indexHints` applies to."""
     ns = hint["ns"]
     return f"{ns.get('db', db)}.{ns['coll']}"
 
 
 def apply_query_settings(cluster: Settings, request: Request, *, explain: bool = False) -> None:
-    """Apply the settings of a query's shape: refuse it, or give the planner its advice.
+    """Apply the settings for a query's shape: reject the query or add its index hints.
 
     Args:
-        request: A find, distinct or aggregate; its `hint` may be replaced by a `QuerySettingsHint`.
-        explain: It is only explained, which is never refused.
+        request: A find, distinct or aggregate. Its `hint` may be replaced by a `QuerySettingsHint`.
+        explain: The query is only explained, and so is never rejected.
 
     Raises:
-        MongoError: 411 QueryRejectedBySettings.
-
+        MongoError: QueryRejectedBySettings (411).
     """
     rows = cluster.query_settings()
     if not rows or request.db in INTERNAL_DATABASES:
@@ -69,7 +68,7 @@ def apply_query_settings(cluster: Settings, request: Request, *, explain: bool =
     if settings.get("reject") and not explain:
         raise MongoError(Code.QUERY_REJECTED_BY_SETTINGS, "Query rejected by admin query settings")
     if request.args.get("min") or request.args.get("max"):
-        return  # they are bounds in the index that the hint names
+        return  # these bounds refer to the index that the query's own hint names
     indexes = {
         namespace_of(request.db, hint): hint.get("allowedIndexes", [])
         for hint in settings.get("indexHints", [])

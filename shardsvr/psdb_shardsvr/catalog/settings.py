@@ -1,14 +1,14 @@
-"""Settings of the whole cluster that members honour: default concerns, parameters, write block.
+"""Cluster-wide settings: default read and write concerns, cluster parameters, the write block.
 
-They are ordinary documents of the `config` database, so they survive restarts and failovers and
-every member of a replica set sees them; what was read of one is kept while its record stays the
-same. In a sharded cluster the router writes them on the config server and on every shard.
+They are ordinary documents in the `config` database, so they survive restarts and failovers and are
+visible on every member of a replica set. Each is cached until its record changes. In a sharded
+cluster, the router writes them to the config server and to every shard.
 
-| document | what |
+| document | meaning |
 |---|---|
 | `config.settings` `ReadWriteConcernDefaults` | as in MongoDB |
 | `config.clusterParameters` by parameter name | as in MongoDB |
-| `config.user_writes_critical_sections` `""` | `setUserWriteBlockMode`, while it is on |
+| `config.user_writes_critical_sections` `""` | exists while `setUserWriteBlockMode` is on |
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _NO_COLLECTIONS: Final[dict[str, Any]] = {}
 
 
 class Settings:
-    """Reads settings from a member's own `config` database, on the way of every command."""
+    """Cached access to the settings in the member's `config` database, read by every command."""
 
     def __init__(self, storage: Storage, catalog: LocalCatalog) -> None:
         self._storage = storage
@@ -45,12 +45,12 @@ class Settings:
 
     @property
     def any_set(self) -> bool:
-        """Whether any setting was ever made that commands have to look up; mostly none was."""
+        """Whether any setting was ever stored. If not, commands skip the lookups."""
         found = self._storage.engine.catalog.by_name.get("config", _NO_COLLECTIONS)
         return CONCERNS[0] in found or PARAMETERS in found or WRITE_BLOCK[0] in found
 
     def get(self, place: tuple[str, str]) -> Document:
-        """Return a setting's document, {} when it was never set."""
+        """Return a setting's document, or {} if it is not set."""
         collection = self._storage.engine.collection("config", place[0])
         if collection is None:
             return _NONE
@@ -66,7 +66,7 @@ class Settings:
         return known[1]
 
     def query_settings(self) -> dict[str, Document]:
-        """Return the rows of the parameter `querySettings` by the hash of their shape."""
+        """Return the elements of the `querySettings` parameter, by shape hash."""
         document = self.get((PARAMETERS, "querySettings"))
         if self._shapes[0] is not document:
             rows: list[Document] = document.get("settingsArray", [])
@@ -82,7 +82,7 @@ class Settings:
         return {document["_id"]: document for document in found}
 
     async def put(self, place: tuple[str, str], document: Document | None) -> None:
-        """Replace a setting's document; None takes it away. Durable when this returns."""
+        """Replace a setting's document, or delete it for None, and wait for the commit."""
         collection = await self._catalog.for_write("config", place[0])
         with self._storage.engine.unit() as unit:
             if document is None:
@@ -94,12 +94,9 @@ class Settings:
 
 
 def default_concern(settings: Settings, kind: str) -> Document:
-    """Return the default read or write concern in force, {} for MongoDB's own.
+    """Return the configured default concern, or {} for the implicit default.
 
-    Args:
-        settings: A member's.
-        kind: `defaultReadConcern` or `defaultWriteConcern`.
-
+    `kind` is `defaultReadConcern` or `defaultWriteConcern`.
     """
     concern: Any = settings.get(CONCERNS).get(kind)
     return concern or _NONE

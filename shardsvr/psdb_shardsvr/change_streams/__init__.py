@@ -1,1 +1,1 @@
-"""Change streams: events made of the log, and the cursors that follow it."""
+"""Change streams: events derived from the log, and the cursors that return them."""

@@ -1,8 +1,8 @@
-"""What an entry of the log is to a change stream: a pure function of the entry.
+"""Conversion of log entries to change events, as a pure function of each entry.
 
-`changes_of` gives the changes that any stream may show. What all streams share of an event is made
-once, and kept with the change; each stream takes what concerns it (`Change.concerns`).
-Copies and removals of documents that only go from one shard to another are no changes.
+`changes_of` returns every change that some stream might show. The part of an event that all streams
+share is built once and cached, and each stream selects its changes with `Change.concerns`. Inserts
+and deletes that only move documents between shards produce no events.
 """
 
 from __future__ import annotations
@@ -32,20 +32,19 @@ _STAGED_SECONDS_MAX: Final = (1 << 13) - 1
 
 
 class Change:
-    """One thing that has happened.
+    """One change, from which each stream builds its event.
 
     Attributes:
         kind: The event's `operationType`.
-        time: Cluster time as a number; of a transaction's effects that of its commit, which is the
-            same on all shards and before that of the entry.
-        db, collection: Where; an empty collection: the whole database.
-        uuid: The collection's, None where there is none.
+        time: The cluster time as an integer. For a transaction this is the commit timestamp, which
+            is the same on all shards and earlier than the entry's own time.
+        db, collection: The namespace. `collection` is empty for a change to a whole database.
+        uuid: The collection's UUID, if it has one.
         data: The event's resume token.
-        effect: What the log says of it.
-        ends: The namespaces whose own streams end with it.
-        is_expanded: Only streams with `showExpandedEvents` show it.
-        key: Names the document, None for a change of the catalog.
-
+        effect: The logged effect.
+        ends: The namespaces whose streams this change invalidates.
+        is_expanded: Only streams with `showExpandedEvents` show the change.
+        key: The document key, or None for a catalog change.
     """
 
     __slots__ = (
@@ -93,12 +92,12 @@ class Change:
 
     @property
     def scopes(self) -> tuple[str, ...]:
-        """What streams it may concern are about: a collection, a database, everything."""
+        """The stream scopes that may include the change: collection, database and cluster."""
         ns = f"{self.db}.{self.collection}" if self.collection else self.db
         return tuple(dict.fromkeys((ns, *self.ends, self.db, "")))
 
     def concerns(self, wanted: ChangeStream) -> bool:
-        """Tell whether a stream shows it."""
+        """Return whether a stream shows this change."""
         if self.is_expanded and not wanted.expanded:
             return False
         if wanted.collection is not None:
@@ -111,18 +110,18 @@ class Change:
         return wanted.database is None or self.db == wanted.database
 
     def invalidates(self, wanted: ChangeStream) -> bool:
-        """Tell whether a stream ends with it."""
+        """Return whether this change invalidates a stream."""
         return wanted.database is not None and wanted.scope in self.ends
 
     @property
     def raw(self) -> bytes:
-        """BSON of the event as most streams show it."""
+        """The encoded event for streams with default options."""
         if self._raw is None:
             self._raw = bson_codec.encode(self.document(expanded=False))
         return self._raw
 
     def document(self, *, expanded: bool) -> Document:
-        """Return the event, a new document each time."""
+        """Return the event as a new document."""
         entry, effect = self._entry, self.effect
         event: Document = {}
         if self.key is not None and entry.lsid is not None and OUTCOME in _ids(entry):
@@ -151,11 +150,11 @@ class Change:
 
     @property
     def wall_ms(self) -> int:
-        """The leader's wall clock when it happened."""
+        """The leader's wall time at the change."""
         return self._entry.wall
 
     def images(self) -> tuple[Document | None, Document | None]:
-        """Return the document before and after the change, None where that is not known."""
+        """Return the pre-image and the post-image, each None if it is not available."""
         before, effect = self.effect.before, self.effect
         if self.kind == "update":
             delta = effect.diff
@@ -164,7 +163,7 @@ class Change:
         return before, effect.document if self.kind == "replace" else None
 
     def invalidation(self) -> Document:
-        """Return the event that follows it in a stream that ends with it."""
+        """Return the `invalidate` event that follows this change in a stream that it ends."""
         return {
             "_id": resume_tokens.document(resume_tokens.invalidate_token(self.data)),
             "operationType": "invalidate",
@@ -179,7 +178,7 @@ def _ids(entry: LogEntry) -> Iterator[int]:
 
 
 def _described(kind: str, details: Document) -> Document:
-    """Return the fields that tell of a change of the catalog."""
+    """Return the event fields that describe a catalog change."""
     beside = ("nsType", "stateBeforeChange")
     shown = {name: value for name, value in details.items() if name not in beside}
     described: Document = {"operationDescription": shown} if kind != "drop" else {}
@@ -190,7 +189,7 @@ def _described(kind: str, details: Document) -> Document:
 
 
 def changes_of(entry: LogEntry) -> list[Change]:
-    """Return what an entry is to change streams, in order."""
+    """Return the changes in a log entry, in order."""
     if entry.kind not in ("catalogue", "commit", "write"):
         return []
     changes: list[Change] = []
@@ -212,10 +211,10 @@ def changes_of(entry: LogEntry) -> list[Change]:
 
 
 def _place(entry: LogEntry, effect: Effect, at: int) -> int:
-    """Return what orders the events of one time.
+    """Return the sort key that orders events with the same cluster time.
 
-    The parts of a transaction have one commit time. Their effects are told in the order in which
-    they were staged, counted from a time that all parts know.
+    All shards of a transaction share one commit timestamp. Its effects are ordered by the time at
+    which they were staged, encoded relative to that timestamp.
     """
     staged: int = effect.body.get("operation", 0)
     if not staged:
@@ -235,7 +234,7 @@ def _of_document(entry: LogEntry, effect: Effect, place: int) -> Change:
 
 
 def _of_shard_key(entry: LogEntry, effect: Effect, place: int) -> Change:
-    """Return the event of a collection that has got a shard key, or another one."""
+    """Return the event for sharding or resharding a collection, or refining its key."""
     told: Any = effect.document
     details = {name: value for name, value in told.items() if name not in ("_id", "at", "uuid")}
     kind = "refineCollectionShardKey" if "oldShardKey" in details else "shardCollection"
@@ -274,7 +273,7 @@ def _dropped(
     entry: LogEntry, effects: list[Effect], at: int, place: int, change: Document
 ) -> Change | None:
     following: Any = effects[at + 1].document if at + 1 < len(effects) else {}
-    if "renameCollection" in following:  # which tells that it took this one's place
+    if "renameCollection" in following:  # the rename event reports it as `dropTarget`
         return None
     is_view = bool(change.get("view"))
     return Change(
@@ -326,7 +325,7 @@ def _indexed(
 def _index_dropped(
     entry: LogEntry, effects: list[Effect], at: int, place: int, change: Document
 ) -> Change:
-    spec = change.get("spec", {"name": change["index"]})  # earlier logs have the name only
+    spec = change.get("spec", {"name": change["index"]})  # older entries have only the name
     return Change(
         entry,
         effects[at],
@@ -341,7 +340,7 @@ def _index_dropped(
 def _modified(
     entry: LogEntry, effects: list[Effect], at: int, place: int, change: Document
 ) -> Change | None:
-    if "before" not in change:  # of an earlier log, which does not tell what was changed
+    if "before" not in change:  # an older entry, which does not record what changed
         return None
     uuid, before = effects[at].uuid, change["before"]
     asked = change.get("asked")
@@ -365,31 +364,31 @@ def _modified(
 
 
 _TOLD_BEFORE: Final = ("expireAfterSeconds", "hidden", "prepareUnique")
-"""Options of an index whose old values an event has."""
+"""The index options whose previous values appear in an event."""
 _LAST: Final = ("validator", "validationLevel", "validationAction")
 
 
 def _shown_options(options: Document) -> Document:
-    """Return a collection's options in the order that MongoDB has them in."""
+    """Return a collection's options in MongoDB's order."""
     last = {name: options[name] for name in _LAST if name in options}
     return {name: value for name, value in options.items() if name not in _LAST} | last
 
 
 def _changed_options(before: Document, after: Document) -> Document:
-    """Return what a `collMod` was about, from a log that does not say what was asked for."""
+    """Reconstruct a `collMod` request from an older entry that does not record it."""
     known = {name: value for name, value in _IMPLIED.items() if name in after} | before
     changed = _changed(known, after)
     return {_MODIFIED_NAMES.get(name, name): value for name, value in changed.items()}
 
 
 _IMPLIED: Final[Document] = {"validationAction": "error", "validationLevel": "strict"}
-"""What comes with a validator, and is not told as if somebody had asked for it."""
+"""The defaults that a validator implies, which are not reported as requested changes."""
 _MODIFIED_NAMES: Final = {"max": "cappedMax", "size": "cappedSize"}
 _SWITCHED_OFF: Final[Document] = {"changeStreamPreAndPostImages": {"enabled": False}}
 
 
 def _changed(before: Document, after: Document) -> Document:
-    """Return the new values of what is another one; of what is gone, what stands for that."""
+    """Return the changed options, with the disabled value for each removed one."""
     changed = {
         name: value
         for name, value in after.items()

@@ -1,8 +1,8 @@
-"""The log as all change streams of a member read it: once.
+"""The change feed: one shared reader of the log for all change streams of a member.
 
-An entry is taken apart by the first stream that reads it, and kept for the others. While streams
-wait for events, one task follows the commits and wakes those that an entry concerns. When none
-waits there is no task, and a write costs nothing more.
+The first stream to read an entry parses it, and the result is cached for the others. While streams
+are waiting for events, one task follows the commits and wakes the affected streams. When none is
+waiting there is no task, so writes pay nothing.
 """
 
 from __future__ import annotations
@@ -27,19 +27,18 @@ READ_ENTRIES: Final = 256
 _KEPT_ENTRIES: Final = 4096
 _KEPT_BYTES: Final = 16 * 1024 * 1024
 _MARKS: Final = "$marks"
-"""Stands among the scopes for streams that want to know of the time."""
+"""A pseudo-scope for streams that must also wake when only the cluster time advances."""
 
 
 class Read:
-    """An entry of the log, taken apart.
+    """A parsed log entry.
 
     Attributes:
-        index, time: Its place, and its cluster time as a number.
-        changes: What it is to change streams.
-        is_mark: It only moves the time on, or lets it move on.
-        transaction: Names the one that it prepares or decides, None for any other entry.
-        prepares: The scopes of streams that a transaction may concern which it prepares.
-
+        index, time: The entry's log index and its cluster time as an integer.
+        changes: The changes that it contains.
+        is_mark: The entry may advance a stream's high-water mark even without an event.
+        transaction: The id of the transaction that it prepares or decides, or else None.
+        prepares: For a prepare entry, the stream scopes that the transaction affects.
     """
 
     __slots__ = ("changes", "index", "is_mark", "prepares", "size", "time", "transaction")
@@ -62,12 +61,11 @@ class Read:
 
 
 class Feed:
-    """What the change streams of one member share.
+    """The entry cache and wakeups that a member's change streams share.
 
     Attributes:
-        seen: While streams wait: the index up to which all whom it concerns were woken.
-        seen_time: Cluster time of that entry.
-
+        seen: While streams are waiting, the index up to which all affected streams have been woken.
+        seen_time: The cluster time of that entry.
     """
 
     def __init__(self, engine: Engine) -> None:
@@ -83,11 +81,9 @@ class Feed:
     # -- reading -----------------------------------------------------------------------------------
 
     async def read(self, after: int) -> list[Read]:
-        """Return committed entries above an index, oldest first; none when there are none yet.
+        """Return the next committed entries after an index, which may be none.
 
-        Raises:
-            MongoError: 286 when they are no longer in the log.
-
+        Raises ChangeStreamHistoryLost (286) if they are no longer in the log.
         """
         found: list[Read] = []
         while len(found) < READ_ENTRIES:
@@ -116,11 +112,9 @@ class Feed:
         return known
 
     async def index_before(self, time: int) -> int:
-        """Return the index behind which all entries of a time and later stand.
+        """Return the log index after which all changes at `time` or later are found.
 
-        Raises:
-            MongoError: 286 when there may have been some that are no longer in the log.
-
+        Raises ChangeStreamHistoryLost (286) if some may no longer be in the log.
         """
         engine = self._engine
         oldest = engine.journal.first_index
@@ -129,7 +123,7 @@ class Feed:
             if number_of(first.time) > time:
                 raise history_lost()
         index = await engine.log_reader.index_before(time)
-        # What was prepared before it, and decided after it, may count at that time.
+        # A transaction prepared before this point and decided after it may commit at `time`.
         if index < engine.commit_index:
             (following,) = await engine.log_reader.read(index, 1)
             undecided = following.undecided
@@ -144,15 +138,14 @@ class Feed:
     async def wait(
         self, op: Operation, scope: str, after: int, seconds: float, *, marks: bool = False
     ) -> bool:
-        """Return True when there may be something new for a stream, False after a time.
+        """Return True when a stream may have new events, or False on timeout.
 
         Args:
-            op: Who waits; it comes back at once when it is killed.
-            scope: What the stream is about.
-            after: The index up to which it has read.
-            seconds: How long to wait.
-            marks: Also come back for entries that only move the time on.
-
+            op: The waiting operation. Killing it ends the wait.
+            scope: The namespace that the stream watches.
+            after: The last log index that the stream has read.
+            seconds: The timeout.
+            marks: Also wake for entries that only advance the cluster time.
         """
         self._follow()
         if after < self.seen:
@@ -164,7 +157,7 @@ class Feed:
 
         def wake() -> None:
             nonlocal heard
-            heard = True  # also when the time was over just now, and who waits has not gone on yet
+            heard = True  # also counts if the timeout has fired but the waiter has not yet run
             if not woken.done():
                 woken.set_result(True)
 
@@ -186,11 +179,11 @@ class Feed:
                     del self._waiting[one]
 
     def _follow(self) -> None:
-        """See that somebody follows the commits."""
+        """Start the task that follows commits, unless it is running."""
         if self._task is None or self._task.done():
             versions = self._engine.versions
             self.seen, self.seen_time = versions.commit_index, versions.committed_at
-            # A context of its own: that of who waits would keep its operation for as long.
+            # Use an empty context: the waiter's context would keep its operation alive.
             self._task = asyncio.get_running_loop().create_task(self._run(), context=Context())
 
     async def _run(self) -> None:
@@ -200,13 +193,13 @@ class Feed:
                 await engine.committed(self.seen + 1)
             except MongoError:
                 if engine.writer.failure is not None:
-                    return  # nothing more will be committed; who waits has a time limit
-                continue  # office was lost, which is nothing to a reader
+                    return  # nothing more will commit; the waiters will time out
+                continue  # a step-down does not affect readers
             if not self._waiting:
                 return
             try:
                 entries = await self.read(self.seen)
-            except MongoError:  # whoever reads on is told the same
+            except MongoError:  # each stream gets the same error on its next read
                 self._wake_all()
                 return
             for entry in entries:
@@ -228,7 +221,7 @@ class Feed:
                 wake()
 
     def close(self) -> None:
-        """End following."""
+        """Stop following commits and wake all waiters."""
         if self._task is not None:
             self._task.cancel()
         self._wake_all()

@@ -1,4 +1,4 @@
-"""`fullDocumentBeforeChange`, and `fullDocument` as the document was right after an update."""
+"""Pre-images and post-images of change events (`fullDocumentBeforeChange`, `fullDocument`)."""
 
 from __future__ import annotations
 
@@ -10,17 +10,10 @@ from psdb_shardsvr.change_streams.events import Change
 
 
 def added(event: Document, change: Change, wanted: ChangeStream, since_ms: int) -> Document:
-    """Return an event with the images that a stream asks for.
+    """Add the images that a stream requests to an update, replace or delete event.
 
-    Args:
-        event: The event of an update, a replacement or a deletion.
-        change: What it is of.
-        wanted: What the stream asks for.
-        since_ms: Images of before this wall time have expired.
-
-    Raises:
-        MongoError: 47 where one is required and was not kept.
-
+    Images older than the wall time `since_ms` have expired. Raises NoMatchingDocument (47) if a
+    required image is not available.
     """
     before, after = change.images() if change.wall_ms >= since_ms else (None, None)
     if change.kind == "update" and wanted.full_document in ("required", "whenAvailable"):

@@ -25,15 +25,16 @@ from psdb_store.records.states import Committed
 from psdb_world.ports import Clock
 
 _PART_BYTES_MAX: Final = 47_000_000
-"""Of an event on its way to a router, whose stages may make it smaller: what a message holds."""
+"""The size limit of an event sent to a router, whose stages may shrink it: one wire message."""
 _SCANNED_MAX: Final = 4096
-"""Entries that one fetch looks at without finding any event, so that time limits are kept."""
+"""The maximum number of entries that a fetch scans without an event, to honor time limits."""
 
 
 class Start(NamedTuple):
-    """Where a stream begins: behind an entry, with the changes whose tokens are above a bound.
+    """The starting position of a stream.
 
-    Of these it gives the events whose tokens are above the floor.
+    The stream reads the entries after index `behind` and processes the changes whose tokens are
+    greater than `bound`. It returns the resulting events whose tokens are greater than `floor`.
     """
 
     behind: int
@@ -67,15 +68,13 @@ class ChangeStreams:
             self.feed.close()
 
     async def begin(self, op: Operation, wanted: ChangeStream, *, is_part: bool) -> Start:
-        """Find where a stream begins.
+        """Return the starting position of a stream.
 
-        A stream that begins now waits for prepared transactions, so that a client that reads the
+        A stream that starts now waits for prepared transactions, so that a client that reads the
         collection next and misses a transaction's changes receives them as events. A router passes
         a start time to the shards for the same purpose.
 
-        Raises:
-            MongoError: 286 when the log does not go back that far.
-
+        Raises ChangeStreamHistoryLost (286) if the log does not go back far enough.
         """
         versions, feed = self.storage.engine.versions, self.feed
         after = wanted.after
@@ -83,7 +82,7 @@ class ChangeStreams:
             index = await feed.index_before(after.time)
             if after.fragment is None:
                 return Start(index, after.data, after.data)
-            # The event once more, for the parts of it that were not given.
+            # Process the split event again, to return its remaining fragments.
             floor = resume_tokens.fragment_token(after.data, after.fragment)
             return Start(index, after.data[:-2], floor)
         index, start = versions.commit_index, versions.committed_at + 1
@@ -98,12 +97,10 @@ class ChangeStreams:
 
 
 class ChangeStreamSource:
-    """Gives events as they are committed.
+    """The cursor source that returns change events as they commit.
 
     Attributes:
-        exhausted: The stream has ended, and all was given.
-        invalidated: It has ended by what happened to what it is about.
-
+        invalidated: The stream has ended, for example because its collection was dropped.
     """
 
     def __init__(
@@ -116,7 +113,7 @@ class ChangeStreamSource:
         *,
         is_part: bool,
     ) -> None:
-        """Begin. A router merges it with those of other shards where it `is_part` of a stream."""
+        """`is_part` is true if a router merges this stream with those of other shards."""
         self._streams = streams
         self._feed = streams.feed
         self._pipeline = pipeline
@@ -136,16 +133,16 @@ class ChangeStreamSource:
 
     @property
     def exhausted(self) -> bool:
-        """Nothing more will come."""
+        """Whether the stream has ended and all its events were returned."""
         return self.invalidated and not self._ready
 
     @property
     def resume_token(self) -> str:
-        """From where a stream goes on that has seen what this one has given."""
+        """The token that resumes the stream after the events returned so far."""
         return self._given if self._ready else max(self._last, self._given)
 
     async def fetch(self, op: Operation, count: int) -> list[bytes]:
-        """Return up to `count` events; none when there are none yet."""
+        """Return up to `count` events, or none if none is available yet."""
         self._ports.op = op
         if self._feed is not self._streams.feed:
             raise MongoError(
@@ -169,7 +166,7 @@ class ChangeStreamSource:
         return found
 
     async def _take(self, entries: list[Read]) -> None:
-        """Make events of entries, up to one that ends the stream."""
+        """Convert entries to events, stopping at one that invalidates the stream."""
         changes: list[Change] = []
         for entry in entries:
             if self._wanted.scope in entry.prepares:
@@ -184,7 +181,7 @@ class ChangeStreamSource:
                 if change.invalidates(self._wanted):
                     ending = resume_tokens.invalidate_token(change.data)
                     if ending > self._bound:
-                        # It has waited for all transactions on what is gone.
+                        # The drop or rename waited for all transactions on the namespace.
                         changes = sorted(self._held + changes, key=_token_of)
                         await self._give(changes, change.invalidation())
                         self._last = ending
@@ -202,9 +199,10 @@ class ChangeStreamSource:
             self._last = resume_tokens.high_water_mark(last.time + 1)
 
     def _settled(self, changes: list[Change]) -> list[Change]:
-        """Return the changes that nothing can come before any more, in the order of their times.
+        """Return, in token order, the changes that no future change can precede.
 
-        A prepared transaction counts at the time of its `prepare` or later, whenever that is told.
+        A prepared transaction may commit at any time from its prepare timestamp on, so later
+        changes are held back until it is decided.
         """
         changes = sorted(self._held + changes, key=_token_of)
         self._held = []
@@ -229,13 +227,13 @@ class ChangeStreamSource:
             events.append(end)
         for event in await pipeline.run(events, Run(self._ports, self._env)):
             data = event["_id"]["_data"]
-            if data > self._floor or self._is_part:  # the router splits it, and drops what it gave
+            if data > self._floor or self._is_part:  # a router drops duplicate fragments
                 raw = bson_codec.encode(event)
                 check_size(raw, _PART_BYTES_MAX if self._is_part else DOCUMENT_INTERNAL_BYTES_MAX)
                 self._ready.append((data, raw))
 
     def _shown(self, change: Change) -> Document:
-        """Return an event with the documents that the stream asks for."""
+        """Return an event with the full documents and images that the stream requests."""
         event = change.document(expanded=self._wanted.expanded)
         if change.kind == "update" and self._wanted.full_document == "updateLookup":
             event = with_document(event, self._look_up(change))
@@ -244,13 +242,13 @@ class ChangeStreamSource:
         return event
 
     def _images_since(self) -> int:
-        """Return the wall time from which on images are shown."""
+        """Return the wall time before which images have expired."""
         kept = self._streams.settings.get(CHANGE_STREAM_OPTIONS).get("preAndPostImages", {})
         seconds = kept.get("expireAfterSeconds", "off")
         return 0 if seconds == "off" else self._streams.clock.now_ms() - int(seconds) * 1000
 
     def _look_up(self, change: Change) -> Document | None:
-        """Return the document that an update was about as it is committed now."""
+        """Return the currently committed version of an updated document, for `updateLookup`."""
         collection = self._streams.storage.engine.collection(change.db, change.collection)
         if collection is None or bytes(collection.uuid) != change.uuid or change.key is None:
             return None
@@ -259,10 +257,10 @@ class ChangeStreamSource:
         return None if record is None else record.document()
 
     async def wait(self, op: Operation, milliseconds: int) -> bool:
-        """Return True when there may be more events, False after a time."""
+        """Return True when there may be more events, or False on timeout."""
         if self.invalidated or milliseconds <= 0:
             return False
-        if self._moved:  # the router wants to know of the time, though there are no events
+        if self._moved:  # return an empty batch, so that the router sees the new resume token
             self._moved = False
             return False
         feed = self._feed
@@ -277,14 +275,13 @@ class ChangeStreamSource:
             self._moved = self._is_part
             return True
         op.check()
-        if feed.seen > self._at:  # nothing up to there has concerned it
+        if feed.seen > self._at:  # no entry up to there affects this stream
             self._at = feed.seen
             if not self._undecided:
                 self._last = max(self._last, resume_tokens.high_water_mark(feed.seen_time + 1))
         return False
 
     async def close(self) -> None:
-        """Give nothing more."""
         self.invalidated = True
         self._ready.clear()
 
@@ -294,13 +291,9 @@ def _token_of(change: Change) -> str:
 
 
 def resume_position(source: Any, pending: list[bytes], batch: list[bytes]) -> str | None:
-    """Return the `postBatchResumeToken` of a reply, None of a cursor that is no change stream.
+    """Return a reply's `postBatchResumeToken`, or None if the cursor is not a change stream.
 
-    Args:
-        source: The cursor's.
-        pending: Events that the source has given and the reply had no room for.
-        batch: Those in the reply.
-
+    `batch` holds the events in the reply, and `pending` the fetched events that did not fit.
     """
     if not isinstance(source, ChangeStreamSource):
         return None

@@ -1,4 +1,4 @@
-"""`updateDescription`: what an update has changed, told by paths, from the log's diff of it."""
+"""The `updateDescription` of a change event, computed from the logged diff."""
 
 from __future__ import annotations
 
@@ -13,10 +13,7 @@ _DIGITS: Final = frozenset("0123456789")
 def describe(delta: Document, *, expanded: bool) -> Document:
     """Return the `updateDescription` of a diff (`psdb_base.diff`).
 
-    Args:
-        delta: The diff.
-        expanded: Say of paths that a reader may take wrong what their parts are.
-
+    With `expanded`, it includes `disambiguatedPaths`.
     """
     found = _Description()
     found.of_object(delta, ())
@@ -31,7 +28,7 @@ def describe(delta: Document, *, expanded: bool) -> Document:
 
 
 class _Description:
-    """Its parts, as they are found."""
+    """Accumulates the fields of an `updateDescription`."""
 
     def __init__(self) -> None:
         self.updated: Document = {}
@@ -51,7 +48,7 @@ class _Description:
     def of_object(self, delta: Document, path: Path) -> None:
         added = delta.get("i", {})
         for name in delta.get("d", ()):
-            if name not in added:  # else it has only moved behind the others
+            if name not in added:  # otherwise the field only moved to the end
                 self.removed.append(self._named((*path, name)))
         for part in (delta.get("u", {}), added):
             for name, value in part.items():
@@ -65,7 +62,7 @@ class _Description:
             return
         changed: Document = delta.get("u", {})
         inner: Document = delta.get("s", {})
-        # Logs written before arrays said `t` tell it only where nothing else has changed.
+        # Older diffs have no `t` flag, and show a truncation only if nothing else changed.
         if delta.get("t", not changed and not inner):
             self.truncated.append({"field": self._named(path), "newSize": delta["l"]})
         for position, value in changed.items():

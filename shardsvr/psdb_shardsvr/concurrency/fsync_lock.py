@@ -1,7 +1,7 @@
-"""The lock that keeps writes back: `fsync` with `lock` takes it, `fsyncUnlock` gives it back.
+"""The fsync lock, which blocks writes between `fsync` with `lock` and `fsyncUnlock`.
 
-While it is held no write begins, and those that had begun are over, so that the files below
-the dbpath stay as they are and may be copied. Locks are counted; each takes an unlock.
+While it is held, no write is running, so the files in the dbpath do not change and can be copied.
+The lock is counted: each acquisition needs its own unlock.
 """
 
 from __future__ import annotations
@@ -17,19 +17,18 @@ from psdb_server.sessions.transactions import ENDING
 from psdb_store.latch import Latch
 
 _SLICE_SECONDS: Final = 0.5
-"""A waiting write looks this often whether it was killed or lost its client."""
+"""How often a waiting write checks whether it was killed or its client disconnected."""
 
 
 class FsyncLock:
-    """Counts writes in progress and locks.
+    """A shared-exclusive lock, shared by writes and held exclusively by `fsync`.
 
     Attributes:
-        locks: How many locks are held; writes wait unless it is 0.
-        entered: Writes that began since the start.
-        locked: Locks taken since the start.
-        waited: Writes that had to wait.
-        waited_seconds: For how long.
-
+        locks: The current lock count. Writes wait unless it is 0.
+        entered: The number of writes started since startup.
+        locked: The number of locks taken since startup.
+        waited: The number of writes that had to wait.
+        waited_seconds: Their total waiting time.
     """
 
     def __init__(self) -> None:
@@ -40,14 +39,12 @@ class FsyncLock:
         self._idle: Latch | None = None
 
     async def enter(self, op: Operation) -> None:
-        """Begin a write, waiting while locks are held; `leave` ends it.
+        """Start a write, waiting while the lock is held. `leave` ends the write.
 
-        The commit of a transaction goes past a lock that still waits for writes: one of them may
-        wait for this transaction.
+        A transaction's commit bypasses a lock that is still waiting for running writes, because one
+        of them may be waiting for that transaction.
 
-        Raises:
-            MongoError: 50, 11601 when the operation's time is over or it was killed.
-
+        Raises MaxTimeMSExpired (50) or Interrupted (11601) if the operation times out or is killed.
         """
         if self.locks and not (self._writing and op.name in ENDING):
             await self._wait(op)
@@ -72,7 +69,7 @@ class FsyncLock:
 
     @contextlib.asynccontextmanager
     async def passage(self, op: Operation) -> AsyncIterator[None]:
-        """Enter, and leave in the end."""
+        """Run the block as a write, between `enter` and `leave`."""
         await self.enter(op)
         try:
             yield
@@ -87,11 +84,9 @@ class FsyncLock:
             self._idle = None
 
     async def lock(self, timeout_ms: int) -> int:
-        """Take a lock and wait for the writes in progress; return the number of locks.
+        """Take the lock, wait for running writes, and return the lock count.
 
-        Raises:
-            MongoError: 24 when they took longer than the timeout: none is held then.
-
+        Raises LockTimeout (24), without keeping the lock, if the writes do not finish in time.
         """
         if not self.locks:
             self._opened = Latch()
@@ -115,7 +110,7 @@ class FsyncLock:
         return self.locks
 
     def unlock(self) -> int:
-        """Take one lock back; return how many are left. 20 when there was none."""
+        """Release one lock and return the remaining count. Raises IllegalOperation (20) at zero."""
         if not self.locks:
             raise MongoError(Code.ILLEGAL_OPERATION, "fsyncUnlock called when not locked")
         self.locks -= 1

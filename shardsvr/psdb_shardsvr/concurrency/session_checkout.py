@@ -1,4 +1,4 @@
-"""One retryable write of a session at a time."""
+"""Session checkout, which serializes the retryable writes and transaction commands of a session."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from psdb_base.session_id import SessionId
 
 
 class SessionCheckout:
-    """Lets one retryable write of a session run at a time, in the order of their arrival.
+    """A first-in, first-out lock per session.
 
-    A retry can arrive while the first attempt still waits for something: it must find that one's
-    result, not look before there is any.
+    A retry can arrive while the first attempt is still waiting. It must wait too, so that it finds
+    that attempt's result instead of executing again.
     """
 
     def __init__(self) -> None:
@@ -22,7 +22,7 @@ class SessionCheckout:
         return lsid in self._waiting
 
     async def take(self, lsid: SessionId) -> None:
-        """Wait for the session's turn; `release` must follow, unless this is cancelled."""
+        """Check out a session. The caller must call `release`, unless this is canceled."""
         waiting = self._waiting.get(lsid)
         if waiting is None:
             self._waiting[lsid] = deque()
@@ -32,12 +32,12 @@ class SessionCheckout:
         try:
             await turn
         except asyncio.CancelledError:
-            if not turn.cancelled():  # the turn had come in the same moment
+            if not turn.cancelled():  # the session was handed over just before the cancellation
                 self.release(lsid)
             raise
 
     def release(self, lsid: SessionId) -> None:
-        """Let the next one go on."""
+        """Check the session in, handing it to the next waiter."""
         waiting = self._waiting[lsid]
         while waiting:
             turn = waiting.popleft()

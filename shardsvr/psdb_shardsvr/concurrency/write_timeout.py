@@ -1,8 +1,8 @@
-"""How long a command with `wtimeout` waits for commits while it is still being executed.
+"""Enforcement of `wtimeout` for commands that wait for commits during their execution.
 
-MongoDB executes at once and waits afterwards. Here a change of the catalog takes effect when it
-is committed, so a command may have to wait in its middle: for its own change, or for another one
-that stands before it. Such waits count against `wtimeout`; work (an index build) does not.
+MongoDB executes a command first and waits for replication afterward. In PSDB a catalog change takes
+effect only when it commits, so a command may have to wait midway, for its own change or for an
+earlier one. Such waits count against `wtimeout`. Work, such as an index build, does not.
 """
 
 from __future__ import annotations
@@ -17,19 +17,18 @@ from psdb_shardsvr.core.tasks import BackgroundTasks
 
 T = TypeVar("T")
 _COMMIT_SECONDS: Final = 0.5
-"""A healthy set commits within this time; a shorter `wtimeout` is not to cut the command short."""
+"""The minimum wait. A healthy set commits within it, so a tiny `wtimeout` cuts no command short."""
 
 
 class WriteTimeoutError(Exception):
-    """A command waited for commits for as long as its `wtimeout`."""
+    """A command has used up its `wtimeout` waiting for commits."""
 
 
 class WriteTimeout:
-    """Of one command.
+    """The `wtimeout` budget of one command.
 
     Attributes:
-        left: So many seconds of waiting are left.
-
+        left: The remaining seconds of waiting.
     """
 
     def __init__(self, seconds: float) -> None:
@@ -41,10 +40,9 @@ class WriteTimeout:
         self._timer: asyncio.TimerHandle | None = None
 
     async def run(self, tasks: BackgroundTasks, work: Coroutine[Any, Any, T]) -> T:
-        """Return what the work gives; raise WriteTimeoutError when it waited for commits too long.
+        """Return the result of `work`, or raise WriteTimeoutError if it waits too long for commits.
 
-        It is carried through then all the same: a write that is not acknowledged in time is not
-        taken back.
+        The work then continues in the background, because a timeout does not undo a write.
         """
         token = _current.set(self)
         try:
@@ -53,7 +51,7 @@ class WriteTimeout:
         finally:
             _current.reset(token)
         try:
-            # Not `asyncio.wait`: the order of what it calls back is not that of a seed.
+            # `asyncio.wait` runs callbacks in an order that the simulator cannot reproduce.
             await self._ended
         except asyncio.CancelledError:
             task.cancel()
@@ -67,21 +65,21 @@ class WriteTimeout:
         try:
             return task.result()
         finally:
-            del task  # it keeps its error, whose traceback refers to this frame
+            del task  # break the cycle: task, error, traceback, this frame
 
     def _end(self, _: Any = None) -> None:
         if not self._ended.done():
             self._ended.set_result(None)
 
     def begin(self) -> None:
-        """Begin to wait for a commit."""
+        """Start timing a wait for a commit."""
         self._waits += 1
         if self._waits == 1 and not self._ended.done():
             self._since = self._loop.time()
             self._timer = self._loop.call_later(max(self.left, _COMMIT_SECONDS), self._end)
 
     def end(self) -> None:
-        """Have waited for a commit."""
+        """Stop timing a wait for a commit."""
         self._waits -= 1
         if self._waits == 0 and self._timer is not None:
             self._timer.cancel()
@@ -93,7 +91,7 @@ _current: ContextVar[WriteTimeout | None] = ContextVar("write_timeout", default=
 
 
 class _Wait:
-    """A stretch within which a command waits."""
+    """A context manager that charges its duration to a `WriteTimeout`."""
 
     __slots__ = ("_timeout",)
 
@@ -113,12 +111,12 @@ _UNTIMED: Final = _Wait(None)
 
 
 def waiting() -> _Wait:
-    """Count what is within as waiting for a commit, if the command at work has a `wtimeout`."""
+    """Count the enclosed block against the current command's `wtimeout`, if it has one."""
     timeout = _current.get()
     return _UNTIMED if timeout is None else _Wait(timeout)
 
 
 def _forget(task: asyncio.Task[Any]) -> None:
-    """Leave it at that: the client was told that the end is open."""
+    """Discard the result: the client has already received a write concern error."""
     if not task.cancelled():
         task.exception()

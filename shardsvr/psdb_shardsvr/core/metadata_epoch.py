@@ -7,12 +7,12 @@ from psdb_store.log.segments import Position
 
 
 class MetadataEpoch:
-    """The stretch at the log's end that only lanes have written.
+    """A run of log entries that only the fast path wrote, during which metadata cannot change.
 
     Attributes:
-        number: Tells one from another.
-        end: The log's end as lanes have left it; None while an entry has yet to take effect.
-
+        number: Identifies the current epoch.
+        end: The end of the log after the last fast-path write. None if a catalog change or a
+            prepared transaction is pending.
     """
 
     __slots__ = ("end", "number")
@@ -22,7 +22,7 @@ class MetadataEpoch:
         self.end: Position | None = None
 
     def begin(self, engine: Engine) -> None:
-        """Begin the next one."""
+        """Start a new epoch."""
         state = engine.state
         self.number += 1
         pending = state.catalog_index > state.versions.commit_index or len(state.prepared)

@@ -26,21 +26,20 @@ class ClusterPeers:
         self._peers = Connectors(self._connect)
 
     def peer(self, host: str) -> Peer:
-        """Return the way to another member or the config server."""
+        """Return the client for a shard or the config servers."""
         return self._peers.to(host)
 
     async def hand_over(self, host: str, command: Document) -> Document:
-        """Run a command of a move on the shard that takes something over; return its reply.
+        """Run a command on another shard, passing it this member's cluster time.
 
-        It hears the time here first: what it notes then is younger than every snapshot that was
-        read here, so that none is read there as if nothing had moved.
+        The receiver's writes are then newer than every snapshot read here, so it cannot serve such
+        a snapshot as if no data had moved.
         """
         time: Document = {"clusterTime": self._clock.now}
         reply: Document = await self.peer(host).command("admin", {**command, "$clusterTime": time})
         return reply
 
     async def close(self) -> None:
-        """Give up the ways to other members."""
         for peer in self._peers.all():
             await peer.close()
 
@@ -53,7 +52,7 @@ class ClusterPeers:
 
     @property
     def config(self) -> Peer:
-        """The way to the config server."""
+        """The client for the config servers."""
         host = self._identity.config_host
         if host is None:
             raise MongoError(

@@ -43,6 +43,6 @@ def _start(work: Coroutine[Any, Any, T], tasks: list[asyncio.Task[Any]]) -> asyn
 
 
 def retrieve_error(task: asyncio.Task[Any]) -> None:
-    """Take note of an error that nobody may be waiting for."""
+    """Mark a task's exception as retrieved, for tasks that may have no waiter."""
     if not task.cancelled():
         task.exception()

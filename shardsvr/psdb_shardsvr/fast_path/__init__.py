@@ -1,1 +1,1 @@
-"""The express lane: one document by its `_id`, for requests with a precedent."""
+"""The fast path for single-document commands that match a request template."""

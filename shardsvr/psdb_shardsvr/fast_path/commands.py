@@ -1,4 +1,4 @@
-"""The commands that have a lane: a class and a row each."""
+"""Fast-path implementations of `find`, `insert`, `update` and `findAndModify`."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from psdb_store.write_unit import insert_alone
 
 _POINTS: Final = frozenset({Binary, Int64, ObjectId, int, str})
 _QUICK: Final = frozenset({"$inc", "$max", "$min", "$mul", "$set", "$unset"})
-"""Update operators that need no clock and evaluate nothing."""
+"""The update operators that need neither the clock nor expression evaluation."""
 _ONE: Final = bson_codec.encode({"n": 1})
 _INSERTED: Final = _ONE[4:-1]
 _MODIFIED: Final = bson_codec.encode({"n": 1, "nModified": 1})
@@ -39,13 +39,13 @@ _CURSOR: Final = struct.Struct("<8si12si3s")
 
 
 def _fields(known: RequestTemplate) -> Document:
-    """Return the fields that vary; none when they are others than the precedent's."""
+    """Return the request's variable fields, or {} if their names differ from the template's."""
     fields = bson_codec.decode(close_body(known.elements))
     return fields if tuple(fields) == known.varying else {}
 
 
 def _session(known: RequestTemplate, result: bytes) -> SessionPart | None:
-    """Return what makes a write of one statement retryable."""
+    """Return the retryable-write record for a single statement, if the request has a number."""
     if known.lsid is None or known.txn_number is None:
         return None
     return SessionPart(known.lsid, known.txn_number, [(0, 0, result)])
@@ -58,7 +58,7 @@ def _record(collection: Collection, spec: Any) -> Record | None:
 
 
 class Find(FastPathCommand):
-    """`find` of a document that is there."""
+    """`find` of an existing document by `_id`."""
 
     returns = 1
     writes = False
@@ -71,7 +71,7 @@ class Find(FastPathCommand):
         self._end = b"\0%b\0" % document_elements({"id": Int64(0), "ns": known.ns})
 
     def execute(self, collection: Collection, known: RequestTemplate) -> bytes | None:
-        """Look it up; the commonest keys are taken from the bytes."""
+        """Look up the document, reading ObjectId and int keys directly from the request bytes."""
         kind, value = known.elements[:_ID_AT], known.elements[_ID_AT:]
         if kind == _BY_OBJECT_ID and value[12:] == b"\0":
             record = collection.by_id(order.OBJECT_ID_LEAD + value[:12])
@@ -101,7 +101,6 @@ class Insert(FastPathCommand):
     is_statement = True
 
     def execute(self, collection: Collection, known: RequestTemplate) -> bytes | None:
-        """Insert it."""
         raw = known.statement or known.only_element()
         if raw is None:
             return None
@@ -137,14 +136,13 @@ class Insert(FastPathCommand):
 
 
 class UpdateOne(FastPathCommand):
-    """`update` of one document that is there, and is changed."""
+    """`update` that modifies one existing document, selected by `_id`."""
 
     counted = "updated"
     is_statement = True
     _latest: tuple[bytes, Update] | None = None
 
     def execute(self, collection: Collection, known: RequestTemplate) -> bytes | None:
-        """Change it."""
         raw = known.statement or known.only_element()
         one = {} if raw is None else bson_codec.decode(raw)
         if one.pop("multi", False) is not False or one.pop("upsert", False) is not False:
@@ -162,7 +160,7 @@ class UpdateOne(FastPathCommand):
         *,
         wants_new: bool = False,
     ) -> bytes | None:
-        """Change a document; return the elements of the reply, None where nothing changes."""
+        """Modify a document and return the reply's elements, or None to use the general path."""
         record = _record(collection, query)
         if record is None or type(spec) is not dict or not spec or not _QUICK.issuperset(spec):
             return None
@@ -195,12 +193,11 @@ class UpdateOne(FastPathCommand):
 
 
 class FindAndModify(UpdateOne):
-    """`findAndModify` of such a document."""
+    """`findAndModify` that modifies one existing document, selected by `_id`."""
 
     is_statement = False
 
     def execute(self, collection: Collection, known: RequestTemplate) -> bytes | None:
-        """Change it, and return it."""
         fields = _fields(known)
         wants_new = fields.get("new", False)
         if type(wants_new) is not bool or fields.get("upsert", False) is not False:
@@ -226,7 +223,7 @@ _IN_TRANSACTIONS: Final[dict[str, type[FastPathCommand]]] = {
 def open_fast_path(
     context: FastPathContext, known: RequestTemplate, routed: Routed | None
 ) -> FastPath | None:
-    """Return the lane of a precedent; there is none to the server's own collections."""
+    """Return the fast path for a template, or None. Internal databases never have one."""
     if known.db in ("admin", "config", "local") and known.name in _LANES:
         return None
     lane = (_LANES if known.generic.autocommit is None else _IN_TRANSACTIONS).get(known.name)

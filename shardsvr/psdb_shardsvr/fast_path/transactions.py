@@ -1,6 +1,6 @@
-"""The lanes of transactions: an insert, the commit, and both steps of one over several shards.
+"""Fast paths within transactions: insert, commit, and the two steps of a two-phase commit.
 
-A transaction may have written anywhere, so its entries end the era.
+A transaction may have written to any collection, so its log entries end the metadata epoch.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _COMMIT_TIME = b"\x11commitTimestamp\0"
 
 
 def _open(lane: FastPathCommand, lsid: SessionId, number: int) -> SessionTransaction | None:
-    """Return a session's transaction if it has this number, goes on, and made no collection."""
+    """Return the session's transaction if it has this number, is open and created nothing."""
     found = lane.context.transactions.latest.get(lsid)
     if found is None or found.number != number or not found.is_open or found.work.made:
         return None
@@ -30,21 +30,20 @@ def _open(lane: FastPathCommand, lsid: SessionId, number: int) -> SessionTransac
 
 
 class StagedInsert(FastPathCommand):
-    """`insert` of one document in a transaction, which it may begin. Nothing is logged."""
+    """`insert` of one document in a transaction, possibly as its first command. It logs nothing."""
 
     counted = "inserted"
     writes = looks_up = False
     is_statement = serves_sharded = True
 
     def answer(self, known: RequestTemplate, connection: Connection) -> Answer:
-        """Answer a request; None when it has to take the road."""
         reply = super().answer(known, connection)
         if reply is not None and known.lsid is not None:
             self.context.transactions.latest[known.lsid].connection = connection
         return reply
 
     def execute(self, collection: Collection, known: RequestTemplate) -> bytes | None:
-        """Stage it, where nothing can stand against it."""
+        """Stage the insert if the general path would certainly accept it."""
         context, lsid, number, raw = self.context, known.lsid, known.txn_number, known.statement
         if lsid is None or number is None:
             return None
@@ -74,16 +73,16 @@ class StagedInsert(FastPathCommand):
 
 
 class Ending(FastPathCommand):
-    """What ends a transaction, or a phase of it, and has nothing to wait for before."""
+    """A command that ends a transaction or one of its phases, when it need not wait first."""
 
     looks_up = False
 
     def end(self, known: RequestTemplate, lsid: SessionId, number: int) -> bytes | None:
-        """Return the elements of the reply. With None nothing has changed; an error is final."""
+        """Return the reply's elements. None means that nothing changed; an error is final."""
         raise NotImplementedError
 
     def answer(self, known: RequestTemplate, connection: Connection) -> Answer:
-        """Answer a request; None when it has to take the road."""
+        """Execute a request, or return None if it must take the general path."""
         context, lsid, number = self.context, known.lsid, known.txn_number
         node, engine = context.node, context.storage.engine
         if lsid is None or number is None or node.fail_points.active:
@@ -116,7 +115,6 @@ class Commit(Ending):
     """`commitTransaction`."""
 
     def end(self, known: RequestTemplate, lsid: SessionId, number: int) -> bytes | None:  # noqa: ARG002
-        """Commit it."""
         transaction = _open(self, lsid, number)
         if transaction is None or self.context.transactions.active(lsid) != number:
             return None
@@ -125,10 +123,9 @@ class Commit(Ending):
 
 
 class Prepare(Ending):
-    """A participant's vote."""
+    """A participant's vote in a two-phase commit."""
 
     def end(self, known: RequestTemplate, lsid: SessionId, number: int) -> bytes | None:  # noqa: ARG002
-        """Prepare it."""
         transaction = _open(self, lsid, number)
         if transaction is None or self.context.transactions.active(lsid) != number:
             return None
@@ -140,7 +137,7 @@ class Decide(Ending):
     """A coordinator's decision to commit."""
 
     def end(self, known: RequestTemplate, lsid: SessionId, number: int) -> bytes | None:
-        """Commit what is prepared."""
+        """Commit the prepared transaction."""
         engine = self.context.storage.engine
         prepared = engine.state.prepared.get(lsid, number)
         if prepared is None or known.elements[:-8] != _COMMIT_TIME:

@@ -1,1 +1,1 @@
-"""Background work and bookkeeping: TTL, backups, the profiler, usage."""
+"""Background tasks and statistics: TTL, cleanup, backups, the profiler and usage counters."""

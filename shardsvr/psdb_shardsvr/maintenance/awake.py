@@ -1,7 +1,7 @@
-"""Time in which this server was awake.
+"""Idle timeouts that do not count the time for which the machine was suspended.
 
-A machine that sleeps for a night wakes up with another wall time, and no time has passed for its
-processes, nor for clients on it. What clients are allowed a while for counts that while awake.
+After a suspend, the wall clock has advanced although neither the server nor local clients have run.
+Idle periods should therefore not expire on resume.
 """
 
 from __future__ import annotations
@@ -11,16 +11,14 @@ from typing import Final
 from psdb_world.ports import Clock
 
 _JUMP_SECONDS: Final = 60.0
-"""A wall clock that is ahead of the time that has passed by more was asleep, or has been set."""
+"""A larger gap between wall time and monotonic time means a suspend or a clock adjustment."""
 
 
 class Awake:
-    """Compares the wall clock with the time that passes, from look to look.
+    """Detects suspends by comparing the wall clock with the monotonic clock between calls.
 
     Args:
-        clock: The machine's.
-        seconds: How long everybody is allowed.
-
+        seconds: The idle timeout.
     """
 
     def __init__(self, clock: Clock, seconds: float) -> None:
@@ -30,7 +28,7 @@ class Awake:
         self._woken: float | None = None
 
     def horizon_ms(self) -> int | None:
-        """Return the wall time before which `seconds` are over; None while that is not known."""
+        """Return the wall time before which activity has expired, or None soon after a suspend."""
         wall_ms, monotonic = self._clock.now_ms(), self._clock.monotonic()
         passed = monotonic - self._monotonic
         if (wall_ms - self._wall_ms) / 1000 - passed > _JUMP_SECONDS:

@@ -1,10 +1,10 @@
-"""The profiler: what operations of a database did, kept in its capped `system.profile`.
+"""The database profiler, which records operations in the capped collection `system.profile`.
 
-Level 0 keeps nothing, 1 what was slow (or what the filter chooses), 2 everything. The level and
-the filter are a database's, `slowms` and `sampleRate` the member's; neither outlives the process
-(manual: "Database Profiler"). A database whose level was not set has that of `--profile`, which
-spares the databases of the server itself. An entry is an ordinary write, so only a member that
-takes writes keeps any, and none while `fsync` holds writes back.
+Level 0 records nothing, level 1 slow operations (or those matching the filter), and level 2 all
+operations. The level and filter are per database, `slowms` and `sampleRate` are per member, and
+none is persisted (manual: "Database Profiler"). The default level is that of `--profile`, except in
+internal databases. An entry is an ordinary write, so nothing is recorded on a secondary or under
+the fsync lock.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 SIZE_BYTES: Final = 1024 * 1024
 _INTERNAL: Final = frozenset({"admin", "config", "local"})
 _ENTRY_BYTES_MAX: Final = 64 * 1024
-"""A command that takes more is shown cut, so that it cannot push out all others."""
+"""The command of a larger entry is truncated, so that one entry cannot evict all the others."""
 _WRITES: Final = frozenset({"delete", "findAndModify", "insert", "update"})
 _KINDS: Final = {
     "delete": "remove",
@@ -46,13 +46,12 @@ _KINDS: Final = {
 
 @dataclass(slots=True)
 class Level:
-    """What one database profiles.
+    """The profiler settings of one database.
 
     Attributes:
         level: 0, 1 or 2.
-        filter_spec: The `filter` as given, None without one.
-        filter: It compiled.
-
+        filter_spec: The `filter` as given, or None.
+        filter: The compiled filter.
     """
 
     level: int = 0
@@ -64,11 +63,10 @@ class Profiler:
     """The profiling levels of a member's databases.
 
     Attributes:
-        active: Some database may be profiled.
+        active: At least one database may be profiled.
 
     Args:
-        default: The level of databases that have none of their own.
-
+        default: The level of databases that have no level of their own.
     """
 
     def __init__(self, default: int = 0) -> None:
@@ -77,19 +75,18 @@ class Profiler:
         self.active = default > 0
 
     def level(self, db: str) -> Level:
-        """Return a database's settings, the default where it has none."""
+        """Return a database's settings, or the default."""
         found = self._levels.get(db)
         if found is not None:
             return found
         return Level(0 if db in _INTERNAL else self._default)
 
     def set(self, db: str, level: Level) -> None:
-        """Set a database's settings."""
         self._levels[db] = level
         self._look()
 
     def forget(self, db: str) -> None:
-        """Forget the settings of a database that was dropped."""
+        """Discard the settings of a dropped database."""
         self._levels.pop(db, None)
         self._look()
 
@@ -129,20 +126,15 @@ class ProfileWriter:
         slow_ms: int,
         sample_rate: float,
     ) -> None:
-        """Keep an operation that ended, where its database's level says so.
+        """Record a finished operation if its database's settings select it.
 
-        Args:
-            op: The operation.
-            micros: How long it took.
-            raw: The body of its reply, None without one.
-            error: What it failed with.
-
+        `raw` is the body of the reply, if there was one.
         """
         level = self._profiler.level(op.db)
         if not level.level or op.name == "profile":
             return
         if op.ns == f"{op.db}.{PROFILE}" and op.name in _WRITES:
-            return  # it was refused: clients only read there
+            return  # a rejected write to the profile collection itself
         if level.filter is None:
             if level.level == 1 and micros < slow_ms * 1000:
                 return
@@ -153,11 +145,11 @@ class ProfileWriter:
                 self._write(op.db, entry)
 
     async def _write_first(self, db: str, entry: Document) -> None:
-        """Make the collection that the level of `--profile` asks for, for its first entry."""
+        """Create the profile collection, which `--profile` implies, and write its first entry."""
         try:
             await self._catalog.create_quietly(db, PROFILE, {"capped": True, "size": SIZE_BYTES})
         except MongoError:
-            return  # no longer primary, or the disk failed: there is nothing to keep it in
+            return  # the member stepped down or its disk failed
         self._write(db, entry)
 
     def _write(self, db: str, entry: Document) -> None:
@@ -170,7 +162,7 @@ class ProfileWriter:
             return
         if collection.busy is not None:
             return
-        # MongoDB's entries have no `_id`; here every document has one.
+        # MongoDB's entries have no `_id`, but PSDB requires one in every document.
         entry = {"_id": self._world.random.object_id(), **entry}
         raw = bson_codec.encode(entry)
         if len(raw) > _ENTRY_BYTES_MAX:
@@ -192,14 +184,14 @@ class ProfileWriter:
 
 
 def op_kind(name: str) -> str:
-    """Return `op` of an entry for a command's name."""
+    """Return an entry's `op` field for a command name."""
     return _KINDS.get(name, "command")
 
 
 def entries_of(
     now_ms: int, op: Operation, micros: int, raw: bytes | None, error: BaseException | None
 ) -> list[Document]:
-    """Return the entries of an operation: one, of updates and deletes one a statement."""
+    """Return an operation's entries: one per update or delete statement, or else just one."""
     tail = _tail(now_ms, op)
     if op.statements:
         return [_statement(op, statement, raw) | tail for statement in op.statements]
@@ -237,20 +229,20 @@ _HIDDEN: Final = frozenset({"$clusterTime", "signature"})
 
 
 def _shown(op: Operation) -> Document:
-    """Return a command without what nobody asks for; the documents of an insert are never kept."""
+    """Return the command without secrets, cluster time or the documents of an insert."""
     hidden = _HIDDEN | {"documents"} if op.name == "insert" else _HIDDEN
     shown = without_secrets(op.command)
     return {name: value for name, value in shown.items() if name not in hidden}
 
 
 def examined_counts(op: Operation) -> Document:
-    """Return what an operation's plans looked at."""
+    """Return the numbers of keys and documents that an operation examined."""
     keys, docs = op.examined()
     return {"keysExamined": keys, "docsExamined": docs}
 
 
 def execution_fields(op: Operation) -> Document:
-    """Return the summary of the last plan and what its stages did."""
+    """Return the summary and the stage statistics of the operation's last plan."""
     from psdb_shardsvr.planning.explain import stage_statistics
     from psdb_shardsvr.planning.summary import plan_summary
 
@@ -266,7 +258,7 @@ def execution_fields(op: Operation) -> Document:
 
 
 def mark(op: Operation) -> tuple[float, int, int] | None:
-    """Begin a statement of a profiled update or delete; `note` ends it. None when unprofiled."""
+    """Return the counters at the start of a statement, for `note`, or None if not profiled."""
     return (op.elapsed_seconds(), *op.examined()) if op.profiled else None
 
 
@@ -277,15 +269,9 @@ def note(
     result: Document,
     error: MongoError | None = None,
 ) -> None:
-    """Remember what a statement did.
+    """Record the statistics of one update or delete statement.
 
-    Args:
-        op: The operation.
-        begun: What `mark` returned.
-        command: The statement as given.
-        result: `nMatched` and the like.
-        error: What it failed with.
-
+    `begun` is the value that `mark` returned, and `result` holds counts such as `nMatched`.
     """
     if begun is None:
         return
@@ -299,7 +285,7 @@ def note(
 
 
 def _statement(op: Operation, statement: Statement, raw: bytes | None) -> Document:
-    """Return the entry of one update or delete, with the comment of its command."""
+    """Return the entry of one update or delete statement, with its command's comment."""
     command = dict(statement.command)
     if type(command.get("hint")) is str:
         command["hint"] = {"$hint": command["hint"]}
@@ -335,7 +321,7 @@ def _reply(raw: bytes | None) -> Document:
 
 
 def _tail(now_ms: int, op: Operation) -> Document:
-    """Return the fields that tell when and for whom."""
+    """Return an entry's timestamp and client fields."""
     tail: Document = {"ts": DatetimeMS(now_ms)}
     connection = op.connection
     if connection is not None:

@@ -1,4 +1,4 @@
-"""A member's own sections of `serverStatus`."""
+"""The `serverStatus` sections that only a data-bearing member has."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def sections(
     durability: str,
 ) -> Document:
     """Return the sections; `repl` is the section of that name, or None on a standalone."""
-    # What a standalone applies are the entries of its own log, when it starts.
+    # A standalone applies entries only during recovery, which is not replication.
     applied = {} if repl is None else engine.state.applier.effects
     ttl = {"deletedDocuments": Int64(monitor.deleted), "passes": Int64(monitor.passes)}
     major, minor = compatibility.version_of(engine).split(".")
@@ -68,7 +68,7 @@ def sections(
 
 
 def _catalog(collections: list[Collection]) -> Document:
-    """Count the collections of users by kind, and those of the server."""
+    """Count user collections by kind, and internal collections."""
     internal = [c for c in collections if c.db in _INTERNAL or c.name.startswith("system.")]
     inside = {id(c) for c in internal}
     own = [c for c in collections if id(c) not in inside]
@@ -84,7 +84,7 @@ def _catalog(collections: list[Collection]) -> Document:
 
 
 def _locks(lock: FsyncLock) -> Document:
-    """Tell of the one lock there is: writes enter by it (`w`), `fsync` holds it alone (`R`)."""
+    """Report the fsync lock as the global lock: writes take it as `w`, and `fsync` as `R`."""
     return {
         "Global": {
             "acquireCount": {"w": Int64(lock.entered), "R": Int64(lock.locked)},

@@ -1,7 +1,7 @@
-"""How often and how long each collection was used: `top`, latencies of `$collStats`.
+"""Per-collection operation counts and latencies, for `top` and `$collStats`.
 
-Times are microseconds. Histograms have MongoDB's buckets: powers of two up to 2048, then two
-of equal width for each power.
+Times are in microseconds. Histograms use MongoDB's buckets: powers of two up to 2048, then two
+buckets of equal width per power.
 """
 
 from __future__ import annotations
@@ -26,12 +26,11 @@ _FRESH_MAX: Final = 32
 
 
 def bucket_of(bits: int, upper: bool) -> int:
-    """Return the lower bound of a time's bucket.
+    """Return the lower bound of a latency's bucket.
 
     Args:
-        bits: How many the time in microseconds has.
-        upper: It is in the upper half of what has so many.
-
+        bits: The bit length of the latency.
+        upper: The latency is in the upper half of the values with that bit length.
     """
     if bits < 2:
         return 0
@@ -40,7 +39,7 @@ def bucket_of(bits: int, upper: bool) -> int:
 
 
 class Usage:
-    """The use of one namespace since the start."""
+    """The usage statistics of one namespace since startup."""
 
     __slots__ = ("_fresh", "_places", "_totals")
 
@@ -50,7 +49,7 @@ class Usage:
         self._places: dict[tuple[str, int, bool], int] = {}
 
     def add(self, command: str, micros: int) -> None:
-        """Count one operation; the sums are made for many at a time."""
+        """Count one operation. Samples are aggregated in batches, which is cheaper."""
         self._fresh.append((command, micros))
         if len(self._fresh) >= _FRESH_MAX:
             self._sum_up()
@@ -66,7 +65,7 @@ class Usage:
         self._fresh.clear()
 
     def top(self) -> Document:
-        """Return the namespace's row of `top`."""
+        """Return the namespace's entry for `top`."""
         self._sum_up()
         rows = {name: [0, 0] for name in ("total", "readLock", "writeLock", *_TOP)}
         for command, (count, micros) in self._totals.items():

@@ -1,35 +1,37 @@
-"""A member's admissions and the middleware around its command handlers.
+"""A member's admission checks and the middleware around its command handlers.
 
-Admissions, and why they stand so:
+The admissions, in order:
 
 primary
-    Who is not the primary says so at once, not after it has waited for something.
+    Rejects a command that needs the primary. It comes first, so that the client does not wait.
 history
-    Slows writes down while the old versions that transactions may come for grow too large. Not
-    those of transactions, for whose end others wait.
+    Throttles writes while the old versions kept for snapshots grow too large. Writes in
+    transactions are exempt, because other operations wait for them to end.
 read time
-    Waits until this member has applied what the client has seen. Before `ownership`, which is what
-    the log says up to then.
+    Waits until this member has applied the client's cluster time. It precedes `ownership`, which
+    must reflect the log up to that time.
 profiling
-    Marks what is to be noted, before anything of it has run.
+    Marks the operation for the profiler before any of it runs.
 ownership
-    What a router relies on holds here. The last one that waits: reads begin with what it found.
+    Checks the router's versions. It is the last admission that waits, so a read starts with the
+    metadata that was checked.
 raw data
-    Time series have no buckets that `rawData` could show.
+    Rejects `rawData` on time series collections, which have no buckets.
 defaults
-    The cluster's read concern and time limit, where a read brings none.
+    Applies the cluster's default read concern and time limit to a read that has none.
 write block
-    Users' writes are refused while `setUserWriteBlockMode` says so.
+    Rejects user writes while `setUserWriteBlockMode` is on.
 
-Layers of a write, the outermost first:
+The middleware around a write, outermost first:
 
 settle
-    An answer (success, no-op, error, or the answer to a retry) waits until the log's end, as it
-    stood when the command was executed, is committed: none rests on what may be undone.
+    Delays every reply (success, no-op, error or retry) until the log is committed up to its end at
+    execution time, so that no reply depends on a write that may be rolled back.
 fsync lock
-    `fsync` with lock keeps writes out, and waits for those within. Inside `settle`, as a lock may
-    be held while the log's end is committed.
+    Blocks writes while `fsync` holds the lock. It is inside `settle`, so the lock can be taken
+    while a write waits for its commit.
 turn
-    One retryable write of a session at a time. Inside the fsync lock: who holds the turn must be
-    able to go on, or a retry would wait for ever behind a write that waits for the lock.
+    The session checkout: one retryable write per session at a time. It is inside the fsync lock,
+        because a write that has checked out its session must be able to proceed. Otherwise a retry
+        would be stuck behind a write that waits for the lock.
 """

@@ -24,7 +24,7 @@ from psdb_shardsvr.transactions.waiting import decided
 from psdb_world.hybrid_clock import HybridClock, number_of
 
 _ON_ADMIN: Final = ("bulkWrite", "renameCollection")
-"""Commands on admin that write to databases of users."""
+"""Commands that run on `admin` but write to user databases."""
 
 
 class Admissions:
@@ -73,7 +73,7 @@ class Admissions:
         return self._wait_for_time(request)
 
     async def _wait_for_time(self, request: Request) -> None:
-        """Wait for the time that is asked for: one member has applied every one it has given."""
+        """Validate the read concern's cluster time, and wait until this member has reached it."""
         concern = request.generic.read_concern
         name = "atClusterTime" if "atClusterTime" in concern else "afterClusterTime"
         after = concern[name]
@@ -89,7 +89,7 @@ class Admissions:
             await self._replica_set.waiters.wait_for_time(request, after, committed=committed)
         elif committed and self._storage.engine.versions.committed_time < after:
             await self._storage.engine.committed(self._storage.engine.log_end)
-        if request.generic.autocommit is None:  # a transaction waits for its view's time
+        if request.generic.autocommit is None:  # a transaction waits at its snapshot's time
             await decided(self._storage.engine, request, number_of(after))
 
     def has_read_time(self, known: RequestTemplate) -> bool:
@@ -152,7 +152,7 @@ class Admissions:
         return not self._settings.any_set
 
     def history(self, _request: Request) -> Awaitable[None] | None:
-        """Return what a write has to wait for, seldom anything."""
+        """Return the delay that throttles a write, which is usually None."""
         seconds = self._storage.engine.versions.pause_seconds
         return asyncio.sleep(seconds) if seconds else None
 

@@ -36,7 +36,7 @@ class ReadConcernLayer:
         return read
 
     async def linearize(self) -> None:
-        """Return when what a read showed is committed, and was the latest in the whole set."""
+        """Wait until the data read is committed, and confirm that this member is still primary."""
         await self._storage.engine.committed(self._storage.engine.log_end)
         if self._replica_set is not None:
             await self._replica_set.waiters.linearize()

@@ -46,7 +46,7 @@ def _commits(command: Command) -> bool:
 
 
 def _changes_itself(command: Command) -> bool:
-    """Tell whether it does something itself: a coordinator has others do it, in their turn."""
+    """Return whether a command writes directly. A coordinator leaves that to participants."""
     return command.name != "coordinateCommitTransaction"
 
 

@@ -1,11 +1,11 @@
-"""What holds for the statements of transactions on a member, besides what holds for others.
+"""The admissions and middleware that are specific to commands in transactions.
 
 turn
-    One command of a session's transaction at a time, as for retryable writes.
+    The session checkout: one command per session at a time, as for retryable writes.
 transaction
-    The statement reads and writes through its transaction. An error ends that, whatever it is. An
-    answer that is an error waits, as a write's does, until what it rests on is committed; all other
-    answers rest on the commit, which waits for all that was read.
+    Runs the statement within its transaction, which any error aborts. An error reply waits until
+    the data that caused it is committed, as a write's reply does. Successful replies need no wait,
+    because the transaction's commit waits for everything that it read.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from psdb_world.ports import Clock
 
 
 class StatementSteps:
-    """The steps, for one member."""
+    """The transaction steps of one member."""
 
     def __init__(
         self,
@@ -55,12 +55,12 @@ class StatementSteps:
         self._epoch = epoch
 
     def require_primary(self, _request: Request) -> None:
-        """Raise 10107 where this member is not the primary, which alone has transactions."""
+        """Raise NotWritablePrimary (10107) on a secondary: transactions run only on the primary."""
         if not self._role.is_primary:
             raise not_primary()
 
     def check_member(self, _request: Request) -> None:
-        """Raise 20 on a server that belongs neither to a replica set nor to a cluster."""
+        """Raise IllegalOperation (20) on a standalone server that is not a shard."""
         if not self._role.is_replicated and self._identity.shard_name is None:
             raise MongoError(
                 Code.ILLEGAL_OPERATION,
@@ -71,9 +71,10 @@ class StatementSteps:
         return self._role.is_replicated or self._identity.shard_name is not None
 
     def ownership(self, ask: AdmissionCheck) -> AdmissionCheck:
-        """Ask whether what a router relies on holds, without waiting for a critical section.
+        """Wrap the version check so that it fails instead of waiting for a critical section.
 
-        What closed it may wait for a write that waits for this transaction.
+        Waiting could deadlock: the section's holder may wait for a write that waits for this
+        transaction.
         """
         sections = self._sections
 
@@ -91,7 +92,7 @@ class StatementSteps:
         return ask_at_once
 
     def in_turn(self, run: Run) -> Run:
-        """Wait for the session's turn."""
+        """Run a command with its session checked out."""
         turns = self._turns
 
         async def in_turn(request: Request) -> Reply:
@@ -110,7 +111,7 @@ class StatementSteps:
         return known.lsid not in self._turns
 
     def as_part(self, run: Run) -> Run:
-        """Run a statement as a part of its transaction."""
+        """Run a statement within its transaction."""
 
         async def part(request: Request) -> Reply:
             transaction = self._transactions.enter(request)

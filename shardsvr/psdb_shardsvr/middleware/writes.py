@@ -110,17 +110,17 @@ class WriteLayers:
     async def write_through(
         self, request: Request, run: Callable[[], Coroutine[Any, Any, Reply]]
     ) -> Reply:
-        """Run what writes within a command that else reads (`$out`, `$merge`, `mapReduce`).
+        """Run the writing part of an otherwise read-only command (`$out`, `$merge`, `mapReduce`).
 
-        It is held to all that holds for commands that always write: the block of users' writes,
-        the lock of `fsync`, the wait for the log, the write concern.
+        It gets the same treatment as a write command: the user write block, the fsync lock, the
+        wait for the commit and the write concern.
         """
         check_write_block(self._settings, request)
         reply: Reply = await self.settled(self.under_fsync_lock(lambda _request: run()))(request)
         return reply
 
     def _write_concern(self, request: Request) -> Document:
-        """Return the write concern of a command, the cluster's default where it names none."""
+        """Return the command's write concern, or the cluster's default if it has none."""
         concern = request.generic.write_concern
         if concern or not request.command.write_concern or not self._settings.any_set:
             return concern

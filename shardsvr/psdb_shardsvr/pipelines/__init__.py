@@ -1,1 +1,1 @@
-"""What a running pipeline gets of its member: sources, output, temporary files."""
+"""The I/O of aggregation pipelines on a member: sources, output stages and spill files."""

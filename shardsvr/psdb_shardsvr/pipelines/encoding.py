@@ -13,14 +13,10 @@ from psdb_shardsvr.pipelines.ports import Ports
 
 
 async def encode_batches(ports: Ports, batches: AsyncIterator[Batch]) -> AsyncIterator[list[bytes]]:
-    """Encode a pipeline's batches for a cursor, never many bytes at once.
+    """Encode a pipeline's batches for a cursor, in chunks of bounded size.
 
-    Documents made by a pipeline may share what they hold: they are small in memory and many
-    megabytes each when they are encoded.
-
-    Raises:
-        MongoError: 10334 for a document that no reply may hold.
-
+    Documents that share values can be small in memory yet many megabytes each when encoded. Raises
+    BSONObjectTooLarge (10334) for a document that cannot fit in a reply.
     """
     encode = bson_codec.encode
     async for batch in batches:

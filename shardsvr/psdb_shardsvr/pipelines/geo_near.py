@@ -1,4 +1,4 @@
-"""A pipeline's leading `$geoNear` as a query that a geospatial index answers in its order."""
+"""Pushdown of a leading `$geoNear` into a query that a geospatial index answers in order."""
 
 from __future__ import annotations
 
@@ -21,15 +21,14 @@ _KINDS: Final = ("2d", "2dsphere")
 
 
 class NearSource(Struct, frozen=True):
-    """What a source has to give.
+    """The query that replaces a leading `$geoNear`.
 
     Args:
         path: The field that holds the geometries.
-        condition: The point and the limits of distance.
-        filter: The whole query.
-        at: Number of the `$geoNear` stage.
-        limit: No more documents than this are looked at; None for all.
-
+        condition: The point and the distance limits.
+        filter: The complete filter.
+        at: The index of the `$geoNear` stage.
+        limit: The maximum number of documents needed, or None.
     """
 
     path: str
@@ -40,9 +39,9 @@ class NearSource(Struct, frozen=True):
 
 
 def nearest_first(collection: Collection, pipeline: Pipeline, env: Env) -> NearSource | None:
-    """Return what a leading `$geoNear` asks for, None when there is none.
+    """Return the query for a leading `$geoNear`, or None if there is no such stage.
 
-    Raises MongoError 27 IndexNotFound without a geospatial index, or with too many.
+    Raises IndexNotFound (27) if there is no geospatial index, or the choice is ambiguous.
     """
     stages = pipeline.stages
     ahead = stages[0] if stages and isinstance(stages[0], MatchStage) else None
@@ -63,11 +62,9 @@ def nearest_first(collection: Collection, pipeline: Pipeline, env: Env) -> NearS
 
 
 def geo_index(collection: Collection | None, ns: str, key: str | None) -> str:
-    """Return the field that a `$geoNear` measures by: that named, or that of the only index.
+    """Return the field that `$geoNear` uses: `key`, or that of the only geospatial index.
 
-    Raises:
-        MongoError: 26 NamespaceNotFound, 27 IndexNotFound.
-
+    Raises NamespaceNotFound (26) or IndexNotFound (27).
     """
     if collection is None:
         raise MongoError(
@@ -76,7 +73,7 @@ def geo_index(collection: Collection | None, ns: str, key: str | None) -> str:
         )
     if key is not None:
         return key
-    # As in MongoDB the only 2d index goes before the only 2dsphere one.
+    # As in MongoDB, a 2d index takes precedence over a 2dsphere index.
     for kind in _KINDS:
         found = [index for index in ready_indexes(collection) if kind in index.key_pattern.values()]
         if len(found) > 1:

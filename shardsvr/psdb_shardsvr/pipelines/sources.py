@@ -1,4 +1,4 @@
-"""What the rest of a pipeline wants of its source: a few fields, or each key of a group once."""
+"""Optimizations of a pipeline's source: projection pushdown and distinct scans for `$group`."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from psdb_store.records.states import State
 
 
 def shown_fields(pipeline: Pipeline, at: int) -> Projection | None:
-    """Return a projection to what the stages from `at` on read; None for whole documents.
+    """Return a projection of the fields that the stages from `at` on read, or None for all.
 
-    With it the planner knows when an index holds all that is read.
+    The planner uses it to recognize covered queries.
     """
     needed = needed_paths(pipeline.stages[at:])
     if not needed:
@@ -28,12 +28,12 @@ def shown_fields(pipeline: Pipeline, at: int) -> Projection | None:
         return None
     spec: dict[str, Any] = dict.fromkeys(paths, 1)
     if not any(path.partition(".")[0] == "_id" for path in paths):
-        spec["_id"] = 0  # beside a part of `_id` it would collide, and is not needed
+        spec["_id"] = 0  # with a subfield of `_id` included, this would be a path collision
     return compile_projection(spec, pipeline.context.expressions)
 
 
 def _is_within(path: str, paths: frozenset[str]) -> bool:
-    """Tell whether a path lies below another one."""
+    """Return whether one of `paths` is a proper prefix of `path`."""
     parts = path.split(".")
     return any(".".join(parts[:count]) in paths for count in range(1, len(parts)))
 
@@ -41,10 +41,10 @@ def _is_within(path: str, paths: frozenset[str]) -> bool:
 def group_keys(
     state: State, pipeline: Pipeline, chosen: Filter, env: Env, hint: Any, shown: Projection | None
 ) -> Plan | None:
-    """Plan the source of a `$group` that wants nothing but its keys, if an index may have them.
+    """Plan a distinct scan for a `$group` without accumulators, if an index allows it.
 
-    An array is one key of a group and many of an index, and an index may leave documents out:
-    such indexes do not serve. The plan may be any that the filter has otherwise.
+    A multikey index is unsuitable, because an array is one group key but many index keys. So are
+    sparse and partial indexes, which omit documents. The planner may still choose another plan.
     """
     context = pipeline.context.expressions
     stage = next((one for one in pipeline.stages if one.name != "$match"), None)

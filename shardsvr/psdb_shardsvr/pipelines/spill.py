@@ -1,4 +1,4 @@
-"""Temporary files of a member, below `<dbpath>/spill`."""
+"""Temporary files for stages that exceed their memory limit, stored in `<dbpath>/spill`."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from psdb_world.ports import World
 
 
 class SpillFile(Spill):
-    """A file that is gone when closed (and swept at the next start)."""
+    """A file that is deleted on close or, after a crash, at the next startup."""
 
     def __init__(self, world: World, dbpath: str) -> None:
         disk = world.disk
@@ -23,7 +23,7 @@ class SpillFile(Spill):
 
 
 def sweep(world: World, dbpath: str) -> None:
-    """Remove what an earlier run left behind."""
+    """Delete the spill files that an earlier process left behind."""
     disk = world.disk
     folder = f"{dbpath}/spill"
     for name in disk.list(folder):

@@ -1,8 +1,8 @@
-"""The sort of a find that has more rows than memory may hold: keys and record numbers on disk.
+"""External sort for a `find` whose results exceed the memory limit.
 
-The plan is run again without its sort, and every row's key goes into runs below the dbpath; the
-merge gives the numbers of the records in order. A record that is no longer there, or no longer
-matches, is left out when its turn comes.
+The query is run again without its sort, and the sort keys and record ids are written to sorted runs
+in the dbpath. Merging the runs yields the record ids in order. A record that has since been deleted
+or no longer matches is skipped.
 """
 
 from __future__ import annotations
@@ -25,15 +25,14 @@ from psdb_shardsvr.planning.query import Query
 from psdb_store.records.record import Record
 
 _ROW_BYTES: Final = 64
-"""What a row takes beside its key."""
+"""The estimated memory per row, excluding its key."""
 
 
 class SpilledSort:
-    """The records of a query in its order.
+    """Returns the records of a query in sort order.
 
     Attributes:
-        done: All has been given.
-
+        done: All records have been returned.
     """
 
     def __init__(self, ports: Ports, query: Query) -> None:
@@ -48,7 +47,7 @@ class SpilledSort:
         self._sort: ExternalSort | None = None
 
     async def next_records(self, op: Operation, count: int) -> list[Record]:
-        """Return the next records, none only at the end."""
+        """Return the next records. The list is empty only at the end."""
         self._op = op
         if self._rows is None:
             self._rows = self._run()
@@ -105,7 +104,7 @@ class SpilledSort:
             yield [one for one in found if one is not None and execution.matches(one)]
 
     async def close(self) -> None:
-        """Give the disk space back."""
+        """Delete the temporary files."""
         self.done = True
         if self._sort is not None:
             sort, self._sort = self._sort, None

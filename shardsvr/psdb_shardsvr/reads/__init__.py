@@ -1,1 +1,1 @@
-"""Parts of reads beside the planner: metadata, tailable cursors, large sorts."""
+"""Special read paths: the oplog, tailable cursors, time series buckets, `$meta`, `returnKey`."""

@@ -1,7 +1,7 @@
-"""Time-series collections in MongoDB's buckets, for `mongodump` and `mongorestore`.
+"""Conversion between measurements and MongoDB's buckets, for `mongodump` and `mongorestore`.
 
-PSDB keeps measurements without buckets (decision 0014). Who reads all of `system.buckets.NAME` gets
-them packed into buckets on the way, and a bucket that is inserted there is taken apart.
+PSDB stores measurements individually. A full scan of `system.buckets.NAME` packs them into buckets
+on the fly, and a bucket inserted there is unpacked.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_store.records.collection import Collection
 
 COUNT_MAX: Final = 1000
-"""Measurements of one bucket (MongoDB's timeseriesBucketMaxCount)."""
+"""The maximum number of measurements per bucket (MongoDB's `timeseriesBucketMaxCount`)."""
 BYTES_MAX: Final = 125 * 1024
 OPEN_MAX: Final = 100
-"""Buckets that are filled at once, one for each metadata."""
+"""The maximum number of buckets that are filled at the same time."""
 _VERSION: Final = 1
 _READS_ALL: Final = frozenset(
     {
@@ -48,9 +48,9 @@ _READS_ALL: Final = frozenset(
 
 
 def behind(collections: CollectionAccess, request: Request) -> Collection | None:
-    """Return the time-series collection whose buckets a command is about, if it is about any.
+    """Return the time series collection whose buckets a command targets, or None.
 
-    A read of some buckets only is left to be refused.
+    A filtered read also returns None, and is rejected later.
     """
     name = request.target
     if type(name) is not str or not name.startswith(BUCKETS):
@@ -66,12 +66,9 @@ def behind(collections: CollectionAccess, request: Request) -> Collection | None
 
 
 class BucketSource:
-    """A cursor's source that packs what another one gives.
+    """A cursor source that packs the measurements of another source into buckets.
 
-    Args:
-        source: Gives all measurements.
-        options: The collection's option `timeseries`.
-
+    `options` is the collection's `timeseries` option.
     """
 
     def __init__(self, source: Any, options: Document) -> None:
@@ -81,11 +78,10 @@ class BucketSource:
 
     @property
     def exhausted(self) -> bool:
-        """Whether nothing more comes."""
         return bool(self._source.exhausted) and not self._ready
 
     async def fetch(self, op: Operation, count: int) -> list[bytes]:
-        """Return up to `count` buckets; some as soon as there are any."""
+        """Return up to `count` buckets, as soon as at least one is complete."""
         while not self._ready and not self._source.exhausted:
             raws = await self._source.fetch(op, COUNT_MAX)
             full = self._packer.add(map(bson_codec.decode, raws))
@@ -97,17 +93,14 @@ class BucketSource:
         return result
 
     async def close(self) -> None:
-        """Give up the measurements."""
         self._ready = []
         await self._source.close()
 
 
 class Packer:
-    """Puts measurements into buckets: one metadata each, and no longer than their span.
+    """Groups measurements into buckets by metadata value and time span.
 
-    Args:
-        options: The collection's option `timeseries`.
-
+    `options` is the collection's `timeseries` option.
     """
 
     def __init__(self, options: Document) -> None:
@@ -119,7 +112,7 @@ class Packer:
         self._made = 0
 
     def add(self, measurements: Iterable[Document]) -> list[Document]:
-        """Take measurements; return the buckets that are full now."""
+        """Add measurements, and return the buckets that became full."""
         full = []
         for one in measurements:
             meta = one.get(self._meta, MISSING) if self._meta else MISSING
@@ -135,7 +128,7 @@ class Packer:
         return full
 
     def rest(self) -> list[Document]:
-        """Return the buckets that are not full."""
+        """Close and return the remaining buckets."""
         return [self._close(key) for key in list(self._open)]
 
     def _close(self, key: tuple[bytes, int]) -> Document:
@@ -164,7 +157,7 @@ class Packer:
 
 
 def _extreme(known: Any, value: Any, sign: int) -> Any:
-    """Return the lower or higher of two values; documents and arrays are compared part by part."""
+    """Return the minimum or maximum of two values, per element for documents and arrays."""
     if known is MISSING:
         return value
     if type(known) is dict and type(value) is dict:
@@ -182,12 +175,7 @@ def _extreme(known: Any, value: Any, sign: int) -> Any:
 
 
 def unpacked(raw: bytes, options: Document) -> list[bytes]:
-    """Return the measurements of a bucket.
-
-    Raises:
-        MongoError: It is none, or it is compressed.
-
-    """
+    """Return the measurements of a bucket. Raises MongoError if it is malformed or compressed."""
     bucket = bson_codec.decode(raw)
     control, columns = bucket.get("control"), bucket.get("data")
     if type(control) is not dict or type(columns) is not dict:

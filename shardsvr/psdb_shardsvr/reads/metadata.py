@@ -1,4 +1,4 @@
-"""Metadata in a find's projection and sort: scores, distances, record numbers, keys."""
+"""`$meta` values in projections and sorts: text scores, distances, record ids and keys."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _NOT_AVAILABLE: Final = 40218
 
 
 def check_available(chosen: Filter, sorter: Sorter | None, projection: Projection | None) -> None:
-    """Raise 40218 for metadata that the query does not give."""
+    """Raise error 40218 if a query uses metadata that it does not produce."""
     wanted = set() if projection is None else set(projection.needs_meta)
     if sorter is not None:
         wanted |= {part.meta for part in sorter.parts if part.meta is not None}
@@ -37,7 +37,7 @@ def check_available(chosen: Filter, sorter: Sorter | None, projection: Projectio
 
 
 def check_distance(wanted: AbstractSet[str]) -> None:
-    """Raise 40218 if a query without a point to measure from asks for distances."""
+    """Raise error 40218 if a query without a near condition requests distance metadata."""
     for kind, name in (("geoNearDistance", "distance"), ("geoNearPoint", "point")):
         if kind in wanted:
             raise MongoError(
@@ -46,12 +46,12 @@ def check_distance(wanted: AbstractSet[str]) -> None:
 
 
 def no_score() -> MongoError:
-    """Return the error of a query that asks for a score and has no `$text`."""
+    """Return the error for a query that requests a score but has no `$text`."""
     return MongoError(_NOT_AVAILABLE, "query requires text score metadata, but it is not available")
 
 
 def wanted_meta(spec: Any) -> frozenset[str]:
-    """Return the kinds of metadata that a pipeline asks for, its sub-pipelines left out."""
+    """Return the kinds of metadata that a pipeline requests, excluding its sub-pipelines."""
     if isinstance(spec, dict):
         kinds = {spec["$meta"]} if type(spec.get("$meta")) is str else set()
         inner = (value for name, value in spec.items() if name not in _OTHER_DOCUMENTS)
@@ -74,7 +74,7 @@ _OTHER_DOCUMENTS: Final = (
 def record_meta(
     plan: Plan, execution: Execution, wanted: frozenset[str]
 ) -> Callable[[Any], dict[str, Any]]:
-    """Return what makes the metadata of a record, those of its text and near conditions too."""
+    """Return a function that computes a record's metadata, including scores and distances."""
     near = plan.query.filter.near if {"geoNearDistance", "geoNearPoint"} & wanted else None
     key_of: Callable[[Document], Document] | None = None
     if "indexKey" in wanted:
@@ -100,7 +100,7 @@ def record_meta(
 def meta_projection(
     plan: Plan, execution: Execution, projection: Projection, env: Env
 ) -> Callable[[Any], Document]:
-    """Return the projection of a record with its metadata."""
+    """Return a function that projects a record using its metadata."""
     wanted = frozenset(projection.needs_meta)
     sorter = plan.query.sort
     meta_of = record_meta(plan, execution, wanted)

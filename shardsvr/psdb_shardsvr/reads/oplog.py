@@ -1,7 +1,7 @@
-"""Reading `local.oplog.rs`: the log's committed entries, in MongoDB's shape.
+"""Queries on `local.oplog.rs`, which read the log's committed entries in MongoDB's oplog format.
 
-Reads in the order of the log, to which `{ts: 1}` and `{$natural: 1}` are the same, hold a slice of
-it at a time and begin where the filter's `ts` lets them. All others are pipelines over such a read.
+A query in log order (`{ts: 1}` or `{$natural: 1}`, or the reverse) streams the log in batches,
+starting at its filter's bound on `ts`. Any other query runs as a pipeline over such a scan.
 """
 
 from __future__ import annotations
@@ -30,30 +30,27 @@ if TYPE_CHECKING:
 
 _SLICE: Final = 256
 _SLICE_SECONDS: Final = 0.5
-"""A waiting getMore looks this often whether it was killed or lost its client."""
+"""How often a waiting `getMore` checks whether it was killed or its client disconnected."""
 _LAST: Final = (1 << 64) - 1
 _ORDERS: Final = ({"$natural": 1}, {"ts": 1}, {"$natural": -1}, {"ts": -1})
 
 
 class LogScan:
-    """Goes through the oplog's documents between two times.
+    """Scans the oplog between two timestamps.
 
     Attributes:
-        done: There is nothing more between them.
-
+        done: The scan has reached the end of its range.
     """
 
     def __init__(
         self, engine: Engine, chosen: Any, *, backwards: bool = False, tails: bool = False
     ) -> None:
-        """Begin.
+        """Start a scan.
 
         Args:
-            engine: Has the log.
-            chosen: The filter as it was given, for its bounds on `ts`.
-            backwards: The newest first.
-            tails: It is not done where the log ends for the moment.
-
+            chosen: The uncompiled filter, which supplies the bounds on `ts`.
+            backwards: Return the newest documents first.
+            tails: The scan stays open at the current end of the log.
         """
         self._ends = not tails
         self._engine = engine
@@ -64,15 +61,13 @@ class LogScan:
 
     @property
     def at_end(self) -> bool:
-        """Whether nothing that is committed is left, forwards."""
+        """Whether a forward scan has read all committed entries."""
         return self._at is not None and self._at >= self._engine.commit_index
 
     async def next(self) -> list[Document]:
-        """Return the next documents, none where there are none yet.
+        """Return the next documents, which may be none.
 
-        Raises:
-            MongoError: 136 when the log does not reach back to where it was.
-
+        Raises CappedPositionLost (136) if the log no longer contains the scan's position.
         """
         engine = self._engine
         if self._at is None:
@@ -99,11 +94,11 @@ class LogScan:
         return found[::-1] if self._backwards else found
 
     async def _begin(self) -> int:
-        """Return the index behind which (or up to which, backwards) it looks."""
+        """Return the index after which the scan starts, or its last index if it runs backward."""
         engine = self._engine
         first = engine.journal.first_index
         if not self._backwards:
-            # The entry before may have several documents, whose times go on behind its own.
+            # The preceding entry may have several documents, with timestamps later than its own.
             return max(first - 1, await engine.log_reader.index_before(self._low) - 1)
         if self._high == _LAST:
             return engine.commit_index
@@ -111,12 +106,7 @@ class LogScan:
 
 
 class OplogSource:
-    """A cursor's source over the oplog, in its order or backwards.
-
-    Attributes:
-        exhausted: It gives nothing more.
-
-    """
+    """A cursor source that reads the oplog forward or backward."""
 
     def __init__(
         self,
@@ -140,7 +130,7 @@ class OplogSource:
         self.exhausted = False
 
     async def fetch(self, op: Operation, count: int) -> list[bytes]:
-        """Return up to `count` documents; none when there are none yet."""
+        """Return up to `count` documents, or none if none is available yet."""
         wanted = min(count or _SLICE, _SLICE if self._left is None else self._left)
         held = self._held
         while not held and not self._scan.done and not (self._tails and self._scan.at_end):
@@ -171,7 +161,7 @@ class OplogSource:
         return bson_codec.encode(document)
 
     async def wait(self, op: Operation, milliseconds: int) -> bool:
-        """Return True when more was committed, False after the time or at the end."""
+        """Return True when new entries have committed, or False on timeout or exhaustion."""
         engine, clock = self._engine, self._engine.world.clock
         deadline = clock.monotonic() + milliseconds / 1000
         while not self.exhausted and self._scan.at_end:
@@ -183,20 +173,19 @@ class OplogSource:
                     await engine.committed(engine.commit_index + 1)
             except TimeoutError:
                 pass
-            except MongoError:  # leadership was lost, which is nothing to a reader
+            except MongoError:  # a step-down does not affect readers
                 if engine.writer.failure is not None:
                     raise
             op.check()
         return not self.exhausted
 
     async def close(self) -> None:
-        """Give nothing more."""
         self.exhausted = True
         self._held.clear()
 
 
 def direction_of(args: Document) -> int:
-    """Return 1 for a find in the oplog's order, -1 backwards, 0 for one in another order."""
+    """Return 1 for a `find` in oplog order, -1 for the reverse, or 0 for any other order."""
     if args.get("min") or args.get("max") or args.get("returnKey"):
         return 0
     order = args.get("sort") or args.get("hint") or _ORDERS[0]
@@ -204,14 +193,14 @@ def direction_of(args: Document) -> int:
 
 
 async def batches(engine: Engine, chosen: Any) -> AsyncIterator[Batch]:
-    """Yield the oplog's documents up to what is committed now, for a pipeline."""
+    """Yield the committed oplog documents as the source of a pipeline."""
     scan = LogScan(engine, chosen)
     while not scan.done:
         yield await scan.next()
 
 
 def _bounds(chosen: Any, low: int, high: int) -> tuple[int, int]:
-    """Return the times that a filter allows, as numbers."""
+    """Return the inclusive bounds that a filter places on `ts`, as integers."""
     if type(chosen) is not dict:
         return low, high
     for part in chosen.get("$and", ()) if type(chosen.get("$and")) is list else ():

@@ -1,4 +1,4 @@
-"""The `returnKey` option: of each document only the index key by which it was found."""
+"""The `returnKey` option, which returns index keys instead of documents."""
 
 from __future__ import annotations
 
@@ -19,11 +19,9 @@ from psdb_store.indexes.keys import is_descending
 
 
 def key_reader(plan: Plan) -> Callable[[Document], Document]:
-    """Return what makes a document its index key under a plan, {} where no index is used.
+    """Return a function that computes a document's index key, or {} if the plan uses no index.
 
-    Raises:
-        MongoError: 238 for keys that the document alone does not tell.
-
+    Raises NotImplemented (238) if the key cannot be derived from the document alone.
     """
     used = list(_nodes(plan.winner))
     if any(isinstance(node, IdLookup) for node in used):
@@ -67,7 +65,7 @@ def _value(document: Document, parts: tuple[str, ...]) -> Any:
 
 
 def _in_key(document: Document, parts: tuple[str, ...], bounds: FieldBounds, *, last: bool) -> Any:
-    """Return the value of the first key within bounds that leads to a document."""
+    """Return the value of the document's first index key that lies within the bounds."""
     values = [None if v is MISSING else v for v in paths.values_along(document, parts)]
     if len(values) > 1:
         values.sort(key=order.key, reverse=last)

@@ -1,4 +1,4 @@
-"""Tailable cursors: a find on a capped collection that stays open at its end."""
+"""Tailable cursors, which stay open at the end of a capped collection."""
 
 from __future__ import annotations
 
@@ -20,16 +20,14 @@ from psdb_world.ports import Clock
 
 AWAIT_MS_DEFAULT: Final = 1000
 _SLICE_SECONDS: Final = 0.5
-"""A waiting getMore looks this often whether it was killed or lost its client."""
+"""How often a waiting `getMore` checks whether it was killed or its client disconnected."""
 _NATURAL: Final = {"$natural": 1}
 
 
 def check_tailable(args: Document, collection: Collection | None) -> bool:
-    """Tell whether a find opens a tailable cursor, and raise when it may not.
+    """Return whether a `find` opens a tailable cursor.
 
-    Raises:
-        MongoError: 2 or 9 for options that do not go with `tailable`.
-
+    Raises BadValue (2) or FailedToParse (9) for options that are incompatible with `tailable`.
     """
     if not args.get("tailable"):
         if args.get("awaitData"):
@@ -56,12 +54,10 @@ def check_tailable(args: Document, collection: Collection | None) -> bool:
 
 
 class TailSource:
-    """A cursor's source that follows a capped collection in natural order.
+    """A cursor source that follows a capped collection in natural order.
 
     Attributes:
-        state: What it sees of the collection: the latest state, or the committed one.
-        exhausted: It gives nothing more.
-
+        state: The state of the collection that it reads, either the latest or the committed one.
     """
 
     def __init__(
@@ -89,11 +85,9 @@ class TailSource:
         self.exhausted = False
 
     async def fetch(self, op: Operation, count: int) -> list[bytes]:
-        """Return up to `count` documents that came since; none when there are none yet.
+        """Return up to `count` new documents, or none if none is available yet.
 
-        Raises:
-            MongoError: 136 when the last document given was overwritten since.
-
+        Raises CappedPositionLost (136) if the last document read has been overwritten.
         """
         found: list[bytes] = []
         self._check_position()
@@ -147,7 +141,7 @@ class TailSource:
         return bson_codec.encode(document)
 
     async def wait(self, op: Operation, milliseconds: int) -> bool:
-        """Return True when something was written, False after the time or at the cursor's end."""
+        """Return True when a document was inserted, or False on timeout or exhaustion."""
         engine, clock = self._storage.engine, self._clock
         deadline = clock.monotonic() + milliseconds / 1000
         seen = self.state.next_rid
@@ -160,7 +154,7 @@ class TailSource:
                     await engine.committed(engine.commit_index + 1)
             except TimeoutError:
                 pass
-            except MongoError:  # leadership was lost, which is nothing to a reader
+            except MongoError:  # a step-down does not affect readers
                 if engine.writer.failure is not None:
                     raise
             op.check()
@@ -168,5 +162,4 @@ class TailSource:
         return False
 
     async def close(self) -> None:
-        """Give nothing more."""
         self.exhausted = True

@@ -1,1 +1,1 @@
-"""Transactions of sessions on a member: who has one, what ends it, how it writes."""
+"""Multi-document transactions, two-phase commit and snapshot reads on a member."""

@@ -1,4 +1,4 @@
-"""Open transactions as `currentOp` shows them: beside their commands, or as idle sessions."""
+"""Reporting of transactions in `currentOp` and in the slow-operation log."""
 
 from __future__ import annotations
 
@@ -18,12 +18,9 @@ if TYPE_CHECKING:
 
 
 def fields(clock: Clock, transaction: SessionTransaction, running_seconds: float = 0) -> Document:
-    """Return the field `transaction` of a row.
+    """Return the `transaction` field of a `currentOp` entry.
 
-    Args:
-        transaction: The transaction.
-        running_seconds: For how long its command has been running, if one is.
-
+    `running_seconds` is the elapsed time of the transaction's running command, if any.
     """
     open_seconds = clock.monotonic() - transaction.began
     active_seconds = transaction.active_seconds + running_seconds
@@ -52,7 +49,7 @@ def _iso(ms: int) -> str:
 
 
 def log_slow(log: Logger, clock: Clock, slow_ms: int, transaction: SessionTransaction) -> None:
-    """Write the line of a transaction that was open for as long as a slow operation runs."""
+    """Log a finished transaction if it was open for at least `slow_ms`."""
     seconds = clock.monotonic() - transaction.began
     if seconds * 1000 < slow_ms:
         return
@@ -75,7 +72,7 @@ def log_slow(log: Logger, clock: Clock, slow_ms: int, transaction: SessionTransa
 
 
 def idle_row(host: str, clock: Clock, transaction: SessionTransaction) -> Document:
-    """Return the row of an open transaction of which no command is running."""
+    """Return the `currentOp` entry of an open transaction that has no running command."""
     row: Document = {"type": "idleSession", "host": host, "desc": "inactive transaction"}
     connection = transaction.connection
     if connection is not None:

@@ -1,4 +1,4 @@
-"""What `serverStatus` tells of transactions."""
+"""Transaction counters for `serverStatus`."""
 
 from __future__ import annotations
 
@@ -11,13 +11,11 @@ from psdb_base.values import Document
 
 @dataclass(slots=True)
 class TransactionMetrics:
-    """Counts since the start.
+    """Transaction counts since startup.
 
     Attributes:
-        started, committed, aborted: Transactions.
-        running: Those of which a command is being run.
-        prepared, prepared_committed, prepared_aborted: Those that were prepared, and their ends.
-
+        running: The number of transactions that have a running command.
+        prepared, prepared_committed, prepared_aborted: Prepared transactions and their outcomes.
     """
 
     started: int = 0
@@ -29,7 +27,7 @@ class TransactionMetrics:
     prepared_aborted: int = 0
 
     def ended(self, *, committed: bool, prepared: bool) -> None:
-        """Count one that has ended."""
+        """Count a finished transaction."""
         if committed:
             self.committed += 1
             self.prepared_committed += prepared
@@ -38,7 +36,7 @@ class TransactionMetrics:
             self.prepared_aborted += prepared
 
     def describe(self) -> Document:
-        """Return the section `transactions`."""
+        """Return the `transactions` section."""
         open_now = self.started - self.committed - self.aborted
         return {
             "currentActive": Int64(self.running),

@@ -14,16 +14,15 @@ class SessionTransaction:
     """One transaction of one session.
 
     Attributes:
-        lsid, number: Whose, and its `txnNumber`.
-        work: What it does to the store.
-        read_concern: That of its first command.
-        connection: The one that was used last, None when it has ended.
-        began: When it began, in monotonic seconds.
-        active_seconds: For how long its commands have run.
-        lifetime_seconds: How long it may last.
-        running: A command of it is being run.
-        timer: Ends it when it has lasted too long.
-
+        lsid, number: The session id and the `txnNumber`.
+        work: The storage transaction.
+        read_concern: The read concern of its first command.
+        connection: The most recently used connection, or None after the transaction ends.
+        began: The monotonic start time, in seconds.
+        active_seconds: The total running time of its commands.
+        lifetime_seconds: Its time limit.
+        running: One of its commands is running.
+        timer: Aborts the transaction at its time limit.
     """
 
     def __init__(
@@ -45,11 +44,9 @@ class SessionTransaction:
 
     @property
     def is_open(self) -> bool:
-        """Whether it goes on."""
         return self.work.is_open
 
     @property
     def is_committed(self) -> bool:
-        """Whether it has ended well."""
         prepared = self.work.prepared
         return self.work.is_committed or (prepared is not None and prepared.is_committed)

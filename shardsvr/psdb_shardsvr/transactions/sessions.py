@@ -1,9 +1,8 @@
-"""The transactions of the sessions that a member serves.
+"""The transaction table: the latest transaction, open or ended, of each session on a member.
 
-Of each session the latest one is known here, open or ended. A commit is noted in the session's
-record as well, which is part of the log: so one that is sent again gets its first answer from any
-later primary. One that was open when leadership was lost is known to nobody, and 251 has the client
-run it again as a whole.
+A commit is also written to the session's record in the log, so any later primary can answer a
+retried commit. A transaction that was open at a failover is lost, and NoSuchTransaction (251) makes
+the client run it again from the start.
 """
 
 from __future__ import annotations
@@ -40,10 +39,9 @@ class Transactions:
     """The latest transaction of each session.
 
     Attributes:
-        latest: That of each session.
-        committing: Commits over several shards that this one sees to.
-        metrics: What `serverStatus` tells of them.
-
+        latest: The transactions, by session id.
+        committing: The two-phase commits that this shard is coordinating.
+        metrics: The counters for `serverStatus`.
     """
 
     def __init__(
@@ -68,15 +66,15 @@ class Transactions:
         self.committing: dict[tuple[SessionId, int], Coordinator[Any]] = {}
         self.metrics = TransactionMetrics()
 
-    # -- beginning and going on ------------------------------------------------------------------
+    # -- starting and continuing -----------------------------------------------------------------
 
     def enter(self, request: Request) -> SessionTransaction:
-        """Return the transaction that a command is part of, begun by it or before.
+        """Return a command's transaction, starting it if the command has `startTransaction`.
 
         Raises:
-            MongoError: 225 when the session has gone on, 251 and 256 for one that has ended or
-                that nobody has begun, 117 for one that is begun twice.
-
+            MongoError: TransactionTooOld (225) for a stale number, NoSuchTransaction (251) if it is
+                unknown or aborted, TransactionCommitted (256), or ConflictingOperationInProgress
+                (117) if it is started twice.
         """
         lsid, number = session_of(request)
         self._check_prepared(lsid, number)
@@ -100,11 +98,11 @@ class Transactions:
         return known
 
     def ending(self, request: Request) -> SessionTransaction | None:
-        """Return the open transaction that a command is to end, None when it was committed.
+        """Return the open transaction that a command ends, or None if it already committed.
 
         Raises:
-            MongoError: 225 and 251, as `enter`; 267 for one that is prepared.
-
+            MongoError: TransactionTooOld (225), NoSuchTransaction (251) or
+                PreparedTransactionInProgress (267).
         """
         lsid, number = session_of(request)
         self._check_prepared(lsid, number)
@@ -120,7 +118,7 @@ class Transactions:
         return known
 
     def begin(self, lsid: SessionId, number: int, read_concern: Document) -> SessionTransaction:
-        """Begin a session's next transaction."""
+        """Start a session's next transaction, aborting the previous one if it is open."""
         earlier = self.latest.get(lsid)
         if earlier is not None:
             earlier.work.end()
@@ -140,7 +138,7 @@ class Transactions:
         return begun
 
     def rollback(self, begun: SessionTransaction, earlier: SessionTransaction | None) -> None:
-        """Undo `begin`, for its command to be run once more."""
+        """Undo `begin`, so that the command can be run again on the general path."""
         begun.work.on_end = lambda: None
         begun.work.end()
         assert begun.timer is not None
@@ -151,13 +149,13 @@ class Transactions:
             self.latest[begun.lsid] = earlier
 
     def _current(self, lsid: SessionId, number: int) -> SessionTransaction | None:
-        """Return the session's transaction of a number; raise 225 for a number that it has left."""
+        """Return the session's transaction with this number, if any, after `check_number`."""
         self.check_number(lsid, number)
         known = self.latest.get(lsid)
         return known if known is not None and known.number == number else None
 
     def check_number(self, lsid: SessionId, number: int) -> None:
-        """Raise 225 for a number that a session has left."""
+        """Raise TransactionTooOld (225) if the session has already used a higher number."""
         active, known = self.active(lsid), self.latest.get(lsid)
         if number < active:
             is_write = known is None or known.number < active
@@ -178,14 +176,14 @@ class Transactions:
             )
 
     def active(self, lsid: SessionId) -> int:
-        """Return the highest number that a session has used here."""
+        """Return the highest transaction number that a session has used on this member."""
         known, record = self.latest.get(lsid), self._storage.engine.sessions.get(lsid)
         return max(
             -1 if known is None else known.number, -1 if record is None else record.txn_number
         )
 
     def was_committed(self, lsid: SessionId, number: int) -> bool:
-        """Tell whether the session's record says that a transaction was committed."""
+        """Return whether the session's record shows that a transaction committed."""
         record = self._storage.engine.sessions.get(lsid)
         return (
             record is not None
@@ -204,11 +202,11 @@ class Transactions:
         )
 
     def enter_write(self, lsid: SessionId, number: int) -> None:
-        """Note a retryable write: one with a higher number ends the session's open transaction.
+        """Register a retryable write. A higher number aborts the session's open transaction.
 
         Raises:
-            MongoError: 217 for the number of a transaction, 225 for a lower one.
-
+            MongoError: IncompleteTransactionHistory (217) if the number is that of a transaction,
+                or TransactionTooOld (225) if it is lower.
         """
         known = self.latest.get(lsid)
         if known is not None and number < known.number:
@@ -221,7 +219,8 @@ class Transactions:
         if (
             (known is not None and number == known.number)
             or self.was_committed(lsid, number)
-            or self._storage.engine.state.prepared.get(lsid, number) is not None  # a predecessor's
+            # prepared under an earlier primary
+            or self._storage.engine.state.prepared.get(lsid, number) is not None
         ):
             raise MongoError(
                 Code.INCOMPLETE_TRANSACTION_HISTORY,
@@ -233,7 +232,7 @@ class Transactions:
     # -- ending ----------------------------------------------------------------------------------
 
     def _ended(self, transaction: SessionTransaction) -> None:
-        """Take note that one has ended, by itself or by others, or that it was prepared."""
+        """Release the resources of a transaction that has committed, aborted or been prepared."""
         if transaction.work.prepared is None:
             self._count(transaction)
         else:
@@ -248,19 +247,19 @@ class Transactions:
                 self._tasks.keep(cursors.kill(cursor.id))
 
     async def _decided(self, transaction: SessionTransaction, prepared: Prepared) -> None:
-        """Count one that was prepared when its decision has taken effect."""
+        """Count a prepared transaction once its decision has taken effect."""
         await prepared.ended
         self._count(transaction)
 
     def _count(self, transaction: SessionTransaction) -> None:
-        """Count one that has ended; log it when it took long."""
+        """Count a finished transaction, and log it if it was slow."""
         describing.log_slow(self._log, self._world.clock, self._slow_ms(), transaction)
         self.metrics.ended(
             committed=transaction.is_committed, prepared=transaction.work.prepared is not None
         )
 
     def _expire(self, transaction: SessionTransaction) -> None:
-        """End a transaction that has lasted for too long; its command fails at the next step."""
+        """Abort a transaction at its time limit. A running command fails at its next step."""
         self._log.info(
             20707,
             "Aborting transaction because it has been running for longer than "
@@ -271,35 +270,35 @@ class Transactions:
         transaction.work.end()
 
     def idle(self) -> list[SessionTransaction]:
-        """Return the open transactions of which no command is running."""
+        """Return the open transactions that have no running command."""
         return [one for one in self.latest.values() if one.is_open and not one.running]
 
     def end_part(self, lsid: SessionId, number: int) -> None:
-        """End a transaction's part, if it is open and not prepared."""
+        """Abort this shard's part of a transaction, if it is open and not prepared."""
         known = self.latest.get(lsid)
         if known is not None and known.number == number:
             known.work.end()
 
     def end_session(self, lsid: SessionId) -> None:
-        """End a session's open transaction."""
+        """Abort a session's open transaction."""
         known = self.latest.get(lsid)
         if known is not None:
             known.work.end()
 
     def forget_session(self, lsid: SessionId) -> None:
-        """Forget a session that has ended itself."""
+        """Abort the transaction of an ended session and remove it from the table."""
         self.end_session(lsid)
         self.latest.pop(lsid, None)
 
     def forget_all(self) -> None:
-        """End all, and know none any more: this member has stepped down."""
+        """Abort all open transactions and clear the table, on step-down."""
         known, self.latest = self.latest, {}
         for transaction in known.values():
             transaction.work.end()
 
 
 def session_of(request: Request) -> tuple[SessionId, int]:
-    """Return the session and number of a command that is part of a transaction."""
+    """Return the session id and transaction number of a command in a transaction."""
     lsid, number = request.generic.lsid, request.generic.txn_number
     assert lsid is not None, "checked with the generic arguments"
     assert number is not None, "checked with the generic arguments"
@@ -307,13 +306,13 @@ def session_of(request: Request) -> tuple[SessionId, int]:
 
 
 def _may_repeat_start(request: Request, known: SessionTransaction | None) -> bool:
-    """Tell whether a router may have sent the first command of a transaction again."""
+    """Return whether this may be a router's retry of the transaction's first command."""
     routed = request.message.routed or request.generic.routed
     return routed is not None and known is not None and not known.is_committed
 
 
 def shown(lsid: SessionId) -> str:
-    """Return a session's id as it stands in messages."""
+    """Format a session id as MongoDB does in error messages."""
     uuid = Binary(lsid.id, UUID_SUBTYPE).as_uuid()
     return f"{uuid} - {b64encode(lsid.uid).decode()} -  - "
 

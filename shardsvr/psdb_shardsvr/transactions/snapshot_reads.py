@@ -1,8 +1,9 @@
-"""Reads at one moment outside of transactions: read concern `snapshot`.
+"""Snapshot reads outside transactions (read concern `snapshot`).
 
-The moment is the client's `atClusterTime`, or the last that is committed; the reply tells it, and
-the client's session asks for it again. Old versions are kept for that from the first such read on,
-for `minSnapshotHistoryWindowInSeconds`: whoever has none of these pays nothing for them.
+A read uses the client's `atClusterTime`, or else the latest committed time. The reply reports that
+time, and the client's session sends it with later reads. Old versions are retained for
+`minSnapshotHistoryWindowInSeconds`, but only from the first such read on, so other workloads do not
+pay for them.
 """
 
 from __future__ import annotations
@@ -32,13 +33,12 @@ WINDOW: Final = "minSnapshotHistoryWindowInSeconds"
 
 
 class PastRead:
-    """What a read and its cursor see.
+    """The reference-counted snapshot that a read and its cursor use.
 
     Attributes:
-        time: The moment, as the reply tells it.
-        view: The state at it.
-        made: Nothing: only a transaction makes collections for itself.
-
+        time: The snapshot's cluster time, as reported in the reply.
+        view: The MVCC read view at that time.
+        made: Always empty, since only a transaction creates private collections.
     """
 
     def __init__(self, engine: Engine, time: Timestamp) -> None:
@@ -49,7 +49,7 @@ class PastRead:
         self._users = 1
 
     def state(self, c: Collection) -> Snapshot:
-        """Return a collection as it was."""
+        """Return a collection as of the snapshot."""
         if c.virtual:
             raise MongoError(
                 Code.SNAPSHOT_UNAVAILABLE,
@@ -60,35 +60,35 @@ class PastRead:
         return Snapshot(c, self.view)
 
     def hold(self) -> None:
-        """Keep the view for one more user."""
+        """Add a reference to the snapshot."""
         self._users += 1
 
     def let_go(self) -> None:
-        """Close the view when nobody uses it any more."""
+        """Release a reference, closing the view after the last one."""
         self._users -= 1
         if not self._users:
             self.view.close()
 
 
 def held(op: Operation) -> Any:
-    """Return what an operation's cursor goes on reading, None where that is the latest state."""
+    """Return a new reference to the operation's snapshot for its cursor, or None."""
     if op.snapshot is not None:
         op.snapshot.hold()
     return op.snapshot
 
 
 def time_of(op: Operation) -> Timestamp | None:
-    """Return the moment that a reply tells."""
+    """Return the `atClusterTime` for a reply, or None."""
     return None if op.snapshot is None else op.snapshot.time
 
 
 def first_reply(op: Operation, cursor_id: int, batch: list[bytes]) -> RawReply:
-    """Return the reply of a command that opens a cursor; a snapshot read tells its moment."""
+    """Return the first reply of a cursor, with `atClusterTime` for a snapshot read."""
     return RawReply(cursor_elements(cursor_id, op.ns, batch, b"firstBatch", at=time_of(op)))
 
 
 class History:
-    """Sees that old versions are kept while somebody reads them."""
+    """Enables the retention of old versions while snapshot reads are in use."""
 
     def __init__(self, storage: Storage, parameters: Parameters, clock: Clock) -> None:
         self._storage = storage
@@ -98,12 +98,12 @@ class History:
 
     @property
     def milliseconds(self) -> int:
-        """How long they are kept when they are."""
+        """The retention period while retention is enabled."""
         seconds: int = self._parameters[WINDOW]
         return seconds * 1000
 
     def note_read(self) -> None:
-        """Keep them from now on."""
+        """Record a snapshot read and enable retention."""
         self._used = self._clock.monotonic()
         versions = self._storage.engine.versions
         versions.held_ms = self._parameters["transactionLifetimeLimitSeconds"] * 1000
@@ -111,7 +111,7 @@ class History:
             self._storage.engine.keep_history(self.milliseconds)
 
     def tidy(self) -> None:
-        """Keep none when nobody has read any for as long as they are kept."""
+        """Disable retention after a full period without a snapshot read."""
         now = self._clock.monotonic()
         if self._used is not None and (now - self._used) * 1000 > self.milliseconds:
             self._used = None
@@ -130,7 +130,7 @@ class SnapshotReads:
         self._identity = identity
 
     async def run(self, request: Request, run: Run) -> Reply:
-        """Run a command that reads at a moment."""
+        """Run a read command on a snapshot."""
         if not self._role.is_replicated and self._identity.shard_name is None:
             raise MongoError(
                 Code.NOT_A_REPLICA_SET,

@@ -1,20 +1,19 @@
-"""Two-phase commit: what the first shard that a transaction has written to sees to for all.
+"""Two-phase commit for cross-shard transactions, coordinated by the first shard written to.
 
-The phases of its coordinator (`psdb_shardsvr.coordination.coordinator` says what holds for those):
+The coordinator (see `psdb_shardsvr.coordination.coordinator`) has two phases:
 
-- `prepare`: every participant puts its part into its log and votes with the time of that entry. A
-  vote counts when that entry is committed. One that says no, or does not vote in time, decides:
-  aborted. So does a failover, as nobody knows which votes the primary before had.
-- `decide`: the document says what was decided, and the participants are told until all have
-  heard it. The commit's time is the latest of the votes': no participant has shown later reads what
-  the transaction has changed, since these wait for the decision.
+- `prepare`: each participant logs its part and votes with the timestamp of that entry, once the
+  entry is committed. A negative or late vote aborts the transaction. So does a failover of the
+  coordinator, because the votes are not persisted.
+- `decide`: the state document records the decision, which is resent until every participant has
+  acknowledged it. The commit timestamp is the latest prepare timestamp. No participant can have
+  served a later read of the transaction's data, since such reads wait for the decision.
 
-The participants are noted before the first of them prepares, and the decision is committed before
-anybody hears of it. When the document goes, this shard's session record has the outcome, for those
-who ask again.
+The participant list is committed before any participant prepares, and the decision before it is
+sent. When the state document is removed, this shard's session record holds the outcome for retries.
 
-This shard does its own part while the others do theirs. Its vote needs no wait: the decision
-follows it in the same log, and is not committed without it.
+The coordinating shard prepares its own part in parallel with the others. Its vote needs no wait,
+because the decision follows it in the same log and cannot commit without it.
 """
 
 from __future__ import annotations
@@ -68,7 +67,7 @@ class CommitCoordinators:
         self.session_checkout = session_checkout
 
     def begin(self, lsid: SessionId, number: int, participants: list[Document]) -> Coordinator[Any]:
-        """Begin to commit a transaction that has written to several shards."""
+        """Start the commit of a transaction that wrote to several shards."""
         document: Document = {
             "_id": {"lsid": lsid.value, "txnNumber": Int64(number)},
             "participants": participants,
@@ -78,7 +77,7 @@ class CommitCoordinators:
         return change
 
     def resume(self) -> None:
-        """Go on with all commits that the log tells of."""
+        """Resume every commit that has a stored state document."""
         service = self._service
         service.resume((TWO_PHASE_COMMIT,), self)
         self.transactions.committing = {
@@ -89,10 +88,11 @@ class CommitCoordinators:
 
 
 class TwoPhaseCommit(Coordinator[CommitCoordinators]):
-    """The commit of one transaction.
+    """The coordinator of one transaction's commit.
 
-    Its document has `_id` (`lsid`, `txnNumber`), `participants` (`shard` and `host` of each) and,
-    once it is there, `decision`: `commitTimestamp`, or the `code` and `reason` of the abort.
+    Its state document has `_id` (`lsid`, `txnNumber`), `participants` (each with `shard` and
+    `host`) and, once made, the `decision`: a `commitTimestamp`, or the `code` and `reason` of the
+    abort.
     """
 
     def __init__(
@@ -113,11 +113,11 @@ class TwoPhaseCommit(Coordinator[CommitCoordinators]):
 
     @property
     def ns(self) -> str:
-        """What `currentOp` shows: it is about no collection."""
+        """The namespace shown in `currentOp`, since no single collection applies."""
         return "admin.$cmd"
 
     async def run(self) -> None:
-        """Carry it out; whoever asks later finds the outcome in the session's record."""
+        """Run the commit. Later retries find the outcome in the session's record."""
         try:
             await super().run()
         finally:
@@ -126,9 +126,9 @@ class TwoPhaseCommit(Coordinator[CommitCoordinators]):
     async def _with_all(
         self, ask: Callable[[Document], Coroutine[Any, Any, T]], here: Callable[[], T | None]
     ) -> list[T]:
-        """Ask the others, and do this shard's part meanwhile.
+        """Send a request to the other participants while running this shard's part directly.
 
-        Where that has something to wait for, or `here` returns None, it is asked as all are.
+        If the local part would have to wait, or `here` returns None, it is sent as a request too.
         """
         context = self.context
 
@@ -150,7 +150,7 @@ class TwoPhaseCommit(Coordinator[CommitCoordinators]):
                     retrieve_error(task)
 
     async def prepare(self) -> None:
-        """Have everybody vote."""
+        """Collect the votes and record the decision."""
         try:
             async with asyncio.timeout(self.context.parameters["transactionLifetimeLimitSeconds"]):
                 votes = await self._with_all(self._vote, self._vote_here)
@@ -181,7 +181,7 @@ class TwoPhaseCommit(Coordinator[CommitCoordinators]):
                 return time
 
     async def give_up(self) -> None:
-        """Decide for the abort: who has voted what is not known any more."""
+        """Abort after a failover, because the votes are lost."""
         self._abort(MongoError(Code.NO_SUCH_TRANSACTION, "the coordinator has failed over"))
         await self.settled()
 
@@ -189,7 +189,7 @@ class TwoPhaseCommit(Coordinator[CommitCoordinators]):
         self.end_phase(decision={"code": error.code, "reason": error.message})
 
     async def decide(self) -> None:
-        """Tell everybody the decision, and those who wait when it has effect everywhere."""
+        """Send the decision, and acknowledge a commit once every participant has applied it."""
         decision = self.document["decision"]
         time = decision.get("commitTimestamp")
         command: Document = {"_shardsvrDecideTransaction": 1}
@@ -205,7 +205,7 @@ class TwoPhaseCommit(Coordinator[CommitCoordinators]):
         await self._with_all(lambda row: self._ask(row, command), lambda: self._commit_here(time))
         await self.settled()
         self.tell({})
-        # The documents of all that end within a moment go with one sync.
+        # Align to a common deadline, so that concurrent commits remove their documents in one sync.
         await asyncio.sleep(-self.service.world.clock.monotonic() % _PAUSE_SECONDS)
 
     def _commit_here(self, time: Timestamp | None) -> Document | None:
@@ -238,7 +238,7 @@ def _key(document: Document) -> tuple[SessionId, int]:
 
 
 async def _together(works: list[Coroutine[Any, Any, T]]) -> list[T]:
-    """Do all at once; the first error ends the others."""
+    """Run coroutines concurrently. The first error cancels the rest."""
     if len(works) == 1:
         return [await works[0]]
     tasks = [asyncio.get_running_loop().create_task(work) for work in works]

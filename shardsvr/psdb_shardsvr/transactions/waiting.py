@@ -1,7 +1,7 @@
-"""Who waits for transactions: writes that meet one's claims, readers at a time, its own session.
+"""Waits for transactions: on write intents, on prepare conflicts and on the session checkout.
 
-Nobody waits for a transaction that waits for him: a prepared one has all that it needs, and its
-coordinator decides without asking those who wait.
+These waits cannot deadlock. A prepared transaction already holds everything that it needs, and its
+coordinator decides without involving the waiters.
 """
 
 from __future__ import annotations
@@ -24,14 +24,15 @@ _FOREIGN: Final = frozenset(
 
 
 async def ended(op: Operation, claimed: IntentConflictError) -> None:
-    """Return when the transaction has ended; what was found before has to be looked at again."""
+    """Wait for the holder of a write intent to end. The caller must then reread its records."""
     await _wait(op, claimed.holder.ended)
 
 
 async def decided(engine: Engine, request: Request, at: int) -> None:
-    """Wait until nothing is undecided that a read at a time may have to show.
+    """Wait for the decisions on prepared transactions that a read at time `at` might see.
 
-    What is prepared at or before that time may be committed there, and other shards may show it.
+    A transaction prepared at or before that time may commit within the read's snapshot, and other
+    shards may already show it.
     """
     prepared = engine.state.prepared
     if not len(prepared):
@@ -44,9 +45,9 @@ async def decided(engine: Engine, request: Request, at: int) -> None:
 async def take_turn(
     engine: Engine, turns: SessionCheckout, request: Request, lsid: SessionId
 ) -> None:
-    """Wait for a session's turn; what comes after a prepared transaction waits for that before.
+    """Check out a session, first waiting for any other prepared transaction of that session.
 
-    Not while it has the turn, which the decision needs.
+    The session is checked in during that wait, because the decision needs it.
     """
     prepared, number = engine.state.prepared, request.generic.txn_number
     while True:
@@ -72,7 +73,7 @@ async def _wait(op: Operation, latch: Awaitable[None]) -> None:
 
 
 def _concerned(engine: Engine, request: Request) -> str | None:
-    """Return the collection that a command reads, None where there may be others."""
+    """Return the namespace that a command reads, or None if it may read others."""
     target: Any = request.target
     if type(target) is not str:
         return None

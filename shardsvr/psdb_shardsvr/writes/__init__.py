@@ -1,1 +1,1 @@
-"""Write statements: documents on their way in, retries, what an answer waits for."""
+"""Execution of insert, update and delete statements, with validation and retryable writes."""

@@ -1,4 +1,4 @@
-"""One delete statement: of `delete`, `findAndModify` and `bulkWrite`."""
+"""Execution of one delete statement, for `delete`, `findAndModify` and `bulkWrite`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from psdb_store.transactions.write_intents import IntentConflictError
 def _delete_some(
     collection: Collection, records: list[Record], writer: Writer
 ) -> tuple[int, IntentConflictError | None]:
-    """Delete records in one unit, up to one that a transaction has claimed; return how many."""
+    """Delete records in one unit. Return the count, and the intent conflict that stopped it."""
     with writer.unit() as unit:
         done, claimed = 0, None
         for record in records:
@@ -54,9 +54,7 @@ class DeleteExecutor:
     ) -> tuple[int, Document | None]:
         """Run one delete statement.
 
-        Returns:
-            How many documents were deleted, and the first of them with `keep_image`.
-
+        Return the number of deleted documents and, with `keep_image`, the deleted document.
         """
         collection = await self._selector.writable(request, name)
         if collection is None:
@@ -81,7 +79,7 @@ class DeleteExecutor:
         *,
         keep_image: bool,
     ) -> tuple[int, Document | None]:
-        """Delete the first that matches, when no transaction has claimed it any more."""
+        """Delete the first match, waiting for any transaction that has a write intent on it."""
         while True:
             collection = await self._selector.writable(request, name)
             if collection is None:
@@ -106,7 +104,7 @@ class DeleteExecutor:
     async def _delete_many(
         self, request: Request, collection: Collection, selection: Selection, writer: Writer
     ) -> int:
-        """Delete all that match, in units."""
+        """Delete all matches, in several write units."""
         execution = matching(
             self._collections.state_of(request.op, collection), selection, limit=None
         )

@@ -1,7 +1,7 @@
-"""Inserting a batch of documents: `insert`, and the inserts of `bulkWrite`.
+"""Execution of a batch of inserts, for `insert` and `bulkWrite`.
 
-A batch takes effect in write units without an await inside; between two of them the loop gets a
-turn, and the collection is looked up again.
+A batch is applied in write units that contain no await. Between units, the command yields to the
+event loop and looks the collection up again.
 """
 
 from __future__ import annotations
@@ -31,24 +31,22 @@ from psdb_store.write_unit import WriteUnit
 _OF_EACH: Final = frozenset(
     {int(Code.COLLECTION_UUID_MISMATCH), int(Code.COMMAND_NOT_SUPPORTED_ON_VIEW)}
 )
-"""What is wrong with a collection and told for each document, as an error of its own."""
+"""Collection-level errors that MongoDB reports as a write error for each document."""
 
 
 class InsertRun:
-    """Inserts documents in units, keeping count and errors by index.
+    """Inserts one batch of documents, tracking the count and the errors.
 
     Attributes:
-        done: How many of the documents it came to.
-        count: How many of them were inserted.
-        errors: Those that were not, by their place.
+        done: The number of documents processed.
+        count: The number of documents inserted.
+        errors: The write errors, with their indexes in the batch.
 
     Args:
-        request: The command.
-        name: Collection name.
+        name: The collection's name.
         ordered: Stop at the first error.
         validate: False with `bypassDocumentValidation`.
-        first: Number of the first document among the command's statements.
-
+        first: The index of the first document among the command's statements.
     """
 
     def __init__(
@@ -77,7 +75,7 @@ class InsertRun:
         self._decoded: list[Document] | None = None
 
     async def run(self, raws: list[bytes], decoded: list[Document] | None = None) -> None:
-        """Insert all of `raws`; `decoded` is what `bson_codec.decode_at_once` made of them."""
+        """Insert `raws`. `decoded` holds the same documents, if the caller has decoded them."""
         executor, request, self._decoded = self._executor, self.request, decoded
         uuid = request.args.get("collectionUUID")
         while self.done < len(raws):
@@ -101,13 +99,13 @@ class InsertRun:
             await request.op.checkpoint(units.DOCUMENTS_MAX)
 
     def _refuse(self, error: MongoError, end: int) -> None:
-        """Note an error for each document that is left, for the next alone where it ends all."""
+        """Record an error for each remaining document, or only the next if it ends the batch."""
         last = self.done + 1 if self.writer.failed(error) or self.ordered else end
         self.errors += [(position, error) for position in range(self.done, last)]
         self.done = last
 
     def _unit(self, collection: Collection, raws: list[bytes], position: int) -> tuple[int, bool]:
-        """Insert one unit's worth; return the next position and whether to stop."""
+        """Insert documents in one write unit. Return the next position and whether to stop."""
         executor, writer = self._executor, self.writer
         env = (
             executor.contexts.env()
@@ -156,7 +154,7 @@ class InsertRun:
     def _at_once(
         self, unit: Unit, collection: Collection, raws: list[bytes], owned: Ownership | None
     ) -> bool:
-        """Insert the next documents as a batch; False, with nothing done, when one needs a look."""
+        """Bulk-insert documents. Return False, changing nothing, if any needs individual checks."""
         numbers = self.writer.fresh_numbers(self.first + self.done, len(raws))
         if type(unit) is not WriteUnit or numbers is None or collection.is_timeseries:
             return False
@@ -177,7 +175,7 @@ class InsertRun:
 
 
 def not_owned(ns: str) -> MongoError:
-    """Return the error for a document that another shard owns: its sender is mistaken."""
+    """Return StaleConfig (13388) for a document that was routed to the wrong shard."""
     return MongoError(
         Code.STALE_CONFIG, f"a document of {ns} was sent to a shard that does not own it"
     )

@@ -1,7 +1,7 @@
-"""Which documents an update or a deletion touches: compiled, found, and still as they were found.
+"""Selection of the documents that an update or a delete modifies.
 
-Between the look at a record and its change there is no await. What was found before one is looked
-at again, and so is its collection, which may have been dropped or renamed.
+There is no await between reading a record and changing it. After any await, both the record and its
+collection are checked again, since the collection may have been dropped or renamed.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from psdb_store.records.states import State
 
 @dataclass(slots=True)
 class Selection:
-    """Which documents a statement touches, compiled."""
+    """The compiled query part of a write statement."""
 
     spec: Document
     context: CompileContext
@@ -43,7 +43,7 @@ class Selection:
 
     @property
     def filter(self) -> Filter:
-        """The filter; that of a single `_id` is compiled when it is needed, which is seldom."""
+        """The filter, compiled lazily because a lookup by `_id` rarely needs it."""
         if self._filter is None:
             own = compile_filter(self.spec, self.context)
             self._filter = self.scope.guarded(own, writes=not self.multi)
@@ -69,7 +69,7 @@ def matching(state: State, selection: Selection, *, limit: int | None) -> AnyExe
 def still_matching(
     collection: Collection, execution: AnyExecution, records: list[Record]
 ) -> list[Record]:
-    """Return records that were found before a wait as they are now, those that still match."""
+    """Return the current versions of those records that still match after a wait."""
     latest = [collection.get(record.rid) for record in records]
     return [record for record in latest if record is not None and execution.matches(record)]
 
@@ -91,7 +91,7 @@ def point_record(state: State, selection: Selection) -> tuple[bool, Record | Non
 
 
 NOT_POINTS: Final = (dict, list, type(None), Regex, RawRegex)
-"""Types of values that `{_id: value}` does not look up as they are."""
+"""The value types for which `{_id: value}` is not a simple key lookup."""
 _TO_BE_CHECKED: Final = (*NOT_POINTS, type(MISSING))
 
 
@@ -125,16 +125,11 @@ class DocumentSelector:
         """Compile the query part of a write statement.
 
         Args:
-            request: The command.
-            name: Collection name.
+            name: The collection's name.
             spec: The filter.
-            collation: Collation document; None for the collection's own.
-            hint: Index name or key pattern or None.
-            sort: Sort document or None.
-            let: The command's `let`.
-            variables: Names of further variables the update's expressions see.
-            multi: All matching documents are meant.
-
+            collation: None means the collection's default collation.
+            variables: The names of additional variables that the update's expressions can use.
+            multi: The statement applies to all matching documents.
         """
         if collation is None:
             collection = self._collections.get(request.op, request.db, name)
@@ -155,11 +150,11 @@ class DocumentSelector:
         scope.check()
         selection = Selection(spec, context, env, scope, collation, hint, sorter, multi)
         if len(spec) != 1 or type(spec.get("_id", MISSING)) in _TO_BE_CHECKED:
-            _ = selection.filter  # what is wrong with it is told before anything is done
+            _ = selection.filter  # compile now, to report errors before any effect
         return selection
 
     async def writable(self, request: Request, name: str) -> Collection | None:
-        """Return a collection when it may be written to, None when there is none of the name."""
+        """Return a collection once it is ready for writing, or None if it does not exist."""
         check_writable_name(request.db, name)
         collection = await self._collections.ready(request.op, request.db, name)
         if collection is not None and collection.is_view:
@@ -173,7 +168,7 @@ class DocumentSelector:
         selection: Selection,
         execution: AnyExecution,
     ) -> list[Record]:
-        """Return the next records of an execution as they are now, those that still match."""
+        """Return the current versions of an execution's next records that still match."""
         found: list[Record] = []
         records = await next_records(execution, request.op, units.DOCUMENTS_MAX)
         if selection.filter.is_scripted and not self.still_writable(request, collection):
@@ -189,10 +184,10 @@ class DocumentSelector:
     async def first_match(
         self, request: Request, collection: Collection, selection: Selection
     ) -> Record | None:
-        """Find the first document a statement selects.
+        """Return the first record that a statement selects.
 
-        There is no await between the look at the record and this coroutine's return, so the caller
-        may change the record at once. None also when the collection was dropped meanwhile.
+        There is no await between the check of the record and the return, so the caller may change
+        it immediately. Return None if nothing matches or the collection was dropped.
         """
         state = self._collections.state_of(request.op, collection)
         is_point, record = point_record(state, selection)
@@ -205,7 +200,7 @@ class DocumentSelector:
             request.op.ran(execution)
             while not execution.done:
                 for record in await next_records(execution, request.op, 1):
-                    # A blocking sort may have held it over a yield: then look again.
+                    # A blocking sort may have buffered the record across a yield, so recheck it.
                     if state.get(record.rid) is record and self.still_writable(request, collection):
                         return record
                     if await self.writable(request, collection.name) is not collection:
@@ -221,7 +216,7 @@ class DocumentSelector:
                 return None
 
     def still_writable(self, request: Request, collection: Collection) -> bool:
-        """Tell whether a collection that was looked up may be written to without a further look."""
+        """Return whether a collection is still current and no catalog change holds it."""
         return (
             collection.busy is None
             and self._collections.get(request.op, request.db, collection.name) is collection

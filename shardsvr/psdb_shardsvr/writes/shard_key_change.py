@@ -1,9 +1,9 @@
 """Updates that change a document's shard key.
 
-One that gives the document to another shard is a deletion here and an insert there, in one
-transaction. This shard takes the document out and hands it to the router, which inserts it where it
-belongs (`psdb_router.writes.document_moves`). A retryable write is refused first, with nothing
-done: its router runs it again as a transaction.
+If the new key belongs to another shard, the update becomes a delete here and an insert there, in
+one transaction. This shard deletes the document and returns it to the router, which inserts it
+(`psdb_router.writes.document_moves`). A retryable write is first rejected without effect, and the
+router reruns it as a transaction.
 """
 
 from __future__ import annotations
@@ -16,17 +16,16 @@ from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.writes.writer import TransactionWriter, Writer
 
 LEAVING: Final = "leaving"
-"""The field of a reply with the documents that the router has to insert elsewhere."""
+"""The reply field that holds the documents that the router must insert on other shards."""
 
 
 def takes_away(scope: Scope, old: Document, new: Document, *, multi: bool, writer: Writer) -> bool:
-    """Tell whether an update takes a document from this shard; raise when it may not.
+    """Return whether an update moves a document to another shard.
 
     Raises:
-        MongoError: 72 InvalidOptions for an update of many, 20 IllegalOperation for one that is
-            neither retryable nor part of a transaction, 283 WouldChangeOwningShard for one that
-            has to become a transaction, 61 for an array in the new key.
-
+        MongoError: InvalidOptions (72) for a multi-update, IllegalOperation (20) if the update is
+            neither retryable nor in a transaction, WouldChangeOwningShard (283) if it must be rerun
+            as a transaction, or ShardKeyNotFound (61) for an array in the new key.
     """
     owned = scope.ownership
     if owned is None:

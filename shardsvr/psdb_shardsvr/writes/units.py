@@ -1,4 +1,4 @@
-"""How much one write unit takes, so that a long write holds neither the loop nor a log line up."""
+"""Size limits of a write unit, which bound event loop stalls and the length of a log line."""
 
 from __future__ import annotations
 

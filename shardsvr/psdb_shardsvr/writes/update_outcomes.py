@@ -1,9 +1,8 @@
-"""What an update makes of documents, worked out away from the event loop where that may take long.
+"""Computation of updated documents, on the script thread if the update calls JavaScript.
 
-A pipeline that calls JavaScript or loops over arrays may take seconds for one document, and a
-write has no await between its check and its effect. So the outcomes come first, each kept with the
-record it was made of: a write uses one while that record is the latest, and has it made again
-otherwise.
+Such an update may take seconds per document, but a write cannot await between its check and its
+effect. The results are therefore computed in advance, each stored with its source record. A write
+uses a result only if that record is still current, and otherwise has it recomputed.
 """
 
 from __future__ import annotations
@@ -22,16 +21,10 @@ from psdb_store.records.record import Record
 
 
 class Outcomes:
-    """The outcomes of one compiled update.
-
-    Args:
-        update: The update.
-        context: What it was compiled in.
-        env: What it is evaluated in.
+    """Applies one compiled update to records, caching precomputed results.
 
     Attributes:
-        kind: That of the update.
-
+        kind: The kind of the update.
     """
 
     def __init__(self, update: Update, context: CompileContext, env: Env) -> None:
@@ -45,14 +38,14 @@ class Outcomes:
         self._made: dict[int, tuple[Record, Document, Document | MongoError]] = {}
 
     def lacks(self, record: Record) -> bool:
-        """Tell whether `prepare` has to see a record before it may be written."""
+        """Return whether a record must be passed to `prepare` before it can be written."""
         if self._scripts is None:
             return False
         made = self._made.get(record.rid)
         return made is None or made[0] is not record
 
     async def prepare(self, op: Operation, records: list[Record]) -> None:
-        """Work out what becomes of records, up to the first that fails."""
+        """Precompute the results for records, stopping at the first that fails."""
         assert self._scripts is not None
         documents = [record.document() for record in records]
         made = await self._scripts.run(op, lambda: self._apply_all(documents))
@@ -76,15 +69,10 @@ class Outcomes:
     def take(
         self, record: Record, position: Callable[[Document], str | None] | None = None
     ) -> tuple[Document, Document]:
-        """Return a record's document and what becomes of it: the same object if nothing does.
+        """Return a record's old and new document, which are the same object if nothing changes.
 
-        Args:
-            record: The record.
-            position: Finds what the positional `$` stands for, where the update has one.
-
-        Raises:
-            MongoError: What the update fails with.
-
+        `position` finds the array element for the positional operator `$`, if the update uses it.
+        Raises MongoError if the update fails.
         """
         made = self._made.pop(record.rid, None)
         if made is None or made[0] is not record:

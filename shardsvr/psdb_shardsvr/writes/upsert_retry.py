@@ -1,9 +1,8 @@
-"""When an upsert that met a duplicate key is to be tried again.
+"""The rule for retrying an upsert that failed with a duplicate key.
 
-Two upserts of the same key may both find nothing and both insert. With a unique index one of
-them fails; tried again it finds what the other inserted and updates it, as it would have done
-a moment later. That holds when the query is equality on the fields of that index and nothing
-else, with the values that stood in the way (MongoDB's rule).
+Two concurrent upserts of one key may both find nothing and both insert, so one violates the unique
+index. On a retry, it finds and updates the other's document. As in MongoDB, this applies only if
+the filter consists of equalities on exactly the index's fields, with the conflicting values.
 """
 
 from __future__ import annotations
@@ -17,17 +16,13 @@ from psdb_base.values import Document
 from psdb_query.filters.tree import And, Compare, Guard, Node
 
 ATTEMPTS_MAX: Final = 100
-"""After so many attempts the duplicate key is reported."""
+"""The number of attempts after which the duplicate key error is reported."""
 
 
 def worth_retrying(tree: Node, collation: Any, error: MongoError) -> bool:
-    """Tell whether an upsert that failed is to be tried again.
+    """Return whether a failed upsert should be retried.
 
-    Args:
-        tree: The parsed filter.
-        collation: The query's collation, compiled; None for the binary order.
-        error: What the insert raised.
-
+    `tree` is the parsed filter, and `collation` the compiled collation or None.
     """
     if error.code != Code.DUPLICATE_KEY:
         return False
@@ -48,13 +43,13 @@ def worth_retrying(tree: Node, collation: Any, error: MongoError) -> bool:
 
 
 def _equalities(node: Node) -> Iterator[tuple[str | None, Any]]:
-    """Yield path and value of each equality; a path of None for anything else."""
+    """Yield the path and value of each equality, and a path of None for any other condition."""
     if isinstance(node, And):
         for child in node.children:
             yield from _equalities(child)
     elif isinstance(node, Compare) and node.op == "$eq":
         yield node.path, node.value
     elif isinstance(node, Guard):
-        return  # the server's own: it says which documents are to be seen at all
+        return  # the shard filter is not part of the user's query
     else:
         yield None, None

@@ -1,14 +1,12 @@
-"""What the statements of a command write through.
+"""Writers, which apply a statement's effects as a plain, retryable or transactional write.
 
-A statement gets a writer and never opens a write unit by itself, so what becomes of its effects is
-decided once, where the command begins:
+A statement never opens a write unit itself. It uses the writer chosen at the start of its command:
 
-- `Writer`: each unit is an entry of the log at once;
-- `RetryableWriter`: the same, and the entry holds the statements' results. A client that saw no
-  answer sends the same `lsid`, `txnNumber` and statement again; its answer is read from the
-  session's record and nothing is executed (drivers' "Retryable Writes" specification).
-
-- `TransactionWriter`: nothing is an entry before the transaction is committed.
+- `Writer`: each unit immediately becomes a log entry.
+- `RetryableWriter`: the entry also holds the statements' results. If a client resends the same
+  `lsid`, `txnNumber` and statement, the result comes from the session's record and nothing is
+  executed (the drivers' "Retryable Writes" specification).
+- `TransactionWriter`: effects are staged, and nothing is logged until the transaction commits.
 """
 
 from __future__ import annotations
@@ -28,20 +26,18 @@ from psdb_store.engine import Engine, WriteUnit
 from psdb_store.transactions.transaction import Transaction
 
 Unit: TypeAlias = WriteUnit | Transaction
-"""What a statement's effects go into."""
+"""The destination of a statement's effects."""
 
 
 class Writer:
-    """Writes at once.
+    """Logs each write unit immediately.
 
     Args:
-        engine: Where.
-        by: Who writes, as the log names it; see `Engine.unit`.
+        by: The name of the operation, as recorded in the log; see `Engine.unit`.
 
     Attributes:
-        retryable: Each statement has its effect once, however often it is sent.
-        all_or_nothing: After an error no other statement may follow.
-
+        retryable: Each statement takes effect once, however often it is sent.
+        all_or_nothing: An error stops the remaining statements.
     """
 
     __slots__ = ("_by", "_engine")
@@ -53,32 +49,31 @@ class Writer:
         self._by = by
 
     def unit(self) -> Unit:
-        """Begin a unit: no `await` may come before `commit`."""
+        """Open a write unit. Do not await before `commit`."""
         return self._engine.unit(self._by)
 
     def result(self, index: int) -> Document | None:  # noqa: ARG002 -- see `RetryableWriter`
-        """Return the answer that the statement at `index` had when it was executed before."""
+        """Return the stored result of the statement at `index`, if it was already executed."""
         return None
 
     def record(self, unit: Unit, index: int, result: Document) -> None:
-        """Put a statement's result beside its effects."""
+        """Store a statement's result with its effects, if the write is retryable."""
 
     def fresh_numbers(self, first: int, count: int) -> Sequence[int] | None:  # noqa: ARG002
-        """Return the ids to note some statements under; None when each has to be looked at."""
+        """Return the ids to record for a bulk write, or None if each statement must be checked."""
         return ()
 
     def commit(self, unit: Unit) -> None:
-        """End a unit."""
         assert type(unit) is WriteUnit, "made by `unit`"
         unit.commit()
 
     def failed(self, error: MongoError) -> bool:  # noqa: ARG002 -- see `TransactionWriter`
-        """Take note of a statement's error; tell whether no other statement may follow."""
+        """Handle a statement's error, and return whether to skip the remaining statements."""
         return self.all_or_nothing
 
 
 class RetryableWriter(Writer):
-    """Writes at once, for a command with a transaction number."""
+    """The writer for a retryable write, which logs statement results with their effects."""
 
     __slots__ = ("_fresh", "_history", "_numbers", "_request", "_session", "_txn_number")
     retryable = True
@@ -122,7 +117,6 @@ class RetryableWriter(Writer):
         return self._numbers[index]
 
     def result(self, index: int) -> Document | None:
-        """Return the answer that the statement at `index` had when it was executed before."""
         return self._history.get(self._number(index))
 
     def record(self, unit: Unit, index: int, result: Document) -> None:
@@ -131,14 +125,14 @@ class RetryableWriter(Writer):
         self._fresh = True
 
     def fresh_numbers(self, first: int, count: int) -> Sequence[int] | None:
-        """Return the ids of some statements, unless the command was sent before."""
+        """Return the ids of a run of statements, or None if the command may be a retry."""
         numbers = range(first + count) if self._numbers is None else self._numbers
         if self._history or len(numbers) < first + count or self._request.node.fail_points.active:
             return None
         return numbers[first : first + count]
 
     def commit(self, unit: Unit) -> None:
-        """Append the unit's entry, with the session."""
+        """Log the unit together with the session id and transaction number."""
         points = self._request.node.fail_points
         if points.active and self._fresh:
             shown = f"{self._session.id.hex()}:{self._txn_number}"
@@ -148,7 +142,7 @@ class RetryableWriter(Writer):
 
 
 class TransactionWriter(Writer):
-    """Stages, for a command that is part of a transaction."""
+    """Stages the effects of a command in its transaction."""
 
     __slots__ = ("_transaction",)
     all_or_nothing = True
@@ -157,17 +151,17 @@ class TransactionWriter(Writer):
         self._transaction = transaction
 
     def unit(self) -> Unit:
-        """Return what stages: it has the methods of a unit."""
+        """Return the transaction, which has the interface of a write unit."""
         return self._transaction
 
     def commit(self, unit: Unit) -> None:
-        """Leave what is staged as it is: the transaction's commit carries it out."""
+        """Do nothing: the transaction's commit applies the staged effects."""
 
     def failed(self, error: MongoError) -> bool:
-        """End the transaction, as any error does.
+        """Abort the transaction, as any error does.
 
-        Where the routing is stale the whole command has to fail: its router would go on with what
-        is left, and what it did before is gone.
+        A stale-version error fails the whole command. Otherwise the router would retry only the
+        remaining statements, although the earlier ones have been rolled back.
         """
         self._transaction.end()
         if error.code in (Code.STALE_CONFIG, Code.STALE_DB_VERSION):
