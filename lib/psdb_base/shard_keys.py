@@ -155,6 +155,16 @@ class KeyPattern:
         """Return the union of the ranges from `min` to `max` of each row."""
         return Ranges((self.bound_key(row["min"]), self.bound_key(row["max"])) for row in rows)
 
+    def permits_unique_index(self, pattern: Document, collation: Any) -> bool:
+        """Return whether a sharded collection may have a unique index with this key pattern.
+
+        Each shard checks only its own documents, so equal index keys must imply equal shard keys.
+        As in MongoDB, an index that starts with `_id` is exempt and is unique only within a shard.
+        """
+        names = tuple(pattern)
+        is_simple = type(collation) is not dict or collation.get("locale", "simple") == "simple"
+        return names[:1] == ("_id",) or (is_simple and names[: len(self.names)] == self.names)
+
     def is_prefix_of(self, pattern: Document) -> bool:
         """Return whether this shard key is a prefix of an index key pattern."""
         if len(pattern) < len(self.names):

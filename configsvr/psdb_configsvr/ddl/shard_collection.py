@@ -17,7 +17,7 @@ from psdb_configsvr.catalog import chunks, routing, sharding_catalog, zones
 from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.store import COORDINATORS
 from psdb_configsvr.shard_keys import initial_chunks, time_series
-from psdb_configsvr.shard_keys.key_indexes import index_for, usable_index
+from psdb_configsvr.shard_keys.key_indexes import default_collation, index_for, usable_index
 from psdb_configsvr.shards.participants import (
     block,
     check_not_fenced,
@@ -90,6 +90,12 @@ async def prepare(
                 + text_of(options["collation"])
                 + ". Must specify collation {locale: 'simple'}.",
             )
+        if pattern.spec == {"_id": 1}:
+            raise MongoError(
+                Code.BAD_VALUE,
+                "The _id index must have the same collation as the collection. Index collation: "
+                f'{{ locale: "simple" }}, collection collation: {text_of(options["collation"])}',
+            )
     initial_chunks.check(cluster.store, ns, pattern, args, is_empty=not part["count"])
     unique = bool(args.get("unique", False))
     checked = unique and args.get("enforceUniquenessCheck", True)
@@ -141,6 +147,7 @@ async def _commit(change: Coordinator[ClusterContext]) -> None:
         **chunks.new_epoch(cluster.store),
         "uuid": part["uuid"],
         "key": pattern.spec,
+        **default_collation(part),
         "unique": bool(args.get("unique", False)),
         "noBalance": False,
     }

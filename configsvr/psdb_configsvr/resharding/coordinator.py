@@ -33,7 +33,7 @@ from psdb_configsvr.resharding import layout
 from psdb_configsvr.resharding.transfer import Transfer
 from psdb_configsvr.shard_keys import time_series
 from psdb_configsvr.shard_keys.initial_chunks import Part
-from psdb_configsvr.shard_keys.key_indexes import index_for, usable_index
+from psdb_configsvr.shard_keys.key_indexes import default_collation, index_for, usable_index
 from psdb_configsvr.shards import participants
 from psdb_configsvr.shards.source import Source, ownership
 from psdb_shardsvr.coordination.coordinator import Coordinator, GivenUpError, Kind, Phase
@@ -158,6 +158,7 @@ class Resharding(Coordinator[ClusterContext]):
             **chunks.new_epoch(cluster.store),
             "uuid": attempt,
             "key": args["key"],
+            **default_collation(source.first),
             "unique": bool(args.get("unique")),
             "noBalance": False,
             "firstUUID": lineage(old),

@@ -11,19 +11,22 @@ from psdb_query.describe import text_of
 def usable_index(ns: str, pattern: KeyPattern, part: Document, *, unique: bool) -> bool:
     """Return whether an existing index supports the shard key.
 
-    Raises InvalidOptions (72) if the shard key is not a prefix of every unique index.
+    Raises InvalidOptions (72) if the shards could not enforce one of the unique indexes.
     """
     found = False
     for spec in part["indexes"]:
         prefix = pattern.is_prefix_of(spec["key"])
-        if spec.get("unique") and spec["name"] != "_id_" and not prefix:
+        collation = spec.get("collation", {})
+        is_unique = spec.get("unique") or spec.get("prepareUnique")
+        if is_unique and not pattern.permits_unique_index(spec["key"], collation):
             raise MongoError(
                 Code.INVALID_OPTIONS,
                 f"can't shard collection '{ns}' with unique index on "
-                f"{text_of(spec['key'])} and proposed shard key {text_of(pattern.spec)}. "
-                "Uniqueness can't be maintained unless shard key is a prefix",
+                f"{text_of(spec['key'])}, proposed shard key {text_of(pattern.spec)} and "
+                f"collation {text_of(collation)}. Uniqueness can't be maintained unless shard key "
+                "is a prefix and has simple collation",
             )
-        simple = spec.get("collation", {}).get("locale", "simple") == "simple"
+        simple = collation.get("locale", "simple") == "simple"
         good = (
             prefix
             and simple
@@ -50,6 +53,12 @@ def index_for(pattern: KeyPattern, part: Document, *, unique: bool = False) -> D
     if "collation" in part["options"]:
         spec["collation"] = {"locale": "simple"}
     return spec
+
+
+def default_collation(part: Document) -> Document:
+    """Return the `config.collections` field from which routers learn a collection's collation."""
+    collation = part["options"].get("collation")
+    return {"defaultCollation": collation} if collation else {}
 
 
 def check_collation(command: str, collation: Document | None) -> None:

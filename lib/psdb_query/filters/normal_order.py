@@ -63,6 +63,38 @@ def in_normal_order(node: tree.Node) -> tree.Node:
     return node
 
 
+def fold_constants(node: tree.Node) -> tree.Node:
+    """Return an equivalent filter without subconditions that are always true or always false."""
+    if isinstance(node, (tree.And, tree.Or, tree.Nor)):
+        return _fold_list(node)
+    if isinstance(node, tree.Not):
+        child = fold_constants(node.child)
+        return tree.Always(not child.value) if isinstance(child, tree.Always) else node
+    return _FALSE if _never_matches(node) else node
+
+
+_FALSE: Final = tree.Always(value=False)
+
+
+def _fold_list(node: tree.And | tree.Or | tree.Nor) -> tree.Node:
+    decisive = not isinstance(node, tree.And)  # a child with this value determines the result
+    children = [fold_constants(child) for child in node.children]
+    if tree.Always(decisive) in children:
+        return tree.Always(isinstance(node, tree.Or))
+    rest = tuple(child for child in children if not isinstance(child, tree.Always))
+    return replace(node, children=rest) if rest else tree.Always(not isinstance(node, tree.Or))
+
+
+def _never_matches(node: tree.Node) -> bool:
+    if isinstance(node, tree.ElemMatchObject):
+        return fold_constants(node.child) == _FALSE
+    if isinstance(node, tree.ElemMatchValue):
+        return _FALSE in map(fold_constants, node.children)
+    if isinstance(node, tree.SampleRate):
+        return node.rate == 0
+    return isinstance(node, tree.In) and not node.values and not node.regexes
+
+
 def _flattened_children(node: tree.And | tree.Or) -> list[tree.Node]:
     """Return the normalized children, followed by those of nested nodes of the same class."""
     direct: list[tree.Node] = []

@@ -25,14 +25,18 @@ def has_operator(spec: Any, *names: str) -> bool:
 def refuse_near(spec: Any) -> None:
     """Raise error 5626500 if a filter contains a `$near` variant, even a malformed one."""
     if has_operator(spec, *_NEAR):
-        raise MongoError(
-            5626500,
-            "$geoNear, $near, and $nearSphere are not allowed in this context, as these "
-            "operators require sorting geospatial data. If you do not need sort, consider "
-            "using $geoWithin instead. Check out "
-            "https://dochub.mongodb.org/core/near-sort-operation and "
-            "https://dochub.mongodb.org/core/nearSphere-sort-operation",
-        )
+        raise _near_error()
+
+
+def _near_error() -> MongoError:
+    return MongoError(
+        5626500,
+        "$geoNear, $near, and $nearSphere are not allowed in this context, as these "
+        "operators require sorting geospatial data. If you do not need sort, consider "
+        "using $geoWithin instead. Check out "
+        "https://dochub.mongodb.org/core/near-sort-operation and "
+        "https://dochub.mongodb.org/core/nearSphere-sort-operation",
+    )
 
 
 _OPAQUE_OPERANDS: Final = ("$eq", "$expr", "$gt", "$gte", "$in", "$lt", "$lte", "$ne", "$nin")
@@ -45,8 +49,23 @@ def compile_plain(spec: Any, ctx: CompileContext) -> Filter:
     """
     refuse_near(spec)
     compiled = compile_filter(spec, ctx)
-    for node in walk(compiled.tree):
-        if isinstance(node, tree.Text | tree.Where):
-            name = "$text" if isinstance(node, tree.Text) else "$where"
-            raise MongoError(Code.BAD_VALUE, f"{name} is not allowed in this context")
+    reject_special(compiled.tree, allowed=(tree.ExprNode, tree.JsonSchema))
     return compiled
+
+
+_SPECIAL: Final[dict[type, tuple[str, Code]]] = {
+    tree.ExprNode: ("$expr", Code.QUERY_FEATURE_NOT_ALLOWED),
+    tree.JsonSchema: ("$jsonSchema", Code.QUERY_FEATURE_NOT_ALLOWED),
+    tree.Text: ("$text", Code.BAD_VALUE),
+    tree.Where: ("$where", Code.BAD_VALUE),
+}
+
+
+def reject_special(root: tree.Node, allowed: tuple[type, ...] = ()) -> None:
+    """Raise MongoDB's error for `$expr`, `$jsonSchema`, `$near`, `$text` or `$where`."""
+    for node in walk(root):
+        if isinstance(node, tree.Near):
+            raise _near_error()
+        if type(node) in _SPECIAL and type(node) not in allowed:
+            name, code = _SPECIAL[type(node)]
+            raise MongoError(code, f"{name} is not allowed in this context")

@@ -48,7 +48,12 @@ class _Compiler(Struct, frozen=True):
         }
         if self.kind == "inclusion":
             kept = frozenset(n for n, c in fields.children.items() if _keeps(c))
-            return _include(kept, nested)
+            computed = frozenset(
+                name
+                for name, child in fields.children.items()
+                if isinstance(child, tree.Fields) and has_computed(child)
+            )
+            return _include(kept, nested, computed)
         dropped = frozenset(n for n, c in fields.children.items() if isinstance(c, tree.Drop))
         return _exclude(dropped, nested)
 
@@ -117,7 +122,10 @@ def _keeps(child: tree.Fields | tree.Leaf) -> bool:
     return isinstance(child, (tree.Keep, *_TRIMMING))
 
 
-def _include(kept: frozenset[str], nested: dict[str, Callable[[Any], Any]]) -> Reshape:
+def _include(
+    kept: frozenset[str], nested: dict[str, Callable[[Any], Any]], computed: frozenset[str]
+) -> Reshape:
+    """Compile an inclusion. A field in `computed` keeps its position until step 2 replaces it."""
     if not nested:
         return lambda document: {n: v for n, v in document.items() if n in kept}
 
@@ -128,7 +136,7 @@ def _include(kept: frozenset[str], nested: dict[str, Callable[[Any], Any]]) -> R
                 out[name] = value
             elif name in nested:
                 inner = nested[name](value)
-                if inner is not MISSING:
+                if inner is not MISSING or name in computed:
                     out[name] = inner
         return out
 

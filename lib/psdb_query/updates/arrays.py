@@ -17,8 +17,9 @@ from psdb_query.context import Collation, CompileContext, Env
 from psdb_query.describe import text_of, type_name
 from psdb_query.filters import compile_filter
 from psdb_query.filters.operands import is_regex, parse_long
+from psdb_query.filters.parse import FIELD
+from psdb_query.filters.plain import reject_special
 from psdb_query.updates.context import ParseContext
-from psdb_query.updates.fields import is_identical
 from psdb_query.updates.nodes import Leaf, Path
 from psdb_query.updates.state import UpdateState, dotted
 
@@ -48,9 +49,9 @@ class Push(Leaf):
                 f"in document {{{state.id_text}}}",
             )
         new = self._put(old)
-        if self.sort is None and self.slice is None:
-            return new if self.values else old
-        return old if len(old) == len(new) and all(map(is_identical, old, new)) else new
+        # As in MongoDB, inserting or sorting is a modification even if the result is the same.
+        is_sorted = self.sort is not None and bool(old)
+        return new if self.values or is_sorted or len(new) != len(old) else old
 
     def create(self, _state: UpdateState, _path: Path) -> Any:
         return self._put([])
@@ -262,15 +263,11 @@ def make_add_to_set(_name: str, operand: Any, context: ParseContext) -> Leaf:
     return AddToSet(values, collation)
 
 
-_PATHLESS: Final = frozenset(("$and", "$comment", "$expr", "$jsonSchema", "$nor", "$or", "$where"))
-"""Operators that make a `$pull` operand a filter on object elements."""
-
-
 def make_pull(_name: str, operand: Any, context: ParseContext) -> Leaf:
     """Parse a `$pull` operand: a value, a condition on elements, or a filter on objects."""
     if operand.__class__ is dict:
         first = next(iter(operand), "")
-        if not first.startswith("$") or first in _PATHLESS:
+        if first not in FIELD or first == "$not":  # MongoDB rejects a leading `$not`
             return Pull(_object_test(operand, context.ctx))
         return Pull(_value_test(operand, context.ctx))
     if is_regex(operand):
@@ -278,13 +275,19 @@ def make_pull(_name: str, operand: Any, context: ParseContext) -> Leaf:
     return Pull(_equality_test([operand], context.ctx.collation))
 
 
+def _compile_condition(spec: dict[str, Any], ctx: CompileContext) -> Test:
+    compiled = compile_filter(spec, ctx)
+    reject_special(compiled.tree)
+    return compiled.matches
+
+
 def _object_test(spec: dict[str, Any], ctx: CompileContext) -> Test:
-    matches = compile_filter(spec, ctx).matches
+    matches = _compile_condition(spec, ctx)
     return lambda element, env: element.__class__ is dict and matches(element, env)
 
 
 def _value_test(condition: Any, ctx: CompileContext) -> Test:
-    matches = compile_filter({"v": condition}, ctx).matches
+    matches = _compile_condition({"v": condition}, ctx)
     return lambda element, env: matches({"v": element}, env)
 
 

@@ -19,6 +19,7 @@ from psdb_base.values import MISSING
 from psdb_query import numeric
 from psdb_query.context import Collation
 from psdb_query.describe import type_name
+from psdb_query.filters.predicates import is_nan
 from psdb_query.updates.context import ParseContext
 from psdb_query.updates.nodes import Leaf, Path
 from psdb_query.updates.state import REMOVED, UpdateState, dotted, element_text, immutable_id
@@ -106,6 +107,8 @@ class Arithmetic(Leaf):
                 f"Failed to apply {self.name} operations to current value "
                 f"({_number_kind(old)}){old}) for document {{{state.id_text}}}",
             )
+        if is_nan(new):  # differs from itself, so MongoDB counts it as a modification
+            return new
         return old if type(old) is type(new) and order.equal(old, new) else new
 
     def create(self, _state: UpdateState, _path: Path) -> Any:

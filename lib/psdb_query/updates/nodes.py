@@ -157,10 +157,10 @@ class ObjectNode:
             size = len(old if new is None else new)
             before = old[index] if index < len(old) else MISSING
             after = node.apply(before, state, (*path, name))
-            if after is REMOVED:
-                after = None
             if after is before:
                 continue
+            if after is REMOVED:
+                after = None
             if new is None:
                 new = old.copy()
             if index < size:
@@ -205,12 +205,10 @@ class ArrayNode:
             if node is None:
                 continue
             after = node.apply(before, state, (*path, str(index)))
-            if after is REMOVED:
-                after = None
             if after is not before:
                 if new is None:
                     new = old.copy()
-                new[index] = after
+                new[index] = None if after is REMOVED else after
         return old if new is None else new
 
     def _node_for(self, element: Any, env: Env, path: Path, index: int) -> Node | None:

@@ -219,10 +219,18 @@ def _identifier_of(spec: Any) -> str:
     return distinct[0]
 
 
+def _is_constant(condition: Any) -> bool:
+    """Return whether a condition is `{$all: []}` or its negation, which refers to no field."""
+    if condition.__class__ is not dict or len(condition) != 1:
+        return False
+    return condition.get("$all") == [] or _is_constant(condition.get("$not"))
+
+
 def _collect_names(spec: Any, names: list[str]) -> None:
     for name, value in spec.items():
         if not name.startswith("$"):
-            names.append(name.split(".", 1)[0])
+            if not _is_constant(value):
+                names.append(name.split(".", 1)[0])
         elif name in ("$and", "$nor", "$or") and value.__class__ is list:
             for child in value:
                 if child.__class__ is dict:

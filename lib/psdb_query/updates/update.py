@@ -101,7 +101,11 @@ class OperatorUpdate(Update):
     ) -> Document:
         """Apply the operators in MongoDB's path order."""
         state = UpdateState(doc, env, position, is_insert)
-        new = self._root.apply_fields(doc, state, ())
+        try:
+            new = self._root.apply_fields(doc, state, ())
+        except MongoError:
+            self._check_id_first(doc, state)
+            raise
         if new is doc:
             return doc
         for name, node in self._root.children.items():
@@ -110,6 +114,17 @@ class OperatorUpdate(Update):
             elif name.startswith("$") and not is_insert:
                 _check_dollar_name(name, doc, new)
         return new
+
+    def _check_id_first(self, doc: Document, state: UpdateState) -> None:
+        """Raise ImmutableField (66) if `_id` changes before another path fails."""
+        if "_id" not in self._root.children:
+            return
+        prefix = ObjectNode()
+        for name, node in in_order(self._root.children):
+            prefix.children[name] = node
+            if name == "_id":
+                _check_id_kept(node, doc, prefix.apply_fields(doc, state, ()))
+                return
 
 
 class Replacement(Update):
@@ -255,6 +270,7 @@ def apply_replacement(doc: Document, new: Document) -> Document:
     if old_id is not MISSING:
         new_id = new.get("_id", MISSING)
         if new_id is not MISSING and not order.equal(old_id, new_id):
+            upserts.check_id(new_id)
             raise MongoError(
                 Code.IMMUTABLE_FIELD,
                 "After applying the update, the (immutable) field '_id' was found to have been "

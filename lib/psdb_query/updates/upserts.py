@@ -13,7 +13,8 @@ from psdb_base.values import Document
 from psdb_query.context import CompileContext
 from psdb_query.describe import type_name
 from psdb_query.filters import compile_filter, tree
-from psdb_query.filters.normal_order import in_normal_order
+from psdb_query.filters.filter import walk
+from psdb_query.filters.normal_order import fold_constants, in_normal_order
 from psdb_query.updates.nodes import Path
 
 
@@ -46,6 +47,15 @@ def initial_document(
     return doc
 
 
+def check_filter(root: tree.Node) -> None:
+    """Raise QueryFeatureNotAllowed (224) if the filter of an upsert contains `$expr`."""
+    if any(isinstance(node, tree.ExprNode) for node in walk(root)):
+        raise MongoError(
+            Code.QUERY_FEATURE_NOT_ALLOWED,
+            "$expr is not allowed in the query predicate for an upsert",
+        )
+
+
 def check_id_fully_specified(filter_: Document | tree.Node, ctx: CompileContext) -> None:
     """Raise NotExactValueField (111) if the filter of a replacement has a path inside `_id`."""
     for path, _value in equalities(filter_, ctx):
@@ -59,7 +69,7 @@ def check_id_fully_specified(filter_: Document | tree.Node, ctx: CompileContext)
 def equalities(filter_: Document | tree.Node, ctx: CompileContext) -> Iterator[tuple[str, Any]]:
     """Yield `(path, value)` for each equality that every matching document satisfies."""
     node = compile_filter(filter_, ctx).tree if isinstance(filter_, dict) else filter_
-    return _equalities(in_normal_order(node), ctx)
+    return _equalities(in_normal_order(fold_constants(node)), ctx)
 
 
 def _equalities(node: tree.Node, ctx: CompileContext) -> Iterator[tuple[str, Any]]:

@@ -17,7 +17,7 @@ from bson.datetime_ms import DatetimeMS
 
 from psdb_base import order, paths
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import MISSING, Document
+from psdb_base.values import MISSING, UNDEFINED, Document
 from psdb_query.describe import text_of
 from psdb_store.indexes.btree import BTree
 from psdb_store.indexes.keys import KeyMaker, MultikeyPaths, is_descending
@@ -274,10 +274,10 @@ class Index:
     # -- write interface -------------------------------------------------------------------------
 
     def conflict(self, keys: list[bytes], rid: int) -> bytes | None:
-        """Return one of `keys` that belongs to a record other than `rid`, if any."""
+        """Return the lowest of `keys` that belongs to a record other than `rid`, if any."""
         tree = self._ordered()
         suffix = rid.to_bytes(_RID_BYTES, "big")
-        for key in keys:
+        for key in keys if len(keys) == 1 else sorted(keys):
             for entry in tree.irange(key, key + b"\xff"):
                 if entry[-8:] != suffix:
                     return key
@@ -411,7 +411,10 @@ def _key_value(index: Index, doc: Document, key: bytes | None) -> Document:
     for name, direction in index.key_pattern.items():
         found = _first_value(doc, name)
         if key is not None and direction in (1, -1):
-            for element in paths.values_along(doc, paths.split(name)):
+            elements = paths.values_along(doc, paths.split(name))
+            if [] in elements:  # an empty array is indexed as undefined
+                elements.append(UNDEFINED)
+            for element in elements:
                 part = order.key(None if element is MISSING else element, index.collation)
                 part = order.descending(part) if direction == -1 else part
                 if key.startswith(part, at):

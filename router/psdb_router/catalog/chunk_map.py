@@ -40,6 +40,7 @@ class ChunkMap:
         self.row = row
         self.ns: str = row["_id"]
         self.pattern = KeyPattern(row["key"])
+        self.collation: Document | None = row.get("defaultCollation")
         self.lows = lows
         self.shards = [chunk["shard"] for chunk in self.chunks]
         self.owners = sorted(totals)

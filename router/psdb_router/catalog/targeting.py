@@ -19,6 +19,7 @@ from psdb_query.bounds.index import IndexField, Predicates, index_bounds
 from psdb_query.bounds.intervals import ALL, FieldBounds, Interval
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import compile_filter
+from psdb_query.updates.upserts import initial_document
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.query_context import QueryContexts
 
@@ -45,6 +46,8 @@ def shards_for(
         return chunk_map.owners
     if type(spec) is not dict:
         return chunk_map.owners[:1]  # the shard reports the malformed filter
+    if chunk_map.collation and not body.get("collation"):
+        body = {**body, "collation": chunk_map.collation}
     key = exact_key(chunk_map.pattern, spec, body.get("collation"))
     if key is not None:
         return [chunk_map.shard_of(key)]
@@ -74,6 +77,16 @@ def exact_key(pattern: KeyPattern, spec: Document, collation: Any) -> bytes | No
             for name, value in values.items()
         ]
     )
+
+
+def upsert_key(pattern: KeyPattern, spec: Document, context: CompileContext) -> bytes | None:
+    """Return the shard key that an upsert takes from its filter, or None if it is incomplete."""
+    document = initial_document(spec, context, id_only=False)
+    for name in pattern.names:
+        value = paths.get(document, paths.split(name))
+        if value is MISSING or (context.collation is not None and type(value) in _BY_COLLATION):
+            return None
+    return pattern.key(document)
 
 
 def key_ranges(

@@ -62,6 +62,7 @@ class Route(Command):
     Attributes:
         custom: A handler that runs first; it returns NotImplemented to fall back to forwarding.
         sharded: The handler for a sharded collection; if None, the primary shard runs the command.
+        collated: Whether `sharded` receives the collection's default collation in the command.
         creates: Whether the command creates a missing database.
         opens_cursor: Whether the reply may open a cursor that the router must register.
         database_level: Whether the command addresses a database or server, not a collection.
@@ -76,6 +77,7 @@ class Route(Command):
     forwarded: bool = True
     custom: CustomHandler | None = None
     sharded: ShardedHandler | None = None
+    collated: bool = False
     creates: bool = False
     opens_cursor: bool = False
     database_level: bool = False
@@ -202,8 +204,8 @@ async def _by_target(request: Request[Router], route: Route, name: str) -> Any:
         target = target.moved or target
     if isinstance(target, ChunkMap):
         if route.sharded is not None:
-            if "defaultCollation" in target.row and "collation" not in request.body:
-                body = {**request.body, "collation": target.row["defaultCollation"]}
+            if route.collated and target.collation and not request.body.get("collation"):
+                body = {**request.body, "collation": target.collation}
                 request = replace(request, body=body)
             return await route.sharded(request, target)
         target = await router.routing.primary_target(request.db, create=False)

@@ -14,6 +14,7 @@ COMMANDS: Final = (
         "aggregate",
         custom=aggregate.aggregate,
         sharded=aggregate.aggregate_sharded,
+        collated=True,
         opens_cursor=True,
         read_concern=True,
         write_concern=True,
@@ -32,7 +33,7 @@ COMMANDS: Final = (
     ),
     Route(
         "collMod",
-        sharded=catalog.on_all,
+        sharded=catalog.coll_mod,
         write_concern=True,
         api_v1=True,
         alters_metadata=True,
@@ -51,7 +52,14 @@ COMMANDS: Final = (
         write_concern=True,
         help="Make a collection capped.",
     ),
-    Route("count", sharded=reads.count, read_concern=True, api_v1=True, help="Count documents."),
+    Route(
+        "count",
+        sharded=reads.count,
+        collated=True,
+        read_concern=True,
+        api_v1=True,
+        help="Count documents.",
+    ),
     Route(
         "create",
         sharded=catalog.on_one,
@@ -93,7 +101,11 @@ COMMANDS: Final = (
         help="The old name of dropIndexes.",
     ),
     Route(
-        "distinct", sharded=reads.distinct, read_concern=True, help="Distinct values of a field."
+        "distinct",
+        sharded=reads.distinct,
+        collated=True,
+        read_concern=True,
+        help="Distinct values of a field.",
     ),
     Route(
         "drop",
@@ -132,6 +144,7 @@ COMMANDS: Final = (
     Route(
         "find",
         sharded=reads.find,
+        collated=True,
         opens_cursor=True,
         read_concern=True,
         api_v1=True,
@@ -140,6 +153,7 @@ COMMANDS: Final = (
     Route(
         "findAndModify",
         sharded=find_and_modify,
+        collated=True,
         creates=True,
         write_concern=True,
         api_v1=True,

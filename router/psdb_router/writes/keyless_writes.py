@@ -178,3 +178,13 @@ def missing_shard_key_error() -> MongoError:
         Code.SHARD_KEY_NOT_FOUND,
         "Failed to target upsert by query :: could not extract exact shard key",
     )
+
+
+def cross_shard_upsert_error() -> MongoError:
+    """Return the error for a multi-document upsert whose document belongs to another shard."""
+    return MongoError(
+        Code.ILLEGAL_OPERATION,
+        "The upsert document could not be inserted onto the shard targeted by the query, since its "
+        "shard key belongs on a different shard. Cross-shard upserts are only allowed when running "
+        "in a transaction or with retryWrites: true.",
+    )

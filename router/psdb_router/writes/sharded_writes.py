@@ -8,6 +8,7 @@ statement id.
 A multi-document update or delete goes to every shard that may hold matches, and each shard handles
 the ranges that it owns under the routing version used. If only some shards are stale, the retry
 covers exactly their ranges, wherever those are now, so no document is modified twice or skipped.
+A multi-document upsert must specify the whole shard key, and so goes to a single shard.
 
 A single-document update or delete without the shard key uses `psdb_router.writes.keyless_writes`.
 """
@@ -43,6 +44,7 @@ from psdb_router.writes.keyless_writes import (
     ATTEMPTS_MAX,
     KeylessWriter,
     WriteAttempt,
+    cross_shard_upsert_error,
     is_superseded,
     missing_shard_key_error,
 )
@@ -150,10 +152,11 @@ class WriteBatch:
                     break
                 self.result.errors.append((write.index, error))
                 return 1, [], None
+            tracks_ranges = write.multi and not write.document.get("upsert")
             if (
                 write.changes_shard
                 or len(shards) != 1
-                or (write.multi and isinstance(placement, ChunkMap))
+                or (tracks_ranges and isinstance(placement, ChunkMap))
             ):
                 if planned:
                     break
@@ -182,17 +185,23 @@ class WriteBatch:
         spec = write.document.get("q", {})
         if type(spec) is not dict:
             return placement.owners[:1]
-        collation = write.document.get("collation")
+        collation = write.document.get("collation") or placement.collation
         key = targeting.exact_key(pattern, spec, collation)
         if write.retarget_upsert:
+            if write.multi:
+                raise cross_shard_upsert_error()
             return placement.owners
         if key is not None:
             return [placement.shard_of(key)]
-        body = {**self.options, "collation": collation or placement.row.get("defaultCollation")}
-        context, env = self._writer.contexts.for_command(body)
+        context, env = self._writer.contexts.for_command({**self.options, "collation": collation})
+        if write.multi and write.document.get("upsert"):
+            key = targeting.upsert_key(pattern, spec, context)
+            if key is None:
+                raise missing_shard_key_error()
+            return [placement.shard_of(key)]
         ranges = targeting.key_ranges(pattern, spec, context, env)
         if write.document.get("upsert"):
-            return self._upsert_shards(placement, write, ranges)
+            return self._upsert_shards(placement, ranges)
         return placement.shards_of(ranges) or placement.owners[:1]
 
     def _follow_resharding(self, placement: ChunkMap | Target, write: Write) -> None:
@@ -214,13 +223,11 @@ class WriteBatch:
             ]
             write.collection = current.row
 
-    def _upsert_shards(self, chunk_map: ChunkMap, write: Write, ranges: list[Range]) -> list[str]:
+    def _upsert_shards(self, chunk_map: ChunkMap, ranges: list[Range]) -> list[str]:
         """Return the one shard of a filter that fixes the whole key, otherwise all shards."""
         is_point = len(ranges) == 1 and ranges[0][1] == targeting.after_prefix(ranges[0][0])
         if is_point and not chunk_map.shards_of(ranges)[1:]:
             return chunk_map.shards_of(ranges)
-        if write.multi:
-            raise missing_shard_key_error()
         return chunk_map.owners
 
     # -- one shard -------------------------------------------------------------------------------
@@ -370,8 +377,6 @@ class WriteBatch:
 
         If a shard is stale, records the remaining ranges in `write` and raises that shard's error.
         """
-        if write.document.get("upsert"):
-            raise missing_shard_key_error()
         parts: dict[str, list[ChunkRange] | None] = dict.fromkeys(shards)
         if write.remaining is not None:
             parts = {
@@ -436,7 +441,7 @@ class WriteBatch:
                 {
                     "filter": document.get("q", {}),
                     "sort": document.get("sort"),
-                    "collation": document.get("collation"),
+                    "collation": document.get("collation") or chunk_map.collation,
                     "hint": document.get("hint"),
                     "let": self.options.get("let"),
                 },

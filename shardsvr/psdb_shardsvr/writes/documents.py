@@ -107,7 +107,8 @@ def prepare_update(document: Document, old: Document | None = None) -> tuple[byt
     raw = bson_codec.encode(document)
     if len(raw) > DOCUMENT_BYTES_MAX:
         raise MongoError(
-            17419, f"Resulting document after update is larger than {DOCUMENT_BYTES_MAX}"
+            Code.BSON_OBJECT_TOO_LARGE,
+            f"Resulting document after update is larger than {DOCUMENT_BYTES_MAX}",
         )
     if old is not None:
         for name, value in document.items():

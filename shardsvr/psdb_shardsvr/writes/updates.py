@@ -8,8 +8,8 @@ from typing import Any
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import MISSING, Document
-from psdb_query.context import CompileContext
 from psdb_query.updates import Update, check_id, compile_update
+from psdb_query.updates.upserts import check_filter
 from psdb_server.dispatch.command import Request
 from psdb_shardsvr.catalog import timeseries
 from psdb_shardsvr.catalog.access import CollectionAccess
@@ -43,7 +43,7 @@ class UpdateResult:
     leaving: Document | None = None
 
 
-def compile_update_statement(statement: Document, context: CompileContext) -> Update:
+def compile_update_statement(statement: Document, selection: Selection) -> Update:
     """Compile the update part (`u`, `arrayFilters`, `c`, `upsertSupplied`) of a statement."""
     spec = statement["u"]
     if type(spec) not in (dict, list):
@@ -58,9 +58,11 @@ def compile_update_statement(statement: Document, context: CompileContext) -> Up
         raise MongoError(
             Code.FAILED_TO_PARSE, "cannot specify 'upsertSupplied: true' for a non-upsert operation"
         )
+    if statement.get("upsert") and list(selection.spec) != ["_id"]:
+        check_filter(selection.filter.tree)
     return compile_update(
         spec,
-        context,
+        selection.context,
         array_filters=statement.get("arrayFilters"),
         constants=constants,
         upsert_supplied=supplied,
@@ -204,12 +206,14 @@ class _Updater:
             return old, old
         raw, new = documents.prepare_update(new)
         if raw == record.raw and self.update.kind == "operators":
+            self.result.modified += 1  # such as `$inc` of NaN; there is nothing to write
             return old, old
         leaves = shard_key_change.takes_away(
             selection.scope, old, new, multi=self.multi, writer=self.writer
         )
         if self.validate:
-            self._validators.check(self.collection, new, selection.env, old)
+            # A move is an insert on the new shard, which level `moderate` does not exempt.
+            self._validators.check(self.collection, new, selection.env, None if leaves else old)
         if leaves:
             unit.delete(self.collection, record)
             self.result.leaving = new

@@ -485,7 +485,7 @@ CASES: list[Case] = [
         "update/pull",
         {"_id": 1, "a": [1, 2]},
         {"$pull": {"a": {"$foo": [1]}}},
-        Fails(2, "unknown operator: $foo"),
+        Fails(2, "unknown top level operator: $foo"),
     ),
     case(
         "update/pull",
@@ -509,7 +509,7 @@ CASES: list[Case] = [
         "update/pull",
         {"_id": 1, "a": [1, 2]},
         {"$pull": {"a": {"$not": {"$gt": 1}}}},
-        {"_id": 1, "a": [2]},
+        Fails(2, "unknown top level operator: $not"),
     ),
     case("update/pull", {"_id": 1, "a": [1]}, {"$pull": {"a": None}}, SAME),
     case(
@@ -522,7 +522,7 @@ CASES: list[Case] = [
         "update/pull",
         {"_id": 1, "a": [{"a": 1}]},
         {"$pull": {"a": {"$expr": True}}},
-        {"_id": 1, "a": []},
+        Fails(224, "$expr is not allowed in this context"),
     ),
     case("update/pull", {"_id": 1, "a": [{}]}, {"$pull": {"a": {}}}, {"_id": 1, "a": []}),
     case("update/pull", {"_id": 1, "a": [{"x": 1}, 3]}, {"$pull": {"a": {}}}, {"_id": 1, "a": [3]}),
@@ -793,7 +793,7 @@ CASES: list[Case] = [
         "update/push",
         {"_id": 1, "a": [{"a": 2}, {"a": 1}, 3]},
         {"$push": {"a": {"$each": [], "$sort": {"$a": 1}}}},
-        SAME,
+        {"_id": 1, "a": [{"a": 2}, {"a": 1}, 3]},
     ),
     case(
         "update/push",
@@ -821,7 +821,12 @@ CASES: list[Case] = [
         {"$push": {"a": {"$each": [], "$slice": 5}}},
         SAME,
     ),
-    case("update/push", {"_id": 1, "a": [1]}, {"$push": {"a": {"$slice": 1, "$each": [2]}}}, SAME),
+    case(
+        "update/push",
+        {"_id": 1, "a": [1]},
+        {"$push": {"a": {"$slice": 1, "$each": [2]}}},
+        {"_id": 1, "a": [1]},
+    ),
     case(
         "update/push", {"_id": 1, "a": [1]}, {"$push": {"a": [2, 3]}}, {"_id": 1, "a": [1, [2, 3]]}
     ),

@@ -131,7 +131,9 @@ def test_doing_it_twice_is_doing_it_once(name: str) -> None:
     def law(doc: Document, operands: Document) -> None:
         once = attempt(doc, {name: operands}, None, upsert=False)
         if once is not None:
-            assert attempt(once, {name: operands}, None, upsert=False) is once
+            twice = attempt(once, {name: operands}, None, upsert=False)
+            # Unsetting an array element counts as a modification even if it is already null.
+            assert twice is once or (name == "$unset" and order.identical(twice, once))
 
     law()
 

@@ -171,7 +171,8 @@ def _rows(kind: str, writes: list[Write], result: Result, counts: dict[str, int]
             document = error_document(error)
             del document["codeName"], document["ok"]
             counts["nErrors"] += 1
-            rows.append({"ok": 0.0, "idx": write.index, "n": 0, **document})
+            modified = {"nModified": 0} if kind == "update" else {}
+            rows.append({"ok": 0.0, "idx": write.index, "n": 0, **modified, **document})
         elif kind == "insert":
             if write.index in result.done:
                 rows.append({"ok": 1.0, "idx": write.index, "n": 1})

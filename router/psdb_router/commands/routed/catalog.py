@@ -9,11 +9,12 @@ from typing import Any, Final
 
 from bson.int64 import Int64
 
-from psdb_base import bson_codec
+from psdb_base import bson_codec, order
 from psdb_base.errors import Code, MongoError
 from psdb_base.shard_keys import KeyPattern
 from psdb_base.values import Document
 from psdb_query.describe import text_of
+from psdb_query.filters.operands import is_true
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import rename_tracked
 from psdb_router.catalog.routing_table import (
@@ -117,14 +118,16 @@ async def on_one(request: Request[Router], chunk_map: ChunkMap) -> Any:
 async def create_indexes(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Create indexes on all shards or on none; a unique index must begin with the shard key."""
     for spec in request.body.get("indexes", ()):
-        if type(spec) is dict and spec.get("unique") and type(spec.get("key")) is dict:
-            prefix = list(spec["key"])[: len(chunk_map.pattern.names)]
-            if prefix != list(chunk_map.pattern.names) and not chunk_map.row.get("unsplittable"):
-                raise MongoError(
-                    Code.CANNOT_CREATE_INDEX,
-                    f"cannot create unique index over {text_of(spec['key'])} with shard key "
-                    f"pattern {text_of(chunk_map.pattern.spec)}",
-                )
+        if type(spec) is not dict or type(spec.get("key")) is not dict:
+            continue
+        if is_true(spec.get("unique", False)) or is_true(spec.get("prepareUnique", False)):
+            collation = spec.get("collation") or chunk_map.collation
+            _check_unique(
+                chunk_map,
+                {**spec, "collation": collation},
+                Code.CANNOT_CREATE_INDEX,
+                "cannot create index with 'unique' or 'prepareUnique' option over",
+            )
     done: list[str] = []
     try:
         return await on_all(request, chunk_map, done=done)
@@ -132,6 +135,33 @@ async def create_indexes(request: Request[Router], chunk_map: ChunkMap) -> Any:
         if done and error.code not in STALE_CODES:  # a stale command is retried instead
             await _rollback(request, chunk_map, done)
         raise
+
+
+async def coll_mod(request: Request[Router], chunk_map: ChunkMap) -> Any:
+    """Run `collMod` on all shards, unless it requests uniqueness that they cannot enforce."""
+    change = request.body.get("index")
+    if type(change) is dict and is_true(change.get("prepareUnique", False)):
+        for spec in await _listed(request, chunk_map):
+            if spec["name"] == change.get("name") or order.equal(
+                spec["key"], change.get("keyPattern")
+            ):
+                _check_unique(
+                    chunk_map, spec, Code.INVALID_OPTIONS, "cannot set 'prepareUnique' for index"
+                )
+    return await on_all(request, chunk_map)
+
+
+def _check_unique(chunk_map: ChunkMap, spec: Document, code: Code, reason: str) -> None:
+    """Raise an error if the shards cannot enforce the uniqueness of an index."""
+    collation = spec.get("collation") or {}
+    pattern = chunk_map.pattern
+    if chunk_map.row.get("unsplittable") or pattern.permits_unique_index(spec["key"], collation):
+        return
+    raise MongoError(
+        code,
+        f"{reason} {text_of(spec['key'])} with shard key pattern {text_of(pattern.spec)} "
+        f"and collation {text_of(collation)}",
+    )
 
 
 async def _listed(request: Request[Router], chunk_map: ChunkMap) -> list[Document]:

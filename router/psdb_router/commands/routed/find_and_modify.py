@@ -121,6 +121,8 @@ async def _run_on_one(
             if not is_superseded(error):
                 raise
             continue
+        if chosen is None and not upsert:  # mongos reports `updatedExisting` even for a removal
+            return {**reply, "lastErrorObject": {"n": 0, "updatedExisting": False}}
         unmodified_query = chosen is None or chosen[1] is None
         result = reply.get("lastErrorObject", {}).get("n") or unmodified_query
         if result or reply.get("value") is not None:

@@ -32,8 +32,8 @@ async def map_reduce(request: Request[Router], placement: ChunkMap | Target) -> 
         for option in ("bypassDocumentValidation", "collation")
         if args.get(option)
     }
-    if isinstance(placement, ChunkMap) and "defaultCollation" in placement.row:
-        source.setdefault("collation", placement.row["defaultCollation"])
+    if isinstance(placement, ChunkMap) and placement.collation:
+        source.setdefault("collation", placement.collation)
     ports = router.pipeline_ports(Passthrough(request.connection, source, request.op))
     scripts = router.scripts()
     if scripts is None:

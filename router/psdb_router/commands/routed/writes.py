@@ -88,7 +88,7 @@ async def write_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Run an insert, update or delete on a sharded collection."""
     router, kind = request.node, request.command.name
     writes = _writes(kind, request.message, request.body)
-    shard = None if writes is None else _only_shard(chunk_map, writes, request.body)
+    shard = None if writes is None else _only_shard(chunk_map, writes)
     if writes is None or not writes or shard is not None:
         # Any shard can report a malformed command.
         reply = await router.forwarder.forward_to(request, shard or chunk_map.owners[0], chunk_map)
@@ -101,7 +101,7 @@ async def write_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:
     return reply_of(kind, await _batch_for(request).all(writes))
 
 
-def _only_shard(chunk_map: ChunkMap, writes: list[Write], body: Document) -> str | None:
+def _only_shard(chunk_map: ChunkMap, writes: list[Write]) -> str | None:
     """Return the shard that all statements target by exact key, or None if there is none."""
     pattern = chunk_map.pattern
     shards: set[str] = set()
@@ -119,7 +119,7 @@ def _only_shard(chunk_map: ChunkMap, writes: list[Write], body: Document) -> str
             spec = statement.document.get("q")
             collation = statement.document.get("collation")
             key = (
-                targeting.exact_key(pattern, spec, collation or body.get("collation"))
+                targeting.exact_key(pattern, spec, collation or chunk_map.collation)
                 if type(spec) is dict
                 else None
             )

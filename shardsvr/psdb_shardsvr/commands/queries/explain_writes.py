@@ -165,7 +165,7 @@ def _plan(
     )
     update = None
     if stage == "UPDATE":
-        update = updates.compile_update_statement(statement, selection.context)
+        update = updates.compile_update_statement(statement, selection)
     return WritePlan(plan, stage, selection, update, upsert=bool(statement.get("upsert")))
 
 

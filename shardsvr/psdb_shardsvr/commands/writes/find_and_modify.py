@@ -62,9 +62,13 @@ async def find_and_modify(request: Request[Member]) -> Reply:
     if earlier is not None:
         result = updates.update_from_record(earlier)
     else:
-        statement = {"u": args["update"], "arrayFilters": args.get("arrayFilters")}
+        statement = {
+            "u": args["update"],
+            "arrayFilters": args.get("arrayFilters"),
+            "upsert": args.get("upsert"),
+        }
         update = updates.compile_update_statement(
-            filled_update(statement, args, request.node.clock), selection.context
+            filled_update(statement, args, request.node.clock), selection
         )
         with error_context(_EXECUTION, but=INTERRUPTION_CODES):
             result = await request.node.updates.execute(
@@ -91,6 +95,10 @@ def _projection(args: Document, selection: Selection) -> Any:
     if not spec:
         return lambda document: document
     projection = compile_projection(spec, selection.context, selection.filter)
+    if projection.needs_position and args.get("new"):
+        raise MongoError(
+            Code.BAD_VALUE, "cannot use a positional projection and return the new document"
+        )
     env = selection.env
     return lambda document: None if document is None else projection.apply(document, env)
 

@@ -120,7 +120,7 @@ async def run_statement(
     )
     selection.env.update(statement.get("c", {}))
     compiled = updates.compile_update_statement(
-        filled_update(statement, request.args, request.node.clock), selection.context
+        filled_update(statement, request.args, request.node.clock), selection
     )
     if multi and compiled.kind == "replacement":
         raise MongoError(
