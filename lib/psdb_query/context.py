@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final, Protocol, TypeAlias
 
 from bson.datetime_ms import DatetimeMS
+from bson.objectid import ObjectId
 from bson.timestamp import Timestamp
 from msgspec import Struct
 from msgspec.structs import replace
@@ -19,7 +20,8 @@ Env: TypeAlias = dict[str, Any]
 
 System variables are uppercase: `NOW`, `CLUSTER_TIME` (absent on a standalone), `USER_ROLES`, and
 `ROOT` (present only while `$$CURRENT` is rebound). User variables (from `let` options, `$let`,
-`$map` and so on) cannot begin with an uppercase letter, so the two kinds never collide.
+`$map` and so on) cannot begin with an uppercase letter, so the two kinds never collide. The
+exception is `IDX`, the default name of the index variable of a loop.
 """
 
 Evaluate: TypeAlias = Callable[[Any, Env], Any]
@@ -32,6 +34,9 @@ SCRIPT: Final = "$script"
 It appears in `Expr.variables` if the expression calls JavaScript or loops over arrays. No real
 variable can have this name.
 """
+
+SLOT_BASED: Final = "$slotBased"
+"""A key that is present in the `Env` where MongoDB would use its slot-based execution engine."""
 
 
 class Collation(Protocol):
@@ -63,6 +68,14 @@ class ScriptEngine(Protocol):
         ...
 
 
+class Identifiers(Protocol):
+    """A source of unique identifiers."""
+
+    def object_id(self) -> ObjectId: ...
+
+    def uuid(self) -> bytes: ...
+
+
 class CompileContext(Struct, frozen=True):
     """The settings that affect how a query is compiled.
 
@@ -70,6 +83,8 @@ class CompileContext(Struct, frozen=True):
         collation: The string ordering, or None for simple binary comparison.
         variables: The user variables in scope, without `$$`.
         random: Returns a float in [0, 1) for `$rand` and `$sampleRate`. None rejects them.
+        identifiers: The source for `$createObjectId` and `$createUUID`. None rejects them.
+        clock: Returns the time for `$currentDate`. None rejects it.
         javascript: The script engine for `$function` and `$where`. None disables scripting.
         api_strict: Whether to reject operators outside the Stable API (`apiStrict: true`).
         fold: Whether to fold constants. Disabling it must not change the results.
@@ -79,6 +94,8 @@ class CompileContext(Struct, frozen=True):
     collation: Collation | None = None
     variables: frozenset[str] = frozenset()
     random: Callable[[], float] | None = None
+    identifiers: Identifiers | None = None
+    clock: Callable[[], DatetimeMS] | None = None
     javascript: ScriptEngine | None = None
     api_strict: bool = False
     fold: bool = True

@@ -224,13 +224,13 @@ def _is_movable(node: tree.Node) -> bool:
 
 
 _IMMOVABLE: Final = (tree.Guard, tree.JsonSchema, tree.Near, tree.SampleRate, tree.Text, tree.Where)
+_NONDETERMINISTIC: Final = ("$createObjectId", "$createUUID", "$currentDate", "$function", "$rand")
 
 
 def _is_nondeterministic(spec: Any) -> bool:
     if type(spec) is dict:
         return any(
-            name in ("$rand", "$function") or _is_nondeterministic(value)
-            for name, value in spec.items()
+            name in _NONDETERMINISTIC or _is_nondeterministic(value) for name, value in spec.items()
         )
     return type(spec) is list and any(map(_is_nondeterministic, spec))
 

@@ -11,6 +11,7 @@ from psdb_base.limits import PIPELINE_STAGES_MAX
 from psdb_base.values import Document
 from psdb_query.context import CompileContext
 from psdb_query.sizes import GUARDED_STAGES
+from psdb_query.stages.meta import asks_for
 from psdb_query.stages.model import SUB_PIPELINE_DEPTH_MAX, Stage, StageContext, Transform
 from psdb_query.stages.pipeline import Pipeline, needed_paths
 from psdb_query.stages.table import STAGES, find_stage, stage_name
@@ -30,6 +31,8 @@ _PLACE_ERRORS: Final = {
         ),
     ),
 }  # fmt: skip
+
+_METADATA_OF: Final = {"$sample": ("randVal", "sortKey"), "$sort": ("sortKey",)}
 
 _CLASSIC_ENGINE_PLACES: Final = ("$facet", "$lookup", "update")
 """Kinds of pipeline that MongoDB never runs in its slot-based execution engine."""
@@ -81,6 +84,7 @@ def compile_pipeline(
             sbe.emulate(stages)
     _check_near(stages)
     _enable_expansion_checks(stages, depth)
+    _enable_metadata(stages, elements)
     return Pipeline(tuple(stages), tuple(elements), needed_paths(stages), context)
 
 
@@ -90,6 +94,13 @@ def _enable_expansion_checks(stages: list[Stage], depth: int) -> None:
     if len(shaping) > GUARDED_STAGES or depth:
         for stage in shaping:
             stage.checks_expansion = True
+
+
+def _enable_metadata(stages: list[Stage], elements: list[Document]) -> None:
+    """Make `$sort` and `$sample` record their keys if the pipeline reads them with `$meta`."""
+    for stage in stages:
+        keywords = _METADATA_OF.get(stage.name, ())
+        stage.sets_metadata = any(asks_for(elements, keyword) for keyword in keywords)
 
 
 def _elements(spec: Any) -> list[Document]:

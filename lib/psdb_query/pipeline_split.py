@@ -80,7 +80,7 @@ def split_pipeline(pipeline: Pipeline) -> SplitPipeline:
         if isinstance(stage, (GroupStage, SampleStage)):
             shard, merge = stage.split_for_shards()
             return _make_split(pipeline, [*stages[:at], shard], [merge, *stages[at + 1 :]], None)
-        if not STAGES[stage.name].on_shard or _is_implied_sort(stage):
+        if not STAGES[stage.name].on_shard or _is_implied_sort(stage) or stage.sets_metadata:
             return _make_split(pipeline, stages[:at], stages[at:], None)
         if isinstance(stage, SortStage):
             limit_stages = [] if stage.limit is None else [LimitStage(stage.limit)]

@@ -3,7 +3,8 @@
 A document's sort key is the key that a compound index on the same fields would hold. A missing
 field sorts as null, an empty array as undefined (below null), and any other array as the element
 that comes first in the sort direction. Fields that traverse the same array take their values from
-the same element. Fields that traverse different arrays raise BadValue (2).
+the same element. Fields that traverse different arrays raise BadValue (2). The exception is a sort
+by `_id` alone, which compares whole values, including the arrays that a pipeline can put there.
 
 `Sorter.key` returns bytes that compare in document order for all types. `Sorter.sort` produces the
 same order faster by comparing native Python values when all values of a field have one simple type.
@@ -150,6 +151,8 @@ class Sorter:
         If arrays produce several index keys, the one that sorts first is returned.
         """
         parts = self.parts
+        if self.single == "_id":
+            return (doc.get("_id"),)
         if self.needs_meta:
             metas = [None if p.evaluate is None else p.evaluate(doc, env) for p in parts]
             plain = [part.parts for part in parts if part.meta is None]

@@ -49,6 +49,8 @@ class QueryContexts:
             collation=Collation.parse(collation) if collation else None,
             variables=frozenset(let or ()),
             random=self._random.random,
+            identifiers=self._random,
+            clock=lambda: self._moment(None)[0],
             api_strict=bool(body.get("apiStrict", False)),
             javascript=self._scripts(),
         )

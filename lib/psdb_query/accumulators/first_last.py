@@ -3,10 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from psdb_base.values import MISSING, Document
-from psdb_query.accumulators.core import Accumulator, Column, State, Values, null_if_missing, simple
+from psdb_query.accumulators.core import (
+    Accumulator,
+    Column,
+    State,
+    StateColumn,
+    Values,
+    null_if_missing,
+    simple,
+)
 from psdb_query.accumulators.n_argument import compile_with_n
 from psdb_query.context import CompileContext, Env
 from psdb_query.expressions.core import compile_expression
@@ -96,8 +104,12 @@ class FirstN(State):
         self._n = n
         self._kept: list[Any] = []
 
+    @property
+    def is_full(self) -> bool:
+        return len(self._kept) >= self._n
+
     def add(self, value: Any) -> None:
-        if len(self._kept) < self._n:
+        if not self.is_full:
             self._kept.append(null_if_missing(value))
 
     def finish(self) -> Any:
@@ -108,6 +120,18 @@ class FirstN(State):
 
     def merge(self, partial: Any) -> None:
         self._kept += partial[: self._n - len(self._kept)]
+
+
+class FirstNColumn(StateColumn):
+    """The states of `$firstN`. Documents of a group that is full are not evaluated."""
+
+    __slots__ = ()
+
+    def take(self, slots: Sequence[int], batch: list[Document], env: Env) -> None:
+        states = cast("list[FirstN]", self._states)
+        for slot, doc in zip(slots, batch, strict=True):
+            if not states[slot].is_full:
+                states[slot].add(self._values([doc], env)[0])
 
 
 class LastN(FirstN):
@@ -141,7 +165,7 @@ def _compile_last(argument: Any, ctx: CompileContext) -> Accumulator:
 
 
 def _compile_first_n(argument: Any, ctx: CompileContext) -> Accumulator:
-    return compile_with_n("$firstN", argument, ctx, FirstN)
+    return compile_with_n("$firstN", argument, ctx, FirstN, FirstNColumn)
 
 
 def _compile_last_n(argument: Any, ctx: CompileContext) -> Accumulator:

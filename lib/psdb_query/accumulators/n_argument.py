@@ -60,7 +60,11 @@ def n_of_group(expr: Expr) -> Callable[[Any], int]:
 
 
 def compile_with_n(
-    name: str, argument: Any, ctx: CompileContext, new: Callable[[int], State]
+    name: str,
+    argument: Any,
+    ctx: CompileContext,
+    new: Callable[[int], State],
+    column: type[StateColumn] = StateColumn,
 ) -> Accumulator:
     """Compile `{input: expression, n: expression over the group's id}`."""
     fields = parse_fields(name, argument, ("n", "input"))
@@ -68,5 +72,5 @@ def compile_with_n(
     operand = compile_expression(fields["input"], ctx)
     values = values_of(operand)
     return Accumulator(
-        name, argument, lambda: StateColumn(lambda group: new(count(group)), values), (operand,)
+        name, argument, lambda: column(lambda group: new(count(group)), values), (operand,)
     )

@@ -26,21 +26,16 @@ def discrete_percentile(ordered: Sequence[float], p: float) -> float:
     return ordered[min(rank, len(ordered) - 1)]
 
 
-def _order_of_double(value: float) -> tuple[bool, float]:
-    """Return a sort key that puts NaN first, as the BSON order does."""
-    return (False, 0.0) if value != value else (True, value)
-
-
 def percentiles(values: Sequence[float], fractions: Sequence[float]) -> list[float | None]:
     """Return the percentile for each fraction, or nulls if there are no values."""
     if not values:
         return [None] * len(fractions)
-    ordered = sorted(values, key=_order_of_double)
+    ordered = sorted(values)
     return [discrete_percentile(ordered, p) for p in fractions]
 
 
 class Quantiles(State):
-    """The state of `$percentile` and `$median`: every number seen so far."""
+    """The state of `$percentile` and `$median`: every number seen so far, except NaN."""
 
     __slots__ = ("_fractions", "_single", "_values")
 
@@ -50,8 +45,8 @@ class Quantiles(State):
         self._values = array("d")
 
     def add(self, value: Any) -> None:
-        if is_number(value):
-            self._values.append(to_double(value))
+        if is_number(value) and not math.isnan(number := to_double(value)):
+            self._values.append(number)
 
     def finish(self) -> Any:
         found = percentiles(self._values, self._fractions)

@@ -9,13 +9,15 @@ from collections.abc import Callable
 from operator import itemgetter
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
-from psdb_query.accumulators.core import Accumulator, State, StateColumn, null_if_missing
+from psdb_query.accumulators.core import Accumulator, State, StateColumn, Values, null_if_missing
 from psdb_query.accumulators.n_argument import n_of_group
-from psdb_query.context import CompileContext, Env
+from psdb_query.context import SLOT_BASED, CompileContext, Env
 from psdb_query.describe import text_of
-from psdb_query.expressions.core import Expr, compile_expression
+from psdb_query.expressions.core import Expr, compile_expression, walk_path
 from psdb_query.sorting import Sorter, compile_sort
 
 _KEY: Final = itemgetter(0)
@@ -94,8 +96,36 @@ def _parse(name: str, argument: Any, *, has_n: bool) -> dict[str, Any]:
     return argument
 
 
-def _values(sorter: Sorter, output: Expr) -> Callable[[list[Document], Env], list[Any]]:
-    key, evaluate = sorter.key, output.evaluate
+def _key_function(sorter: Sorter) -> Callable[[Document, Env], bytes]:
+    """Return the function that computes a document's sort key.
+
+    MongoDB's slot-based engine uses the key of `$sort`. Its classic engine first evaluates each
+    path as an expression, so a path through an array without the field gives `[]` instead of null.
+    """
+    if all(len(part.parts) <= 1 for part in sorter.parts) and sorter.single != "_id":
+        return sorter.key
+    names = [str(at) for at in range(len(sorter.parts))]
+    by_position = Sorter(
+        sorter.spec,
+        tuple(
+            part if part.meta else replace(part, path=name, parts=(name,))
+            for name, part in zip(names, sorter.parts, strict=True)
+        ),
+        sorter.collation,
+    )
+    paths = {name: part.parts for name, part in zip(names, sorter.parts, strict=True) if part.parts}
+
+    def key(doc: Document, env: Env) -> bytes:
+        if SLOT_BASED in env and sorter.single != "_id":
+            return sorter.key(doc, env)
+        values = {name: walk_path(doc, parts, 0) for name, parts in paths.items()}
+        return by_position.key(values, env)
+
+    return key
+
+
+def _values(key: Callable[[Document, Env], bytes], output: Expr) -> Values:
+    evaluate = output.evaluate
 
     def values(batch: list[Document], env: Env) -> list[Any]:
         return [[key(doc, env), null_if_missing(evaluate(doc, env))] for doc in batch]
@@ -113,11 +143,12 @@ def _ranked(name: str, *, last: bool, has_n: bool) -> Callable[[Any, CompileCont
         def new(group: Any = None) -> State:
             return TopBottomState(count(group), last=last, single=not has_n)
 
+        key = _key_function(sorter)
         keys = Expr(
-            lambda doc, env: [sorter.key(doc, env), null_if_missing(output.evaluate(doc, env))],
+            lambda doc, env: [key(doc, env), null_if_missing(output.evaluate(doc, env))],
             paths=sorter.paths | output.paths,
         )
-        values = _values(sorter, output)
+        values = _values(key, output)
         return Accumulator(name, argument, lambda: StateColumn(new, values), (keys,))
 
     return compile_ranked

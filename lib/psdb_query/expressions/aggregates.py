@@ -181,8 +181,10 @@ def percentile(ordered: list[float], fraction: float) -> float:
 
 
 def _sorted_numbers(value: Any) -> list[float]:
-    values = value if type(value) is list else [value]
-    return sorted(number for number in doubles_of(values) if not math.isnan(number))
+    """Return the numbers of an array, without NaN, or a single number, which may be NaN."""
+    if type(value) is not list:
+        return list(doubles_of([value]))
+    return sorted(number for number in doubles_of(value) if not math.isnan(number))
 
 
 def _compile_median(spec: Any, ctx: CompileContext) -> Expr:

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import decimal
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Any, Final
 
 from bson.datetime_ms import DatetimeMS
@@ -27,7 +28,9 @@ from psdb_query.expressions.core import (
     compile_args,
     derive,
     is_nullish,
+    null_or_raise,
     unary,
+    whole_operand,
 )
 from psdb_query.numeric import RANKS
 
@@ -119,7 +122,8 @@ def _add_all(evaluated: list[Any], evaluates: Any, doc: Any, env: Env) -> Any:
         elif is_nullish(value):
             return None
         else:
-            raise _add_error(value)
+            remaining = evaluates[max(0, position + 1 - len(evaluated)) :]
+            return null_or_raise(_add_error(value), remaining, doc, env)
     return total if date is None else date
 
 
@@ -128,12 +132,12 @@ def _compile_multiply(spec: Any, ctx: CompileContext) -> Expr:
     evaluates = [operand.evaluate for operand in operands]
     if len(evaluates) == 2:
         return derive(_multiply_two(*evaluates), operands)
-    return derive(_multiply_all(evaluates), operands)
+    return derive(partial(_multiply_all, (), evaluates), operands)
 
 
 def _multiply_two(first: Evaluate, second: Evaluate) -> Evaluate:
     """Multiply two operands, with a fast path for doubles."""
-    general_case = _multiply_all([first, second])
+    rest = (second,)
 
     def evaluate(doc: Any, env: Env) -> Any:
         left = first(doc, env)
@@ -142,27 +146,35 @@ def _multiply_two(first: Evaluate, second: Evaluate) -> Evaluate:
             kind = type(right)
             if kind is float or kind is int:
                 return left * right
-        return general_case(doc, env)
+            return _multiply_all((left, right), (), doc, env)
+        return _multiply_all((left,), rest, doc, env)
 
     return evaluate
 
 
-def _multiply_all(evaluates: list[Evaluate]) -> Evaluate:
-    def evaluate(doc: Any, env: Env) -> Any:
-        product = _Product()
-        for operand in evaluates:
-            value = operand(doc, env)
-            if type(value) not in RANKS:
-                if is_nullish(value):
-                    return None
-                raise MongoError(
-                    Code.TYPE_MISMATCH,
-                    f"$multiply only supports numeric types, not {type_name(value)}",
-                )
-            product.multiply(value)
-        return product.result()
+def _multiply_all(
+    evaluated: tuple[Any, ...], evaluates: Iterable[Evaluate], doc: Any, env: Env
+) -> Any:
+    """Multiply the evaluated values, then the remaining operands. Stop at the first nullish one."""
+    product = _Product()
+    remaining = iter(evaluates)
+    for value in evaluated:
+        if type(value) not in RANKS:
+            return _non_factor(value, remaining, doc, env)
+        product.multiply(value)
+    for operand in remaining:
+        value = operand(doc, env)
+        if type(value) not in RANKS:
+            return _non_factor(value, remaining, doc, env)
+        product.multiply(value)
+    return product.result()
 
-    return evaluate
+
+def _non_factor(value: Any, remaining: Iterable[Evaluate], doc: Any, env: Env) -> Any:
+    if is_nullish(value):
+        return None
+    message = f"$multiply only supports numeric types, not {type_name(value)}"
+    return null_or_raise(MongoError(Code.TYPE_MISMATCH, message), remaining, doc, env)
 
 
 class _Product:
@@ -513,7 +525,7 @@ OPERATORS: Final[dict[str, Operator]] = {
     "$multiply": Operator(_compile_multiply),
     "$pow": binary("$pow", _pow),
     "$round": _rounding("$round", _round_double, decimal.ROUND_HALF_EVEN),
-    "$sigmoid": unary("$sigmoid", _sigmoid),
+    "$sigmoid": whole_operand(_sigmoid),
     "$sqrt": numeric_unary("$sqrt", _sqrt),
     "$subtract": binary("$subtract", _subtract),
     "$trunc": _rounding("$trunc", _truncate_double, decimal.ROUND_DOWN),

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any, Final
+
+from msgspec.structs import replace
 
 from psdb_base.errors import MongoError
 from psdb_base.values import MISSING
@@ -25,50 +26,48 @@ from psdb_query.numeric import as_int32
 from psdb_query.sizes import check_expanded
 from psdb_query.steps import check_weight, counted, weight
 
-_LoopBody = Callable[[Any, Env, Any], Any]
-"""A loop body: `(document, private copy of the environment, element) -> value`."""
+_DEFAULT_NAMES: Final = {"arrayIndexAs": "IDX", "as": "this", "valueAs": "value"}
+"""The options that name the variables of a loop, with their defaults."""
 
 
-def _compile_loop_body(spec: Any, ctx: CompileContext, name: str) -> tuple[Expr, _LoopBody]:
-    """Compile a loop body with the variable `name`. `CURRENT` makes each element the document.
-
-    The returned `Expr` records the body's dependencies, excluding the loop variable.
-    """
-    if name == "CURRENT":
-        body = compile_expression(spec, ctx.rebinding_current())
-        current = body.evaluate
-
-        def each_current(doc: Any, scope: Env, element: Any) -> Any:
-            scope.setdefault("ROOT", doc)
-            return current(element, scope)
-
-        return body, each_current
-    body = compile_expression(spec, ctx.binding(name))
-    result = body.evaluate
-
-    def each(doc: Any, scope: Env, element: Any) -> Any:
-        scope[name] = element
-        return result(doc, scope)
-
-    return _without_variables(body, name), each
-
-
-def _without_variables(body: Expr, *names: str) -> Expr:
-    """Return the expression with the loop's own variables removed from its dependencies."""
-    return Expr(
-        body.evaluate,
-        is_constant=body.is_constant,
-        paths=body.paths,
-        variables=body.variables.difference(names),
-    )
-
-
-def _loop_name(operands: dict[str, Any]) -> str:
-    name = operands.get("as", "this")
+def _variable_name(operands: dict[str, Any], option: str) -> str:
+    if option not in operands:
+        return _DEFAULT_NAMES[option]
+    name = operands[option]
     if type(name) is not str:
         raise MongoError(9, "empty variable names are not allowed")
     check_user_variable(name)
     return name
+
+
+def _compile_loop_body(spec: Any, ctx: CompileContext, *names: str) -> Expr:
+    """Compile the body of a loop that stores the variables `names` in its copy of the environment.
+
+    A variable named `CURRENT` becomes the document of the body.
+    """
+    if "CURRENT" not in names:
+        return compile_expression(spec, ctx.binding(*names))
+    body = compile_expression(spec, ctx.rebinding_current(*names))
+    inner = body.evaluate
+
+    def evaluate(doc: Any, scope: Env) -> Any:
+        scope.setdefault("ROOT", doc)
+        return inner(scope["CURRENT"], scope)
+
+    return replace(body, evaluate=evaluate)
+
+
+def _without_variables(body: Expr, *names: str) -> Expr:
+    """Return the expression with the loop's own variables removed from its dependencies."""
+    return replace(body, variables=body.variables.difference(names))
+
+
+def _element_and_index(operands: dict[str, Any], conflict_code: int) -> tuple[str, str]:
+    """Return the variable names of `$map` or `$filter`."""
+    element, index = _variable_name(operands, "as"), _variable_name(operands, "arrayIndexAs")
+    if element == index:
+        raise MongoError(conflict_code, "'as' and 'arrayIndexAs' cannot have the same name")
+    return element, index
 
 
 _VARIABLE_SIZE_TYPES: Final = frozenset((bytes, dict, list, str))
@@ -79,7 +78,7 @@ _VARIABLE_SIZE_TYPES: Final = frozenset((bytes, dict, list, str))
 _MAP: Final = NamedOperands(
     "$map",
     ("input", "in"),
-    ("as",),
+    ("arrayIndexAs", "as"),
     not_object=(16878, "{name} only supports an object as its argument"),
     unknown=(16879, "Unrecognized parameter to {name}: {field}"),
     missing={
@@ -92,8 +91,9 @@ _MAP: Final = NamedOperands(
 def _compile_map(spec: Any, ctx: CompileContext) -> Expr:
     operands = _MAP.check(spec)
     source = compile_expression(operands["input"], ctx)
-    body, each = _compile_loop_body(operands["in"], ctx, _loop_name(operands))
-    read = source.evaluate
+    element, index = _element_and_index(operands, 9375801)
+    body = _compile_loop_body(operands["in"], ctx, element, index)
+    read, each = source.evaluate, body.evaluate
 
     def evaluate(doc: Any, env: Env) -> Any:
         array = read(doc, env)
@@ -104,15 +104,15 @@ def _compile_map(spec: Any, ctx: CompileContext) -> Expr:
         scope = dict(env)
         values: list[Any] = []
         size = len(array)
-        for element in counted(array):
-            value = each(doc, scope, element)
+        for scope[index], scope[element] in enumerate(counted(array)):
+            value = each(doc, scope)
             values.append(None if value is MISSING else value)
             if value.__class__ in _VARIABLE_SIZE_TYPES:
                 size += weight(value)
                 check_weight(size, "$map")
         return values
 
-    return mark_slow(derive(evaluate, (source, body)), ctx)
+    return mark_slow(derive(evaluate, (source, _without_variables(body, element, index))), ctx)
 
 
 # $filter
@@ -120,7 +120,7 @@ def _compile_map(spec: Any, ctx: CompileContext) -> Expr:
 _FILTER: Final = NamedOperands(
     "$filter",
     ("input", "cond"),
-    ("as", "limit"),
+    ("arrayIndexAs", "as", "limit"),
     not_object=(28646, "{name} only supports an object as its argument"),
     unknown=(28647, "Unrecognized parameter to {name}: {field}"),
     missing={
@@ -133,9 +133,10 @@ _FILTER: Final = NamedOperands(
 def _compile_filter(spec: Any, ctx: CompileContext) -> Expr:
     operands = _FILTER.check(spec)
     source = compile_expression(operands["input"], ctx)
-    body, each = _compile_loop_body(operands["cond"], ctx, _loop_name(operands))
+    element, index = _element_and_index(operands, 9375802)
+    body = _compile_loop_body(operands["cond"], ctx, element, index)
     limit = compile_expression(operands.get("limit"), ctx)
-    read, read_limit = source.evaluate, limit.evaluate
+    read, read_limit, keeps = source.evaluate, limit.evaluate, body.evaluate
 
     def evaluate(doc: Any, env: Env) -> Any:
         array = read(doc, env)
@@ -145,17 +146,17 @@ def _compile_filter(spec: Any, ctx: CompileContext) -> Expr:
             raise MongoError(28651, f"input to $filter must be an array not {type_name(array)}")
         max_count = _filter_limit(read_limit(doc, env))
         scope = dict(env)
-        if max_count is None:
-            return [element for element in counted(array) if truthy(each(doc, scope, element))]
         kept: list[Any] = []
-        for element in counted(array):
-            if truthy(each(doc, scope, element)):
-                kept.append(element)
+        for scope[index], scope[element] in enumerate(counted(array)):
+            if truthy(keeps(doc, scope)):
+                kept.append(scope[element])
                 if len(kept) == max_count:
                     break
         return kept
 
-    return mark_slow(derive(evaluate, (source, limit, body)), ctx)
+    return mark_slow(
+        derive(evaluate, (source, limit, _without_variables(body, element, index))), ctx
+    )
 
 
 def _filter_limit(value: Any) -> int | None:
@@ -177,6 +178,7 @@ def _filter_limit(value: Any) -> int | None:
 _REDUCE: Final = NamedOperands(
     "$reduce",
     ("input", "initialValue", "in"),
+    ("arrayIndexAs", "as", "valueAs"),
     not_object=(40075, "{name} requires an object as an argument, found: {type}"),
     unknown=(40076, "{name} found an unknown argument: {field}"),
     missing={
@@ -191,12 +193,23 @@ _SIZE_CHECK_MIN_STEPS: Final = 16
 """Fewer iterations cannot double a small value beyond the size limit."""
 
 
+def _reduce_names(operands: dict[str, Any]) -> list[str]:
+    """Return the names of the element, the accumulated value and the index."""
+    options = ("as", "valueAs", "arrayIndexAs")
+    names = [_variable_name(operands, option) for option in options]
+    given = [operands[option] for option in options if option in operands]
+    for name in given:
+        if given.count(name) > 1:
+            raise MongoError(9298401, f"Cannot define variables with the same name {name}")
+    return names
+
+
 def _compile_reduce(spec: Any, ctx: CompileContext) -> Expr:
-    inner = ctx.binding("this", "value")
-    operands = {}
-    for name, operand in _REDUCE.read(spec):
-        operands[name] = compile_expression(operand, inner if name == "in" else ctx)
-    source, initial, body = operands["input"], operands["initialValue"], operands["in"]
+    operands = _REDUCE.check(spec)
+    element, accumulated, index = names = _reduce_names(operands)
+    source = compile_expression(operands["input"], ctx)
+    initial = compile_expression(operands["initialValue"], ctx)
+    body = _compile_loop_body(operands["in"], ctx, *names)
     read, start, step = source.evaluate, initial.evaluate, body.evaluate
 
     def evaluate(doc: Any, env: Env) -> Any:
@@ -209,17 +222,16 @@ def _compile_reduce(spec: Any, ctx: CompileContext) -> Expr:
             )
         scope = dict(env)
         value = start(doc, env)
-        for element in counted(array):
-            scope["this"] = element
-            scope["value"] = value
+        for position, item in enumerate(counted(array)):
+            scope[element] = item
+            scope[accumulated] = value
+            scope[index] = position
             value = step(doc, scope)
         if len(array) > _SIZE_CHECK_MIN_STEPS and type(value) in (dict, list):
             check_expanded(value, "$reduce")
         return value
 
-    return mark_slow(
-        derive(evaluate, (source, initial, _without_variables(body, "this", "value"))), ctx
-    )
+    return mark_slow(derive(evaluate, (source, initial, _without_variables(body, *names))), ctx)
 
 
 # $zip

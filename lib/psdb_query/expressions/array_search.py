@@ -1,8 +1,8 @@
-"""Operators that search, sort or select from arrays: `$in`, `$sortArray`, `$maxN` and others."""
+"""Operators that search, sort or select from arrays: `$in`, `$sortArray`, `$topN` and others."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -23,7 +23,7 @@ from psdb_query.expressions.core import (
     derive,
     is_nullish,
 )
-from psdb_query.numeric import as_int32, is_number
+from psdb_query.numeric import as_int32, as_integer, fits_long, is_number
 from psdb_query.steps import counted_if_long, sorted_counted
 
 # $in
@@ -129,37 +129,32 @@ _SORT: Final = NamedOperands(
     },
 )
 
-_Sort = Callable[[list[Any]], list[Any]]
+_SortKey = Callable[[Any], bytes]
 
 
 def _compile_sort_array(spec: Any, ctx: CompileContext) -> Expr:
     source = constant(None)
-    sort: _Sort = list
+    key: _SortKey = order.key
     for name, value in _SORT.read(spec):
         if name == "input":
             source = compile_expression(value, ctx)
         else:
-            sort = _sort_function(value, ctx)
+            key = _sort_key(value, ctx)
     read = source.evaluate
 
     def evaluate(doc: Any, env: Env) -> Any:
         array = read(doc, env)
         if is_nullish(array):
             return None
-        if type(array) is not list:
-            raise MongoError(
-                2942504,
-                "The input argument to $sortArray must be an array, "
-                f"but was of type: {type_name(array)}",
-            )
-        return sort(array)
+        _check_array("$sortArray", 2942504, array)
+        return sorted_counted(array, key)
 
     return derive(evaluate, (source,))
 
 
-def _sort_function(sort_by: Any, ctx: CompileContext) -> _Sort:
+def _sort_key(sort_by: Any, ctx: CompileContext) -> _SortKey:
     if type(sort_by) is dict:
-        return _sort_by_fields(sort_by, ctx)
+        return _key_of_fields(sort_by, ctx)
     if not is_number(sort_by):
         raise MongoError(
             2942507,
@@ -170,7 +165,7 @@ def _sort_function(sort_by: Any, ctx: CompileContext) -> _Sort:
     direction = _direction(sort_by)
     if direction is None:
         raise MongoError(2942506, "The $sort element value must be either 1 or -1")
-    return lambda array: sorted_counted(array, key, descending=direction < 0)
+    return key if direction > 0 else lambda element: order.descending(key(element))
 
 
 _BAD_PATTERN: Final = 2942505
@@ -185,7 +180,7 @@ def _direction(value: Any) -> int | None:
     return direction if direction in (1, -1) else None
 
 
-def _sort_by_fields(pattern: dict[str, Any], ctx: CompileContext) -> _Sort:
+def _key_of_fields(pattern: dict[str, Any], ctx: CompileContext) -> _SortKey:
     if not pattern:
         raise _bad_sort("The sort pattern is empty when it should be a set of fields.")
     parts = []
@@ -208,7 +203,90 @@ def _sort_by_fields(pattern: dict[str, Any], ctx: CompileContext) -> _Sort:
             keys.append(part if direction > 0 else order.descending(part))
         return b"".join(keys)
 
-    return lambda array: sorted_counted(array, key)
+    return key
+
+
+# $top, $topN, $bottom, $bottomN
+
+
+def _ranking_fields(name: str, required: tuple[str, ...], codes: Sequence[int]) -> NamedOperands:
+    not_object, unknown, *missing = codes
+    return NamedOperands(
+        name,
+        required,
+        ("sortBy",),
+        not_object=(not_object, "{name} requires an object as an argument, found: {type}"),
+        unknown=(unknown, "{name} found an unknown argument: {field}"),
+        missing={
+            field: (code, "{name} requires '{field}' to be specified")
+            for field, code in zip(required, missing, strict=True)
+        },
+    )
+
+
+def _check_array(name: str, code: int, array: Any) -> None:
+    if type(array) is not list:
+        raise MongoError(
+            code,
+            f"The input argument to {name} must be an array, but was of type: {type_name(array)}",
+        )
+
+
+def _first_ranked(
+    name: str, choose: Callable[..., Any], parse_codes: Sequence[int], not_array: int
+) -> Operator:
+    """Build `$top` or `$bottom`; `choose` is `min` or `max`."""
+    fields = _ranking_fields(name, ("input",), parse_codes)
+
+    def compile_first(spec: Any, ctx: CompileContext) -> Expr:
+        operands = fields.check(spec)
+        source = compile_expression(operands["input"], ctx)
+        read, key = source.evaluate, _sort_key(operands.get("sortBy", 1), ctx)
+
+        def evaluate(doc: Any, env: Env) -> Any:
+            array = read(doc, env)
+            if is_nullish(array):
+                return None
+            _check_array(name, not_array, array)
+            return choose(counted_if_long(array), key=key, default=None)
+
+        return derive(evaluate, (source,))
+
+    return Operator(compile_first, api_v1=False)
+
+
+def _n_ranked(
+    name: str, parse_codes: Sequence[int], value_codes: Sequence[int], *, last: bool
+) -> Operator:
+    """Build `$topN` or `$bottomN`."""
+    fields = _ranking_fields(name, ("n", "input"), parse_codes)
+    not_integer, not_array, negative = value_codes
+
+    def compile_n(spec: Any, ctx: CompileContext) -> Expr:
+        operands = fields.check(spec)
+        source, count = (compile_expression(operands[field], ctx) for field in ("input", "n"))
+        key = _sort_key(operands.get("sortBy", 1), ctx)
+
+        def evaluate(doc: Any, env: Env) -> Any:
+            value, array = count.evaluate(doc, env), source.evaluate(doc, env)
+            if is_nullish(value) or is_nullish(array):
+                return None
+            n = as_integer(value) if is_number(value) else None
+            if n is None or not fits_long(n):
+                raise MongoError(
+                    not_integer,
+                    f"The 'n' argument to {name} must be an integer, "
+                    f"but was of type: {type_name(value)}",
+                )
+            _check_array(name, not_array, array)
+            if n < 0:
+                raise MongoError(negative, f"{name} requires 'n' to be non-negative")
+            ordered = sorted_counted(array, key)
+            return ordered[max(0, len(ordered) - n) :] if last else ordered[:n]
+
+        return derive(evaluate, (source, count))
+
+    return Operator(compile_n, api_v1=False)
 
 
 # $firstN, $lastN, $maxN, $minN
@@ -256,6 +334,10 @@ def _extremes(array: list[Any], count: int, ctx: CompileContext, *, greatest: bo
 
 
 OPERATORS: Final[dict[str, Operator]] = {
+    "$bottom": _first_ranked("$bottom", max, (7212122, 7212123, 7212124), 721217),
+    "$bottomN": _n_ranked(
+        "$bottomN", (7212117, 7212118, 7212119, 7212120), (721214, 721215, 721216), last=True
+    ),
     "$firstN": _n_operator("$firstN", 5787801, lambda array, count, _ctx: array[:count]),
     "$in": Operator(_compile_in),
     "$indexOfArray": Operator(_compile_index_of),
@@ -263,4 +345,8 @@ OPERATORS: Final[dict[str, Operator]] = {
     "$maxN": _n_operator("$maxN", 5787900, partial(_extremes, greatest=True)),
     "$minN": _n_operator("$minN", 5787900, partial(_extremes, greatest=False)),
     "$sortArray": Operator(_compile_sort_array),
+    "$top": _first_ranked("$top", min, (7212113, 7212114, 7212115), 721213),
+    "$topN": _n_ranked(
+        "$topN", (721218, 721219, 7212110, 7212111), (721210, 721211, 721212), last=False
+    ),
 }

@@ -16,6 +16,7 @@ from psdb_query.expressions.core import (
     derive,
     is_nullish,
     mark_slow,
+    null_or_raise,
     unary,
 )
 from psdb_query.numeric import as_int32, is_number, to_double
@@ -68,14 +69,13 @@ def _compile_concat(spec: Any, ctx: CompileContext) -> Expr:
 
     def evaluate(doc: Any, env: Env) -> Any:
         result: list[Any] = []
-        for read in evaluates:
+        for read in (remaining := iter(evaluates)):
             array = read(doc, env)
             if is_nullish(array):
                 return None
             if type(array) is not list:
-                raise MongoError(
-                    28664, f"$concatArrays only supports arrays, not {type_name(array)}"
-                )
+                message = f"$concatArrays only supports arrays, not {type_name(array)}"
+                return null_or_raise(MongoError(28664, message), remaining, doc, env)
             check_array_length(len(result) + len(array), "$concatArrays")
             result += array
         return result

@@ -1,4 +1,4 @@
-"""Type conversion and inspection: `$convert` and its shorthands, `$type` and `$isNumber`.
+"""Type conversion and inspection: `$convert`, its shorthands, `$type`, `$subtype`, `$isNumber`.
 
 Conversions are looked up by target type and then by source type; any other pair is unsupported. A
 failed conversion raises ConversionFailure (241), the only error that `onError` catches.
@@ -21,6 +21,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.exact_codec import regex_options
 from psdb_base.values import MISSING, raw_bytes
 from psdb_query import numeric
 from psdb_query.context import CompileContext, Env
@@ -36,6 +37,7 @@ from psdb_query.expressions.binary_text import (
     subtype_of,
     write_binary,
 )
+from psdb_query.expressions.binary_vectors import read_vector, write_vector
 from psdb_query.expressions.core import (
     Expr,
     NamedOperands,
@@ -49,7 +51,9 @@ from psdb_query.expressions.core import (
 )
 from psdb_query.expressions.date_strings import iso_text
 from psdb_query.expressions.date_values import date_ms
+from psdb_query.expressions.json_text import read_json, write_json
 from psdb_query.expressions.number_text import (
+    BASES,
     NumberSyntaxError,
     decimal_text,
     double_text,
@@ -85,6 +89,7 @@ TYPE_CODES: Final[dict[int, str]] = {
 }
 """MongoDB's type names by BSON type number."""
 _TYPE_NAMES: Final = frozenset(TYPE_CODES.values())
+_NUMERIC_TYPES: Final = ("decimal", "double", "int", "long")
 _NO_HANDLER: Final = "in $convert with no onError value"
 _OBJECT_ID: Final = re.compile(r"[0-9a-fA-F]")
 _INT_BOUNDS: Final = (INT32_MIN, INT32_MAX)
@@ -102,7 +107,10 @@ class Target(Struct, frozen=True):
     subtype: Any = 0
     form: Any = None
     byte_order: Any = None
+    base: int | None = None
 
+
+_TO_STRING: Final = Target("string", form="auto")
 
 Convert = Callable[[Any, Target], Any]
 
@@ -122,6 +130,11 @@ def convert(value: Any, target: Target) -> Any:
     """
     if target.type == "bool":
         return truthy(value)
+    if target.base is not None:
+        if type(value) is str and target.type in _NUMERIC_TYPES:
+            return _number_in_base(value, target, target.base)
+        if numeric.is_number(value) and target.type == "string":
+            return _text_in_base(value, target.base)
     converter = _CONVERSIONS.get(target.type, {}).get(type_name(value))
     if converter is None:
         raise _failure(
@@ -134,7 +147,7 @@ def convert(value: Any, target: Target) -> Any:
 
 
 def _reject_hexadecimal(text: str) -> None:
-    if text.startswith("0x"):  # with a sign or a capital X, $toDouble accepts it
+    if text.startswith(("0x", "0X")):  # after a sign, the prefix is accepted
         raise _failure(f"Illegal hexadecimal input {_NO_HANDLER}: {text}")
 
 
@@ -144,6 +157,18 @@ def _parsed(text: str, read: Callable[[str], Any]) -> Any:
         return read(text)
     except NumberSyntaxError as error:
         raise _failure(f"Failed to parse number '{text}' {_NO_HANDLER}: {error}") from None
+
+
+def _number_in_base(text: str, target: Target, base: int) -> Any:
+    number = _parsed(text, lambda digits: read_integer(digits, *_LONG_BOUNDS, base))
+    return convert(Int64(number), Target(target.type))
+
+
+def _text_in_base(value: Any, base: int) -> str:
+    number = int(value) if type(value) is Int64 else numeric.as_int32(value)
+    if number is None:
+        raise _failure(f"Base conversion is not supported for non-integers {_NO_HANDLER}: ")
+    return format(number, BASES[base])
 
 
 def _truncated(value: Any, bounds: tuple[int, int]) -> int:
@@ -275,12 +300,37 @@ def _binary_repr(binary: Any) -> str:
     return f'BinData({subtype_of(binary)}, "{raw_bytes(binary).hex().upper()}")'
 
 
+def _container_of_text(value: Any, target: Target) -> Any:
+    parsed = read_json(value)
+    if type_name(parsed) != target.type:
+        raise _failure(f"Input doesn't match expected type '{target.type}'")
+    return parsed
+
+
+def _text_of_container(value: Any, _target: Target) -> str:
+    return write_json(value, lambda scalar: convert(scalar, _TO_STRING))
+
+
+def _text_of_code(value: Any, _target: Target) -> str:
+    return str(value) if value.scope is None else value_text(value)
+
+
+def _text_of_regex(value: Any, _target: Target) -> str:
+    pattern, options = regex_options(value)
+    return f"/{pattern}/{options}"
+
+
 def _identity(value: Any, _target: Target) -> Any:
     return value
 
 
 _CONVERSIONS: Final[dict[str, dict[str, Convert]]] = {
+    "array": {
+        "binData": lambda value, target: read_vector(value, _BYTE_ORDERS[target.byte_order]),
+        "string": _container_of_text,
+    },
     "binData": {
+        "array": lambda value, target: write_vector(value, _BYTE_ORDERS[target.byte_order]),
         "binData": _binary_of_binary,
         "double": _binary_of_number,
         "int": _binary_of_number,
@@ -338,17 +388,28 @@ _CONVERSIONS: Final[dict[str, dict[str, Convert]]] = {
             value, lambda text: Int64(read_integer(text, *_LONG_BOUNDS))
         ),
     },
+    "object": {"string": _container_of_text},
     "objectId": {"objectId": _identity, "string": _object_id_of_text},
     "string": {
+        "array": _text_of_container,
         "binData": _text_of_binary,
         "bool": lambda value, _target: "true" if value else "false",
         "date": lambda value, _target: iso_text(int(value)),
+        "dbPointer": lambda value, _target: f'DBRef("{value.namespace}", {value.id})',
         "decimal": lambda value, _target: decimal_text(value),
         "double": lambda value, _target: double_text(value),
         "int": lambda value, _target: str(value),
+        "javascript": _text_of_code,
+        "javascriptWithScope": _text_of_code,
         "long": lambda value, _target: str(int(value)),
+        "maxKey": lambda _value, _target: "MaxKey",
+        "minKey": lambda _value, _target: "MinKey",
+        "object": _text_of_container,
         "objectId": lambda value, _target: str(value),
+        "regex": _text_of_regex,
         "string": _identity,
+        "symbol": lambda value, _target: value.name,
+        "timestamp": lambda value, _target: f"Timestamp({value.time}, {value.inc})",
     },
 }
 """Converters by target and source type; everything converts to bool."""
@@ -356,13 +417,8 @@ _CONVERSIONS: Final[dict[str, dict[str, Convert]]] = {
 
 # $convert
 
-_CONVERT: Final = NamedOperands(
-    "$convert",
-    ("input", "to"),
-    ("byteOrder", "format", "onError", "onNull"),
-    not_object=(9, "{name} expects an object of named arguments but found: {type}"),
-    unknown=(9, "{name} found an unknown argument: {field}"),
-    missing={"": (9, "Missing '{field}' parameter to {name}")},
+_CONVERT: Final = NamedOperands.standard(
+    "$convert", ("input", "to"), ("base", "byteOrder", "format", "onError", "onNull")
 )
 
 
@@ -372,6 +428,7 @@ def _compile_convert(spec: Any, ctx: CompileContext) -> Expr:
     form = operands.get("format", constant(None))
     read_target = _target_reader(operands["to"], form)
     byte_order = operands.get("byteOrder")
+    base = operands.get("base")
     on_error = operands.get("onError")
     on_null = operands.get("onNull")
 
@@ -382,6 +439,8 @@ def _compile_convert(spec: Any, ctx: CompileContext) -> Expr:
             return None if on_null is None else on_null.evaluate(doc, env)
         if target is None:
             return None
+        if base is not None:
+            target = replace(target, base=_base(base.evaluate(doc, env)))
         if target.form is not None:
             _check_format(target.form)
         if byte_order is not None:
@@ -425,6 +484,17 @@ def _check_format(value: Any) -> None:
         )
     if value not in FORMATS:
         raise MongoError(4341125, f"Invalid 'format' argument for $convert: {value}")
+
+
+def _base(value: Any) -> int | None:
+    if is_nullish(value):
+        return None
+    base = numeric.as_int32(value) if numeric.is_number(value) else None
+    if base is None:
+        raise MongoError(3501300, "In $convert, 'base' argument is not an integer")
+    if base not in BASES:
+        raise MongoError(3501301, "In $convert, 'base' argument is not a valid base")
+    return base
 
 
 def _byte_order(value: Any) -> str | None:
@@ -507,17 +577,31 @@ def _short_form(name: str, target: Target) -> Operator:
     return Operator(compile_short)
 
 
+def _subtype(value: Any) -> int | None:
+    if is_nullish(value):
+        return None
+    if type_name(value) != "binData":
+        raise MongoError(
+            10389300,
+            f"Provided value: {value_text(value)}, does not have a subtype, but $subtype was used.",
+        )
+    return subtype_of(value)
+
+
 OPERATORS: Final[dict[str, Operator]] = {
     "$convert": Operator(_compile_convert),
     "$isNumber": unary("$isNumber", numeric.is_number),
+    "$subtype": replace(unary("$subtype", _subtype), api_v1=False),
+    "$toArray": _short_form("$toArray", Target("array")),
     "$toBool": _short_form("$toBool", Target("bool")),
     "$toDate": _short_form("$toDate", Target("date")),
     "$toDecimal": _short_form("$toDecimal", Target("decimal")),
     "$toDouble": _short_form("$toDouble", Target("double")),
     "$toInt": _short_form("$toInt", Target("int")),
     "$toLong": _short_form("$toLong", Target("long")),
+    "$toObject": _short_form("$toObject", Target("object")),
     "$toObjectId": _short_form("$toObjectId", Target("objectId")),
-    "$toString": _short_form("$toString", Target("string", form="auto")),
+    "$toString": _short_form("$toString", _TO_STRING),
     "$toUUID": _short_form("$toUUID", Target("binData", UUID_SUBTYPE, "uuid")),
     "$type": unary("$type", type_name),
 }

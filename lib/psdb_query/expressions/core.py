@@ -25,7 +25,7 @@ from msgspec.structs import replace
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import MISSING, UNDEFINED
 from psdb_query import steps
-from psdb_query.context import SCRIPT, CompileContext, Env, Evaluate
+from psdb_query.context import SCRIPT, SLOT_BASED, CompileContext, Env, Evaluate
 from psdb_query.describe import text_of, type_name
 from psdb_query.expressions import table
 from psdb_query.sizes import check_expanded, checked_text, repeats
@@ -473,6 +473,17 @@ def unary(name: str, function: Callable[[Any], Any], *, folds: bool = True) -> O
     return Operator(compile_unary, folds)
 
 
+def whole_operand(function: Callable[[Any], Any]) -> Operator:
+    """Build a unary operator that treats an array as its operand, not as a list of operands."""
+
+    def compile_whole(spec: Any, ctx: CompileContext) -> Expr:
+        operand = compile_expression(spec, ctx)
+        inner = operand.evaluate
+        return derive(lambda doc, env: function(inner(doc, env)), (operand,))
+
+    return Operator(compile_whole)
+
+
 def binary(name: str, function: Callable[[Any, Any], Any], *, folds: bool = True) -> Operator:
     """Build a binary operator that evaluates both operands and computes `function(a, b)`."""
 
@@ -532,6 +543,19 @@ class NamedOperands(Struct, frozen=True):
         default_factory=lambda: {"": (9, "{name} requires '{field}' to be specified")}
     )
     order: tuple[str, ...] = ()
+
+    @classmethod
+    def standard(
+        cls, name: str, required: tuple[str, ...], optional: tuple[str, ...] = ()
+    ) -> NamedOperands:
+        """Return a schema with the errors that `$convert` and MongoDB's newer operators share."""
+        return cls(
+            name,
+            required,
+            optional,
+            not_object=(9, "{name} expects an object of named arguments but found: {type}"),
+            missing={"": (9, "Missing '{field}' parameter to {name}")},
+        )
 
     def error(self, template: ErrorTemplate, name: str = "", value: Any = None) -> MongoError:
         """Build an error from a template."""
@@ -623,6 +647,16 @@ def named(
 def is_nullish(value: Any) -> bool:
     """Return whether a value is missing, null or undefined."""
     return value is None or value is MISSING or value is UNDEFINED
+
+
+def null_or_raise(error: MongoError, remaining: Iterable[Evaluate], doc: Any, env: Env) -> Any:
+    """Raise the error for an operand of the wrong type, unless a later operand overrides it.
+
+    The slot-based engine returns null if any operand is nullish, whatever the others are.
+    """
+    if SLOT_BASED in env and any(is_nullish(evaluate(doc, env)) for evaluate in remaining):
+        return None
+    raise error
 
 
 def truthy(value: Any) -> bool:

@@ -181,15 +181,9 @@ def _evaluate_add(
 
 
 def checked_add(ms: int, unit: str, amount: int, zone: Zone) -> int:
-    """Add to a date as `$dateAdd` does. Raises MongoError if the amount or result overflows.
-
-    A date before 1970 with a fractional second loses one second, because MongoDB's arithmetic
-    subtracts its milliseconds twice.
-    """
+    """Add to a date as `$dateAdd` does. Raises MongoError if the amount or result overflows."""
     _check_amount(amount, unit)
     result = add(ms, unit, amount, zone)
-    if ms < 0 and ms % MS_SECOND and unit != "millisecond":
-        result -= MS_SECOND
     if not within_range(result):
         if unit == "millisecond":
             raise MongoError(Code.DURATION_OVERFLOW, f"Overflow while adding {amount}ms to {ms}ms")

@@ -1,4 +1,4 @@
-"""Miscellaneous operators: sizes, `$toHashedIndexKey`, `$rand`, `$meta` and `$function`."""
+"""Miscellaneous operators: sizes, `$meta` and `$function`."""
 
 from __future__ import annotations
 
@@ -6,12 +6,10 @@ from typing import Any, Final
 
 from bson.binary import Binary
 from bson.code import Code as JavaScript
-from bson.int64 import Int64
 from msgspec.structs import replace
 
 from psdb_base.bson_codec import encode
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_hash import hash64
 from psdb_base.values import MISSING, raw_bytes
 from psdb_query.context import SCRIPT, CompileContext, Env
 from psdb_query.describe import type_name
@@ -43,27 +41,6 @@ def _bson_size(value: Any) -> int | None:
     if type(value) is not dict:
         raise MongoError(31393, f"$bsonSize requires a document input, found: {type_name(value)}")
     return len(encode(value))
-
-
-def _compile_hashed_key(spec: Any, ctx: CompileContext) -> Expr:
-    """Compile `$toHashedIndexKey`, which treats an array as a value, not as an operand list."""
-    operand = compile_expression(spec, ctx)
-    read = operand.evaluate
-    return derive(lambda doc, env: Int64(hash64(read(doc, env))), (operand,))
-
-
-# $rand
-
-
-def _compile_rand(spec: Any, ctx: CompileContext) -> Expr:
-    if type(spec) not in (dict, list):
-        raise MongoError(10065, "invalid parameter: expected an object ($rand)")
-    if spec:
-        raise MongoError(3040501, "$rand does not currently accept arguments")
-    random = ctx.random
-    if random is None:
-        raise MongoError(Code.BAD_VALUE, "$rand is not allowed in this context")
-    return Expr(lambda _doc, _env: random())
 
 
 def _reject_sample_rate(_spec: Any, _ctx: CompileContext) -> Expr:
@@ -160,7 +137,5 @@ OPERATORS: Final[dict[str, Operator]] = {
     "$bsonSize": unary("$bsonSize", _bson_size),
     "$function": Operator(_compile_function, folds=False, api_v1=False),
     "$meta": Operator(_compile_meta, folds=False),
-    "$rand": Operator(_compile_rand, folds=False),
     "$sampleRate": Operator(_reject_sample_rate, folds=False),
-    "$toHashedIndexKey": Operator(_compile_hashed_key),
 }

@@ -16,7 +16,14 @@ from bson.decimal128 import Decimal128
 
 from psdb_query import numeric
 
-_INTEGER: Final = re.compile(r"[+-]?[0-9]+", re.ASCII)
+BASES: Final = {2: "b", 8: "o", 10: "d", 16: "X"}
+"""The supported bases of integers, with their format codes."""
+_INTEGERS: Final = {
+    2: re.compile(r"[+-]?[01]+"),
+    8: re.compile(r"[+-]?[0-7]+"),
+    10: re.compile(r"[+-]?[0-9]+"),
+    16: re.compile(r"[+-]?(?:0[xX])?[0-9a-fA-F]+"),
+}
 _REAL: Final = re.compile(
     r"[+-]?(?:(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:e[+-]?[0-9]+)?|inf(?:inity)?|nan)",
     re.ASCII | re.IGNORECASE,
@@ -25,8 +32,8 @@ _HEXADECIMAL: Final = re.compile(
     r"[+-]?0x(?:[0-9a-f]+\.?[0-9a-f]*|\.[0-9a-f]+)(?:p[+-]?[0-9]+)?", re.ASCII | re.IGNORECASE
 )
 _SPACES: Final = " \t\n\r\v\f"
-_LONG_DIGITS_MAX: Final = 19
-"""The maximum number of digits in a 64-bit integer."""
+_LONG_DIGITS_MAX: Final = 64
+"""The maximum number of digits in a 64-bit integer, in any base."""
 
 
 _TRUNCATING_CONTEXT: Final = decimal.Context(
@@ -38,24 +45,24 @@ class NumberSyntaxError(ValueError):
     """A failure to parse a number, with MongoDB's message."""
 
 
-def read_integer(text: str, minimum: int, maximum: int) -> int:
-    """Parse an integer within inclusive bounds."""
-    match = _INTEGER.match(text)
+def read_integer(text: str, minimum: int, maximum: int, base: int = 10) -> int:
+    """Parse an integer within inclusive bounds, in one of the `BASES`."""
+    match = _INTEGERS[base].match(text)
     if match is None and text.strip("+-") == "":
         raise NumberSyntaxError("No digits")
     if match is None or match.end() < len(text):
         raise NumberSyntaxError("Did not consume whole string.")
-    digits = text.lstrip("+-0") or "0"
+    digits = text.lower().lstrip("+-0x") or "0"
     if len(digits) > _LONG_DIGITS_MAX:
         raise NumberSyntaxError("Overflow")
-    number = -int(digits) if text[0] == "-" else int(digits)
+    number = -int(digits, base) if text[0] == "-" else int(digits, base)
     if not minimum <= number <= maximum:
         raise NumberSyntaxError("Overflow")
     return number
 
 
-def read_double(text: str) -> float:
-    """Parse a double. Values that overflow or are subnormal are out of range."""
+def read_double(text: str, least: float = sys.float_info.min) -> float:
+    """Parse a double. Values that overflow or underflow below `least` are out of range."""
     _reject_blank(text)
     if _REAL.fullmatch(text) is None:
         if _HEXADECIMAL.fullmatch(text) is None:
@@ -65,7 +72,7 @@ def read_double(text: str) -> float:
             )
         return _read_hexadecimal(text)
     value = float(text)
-    tiny = abs(value) < sys.float_info.min and _has_nonzero_digit(text)
+    tiny = abs(value) < least and _has_nonzero_digit(text)
     if tiny or (math.isinf(value) and not _is_non_finite(text)):
         raise NumberSyntaxError("Out of range")
     return value

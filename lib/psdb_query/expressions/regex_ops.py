@@ -7,13 +7,13 @@ then the input.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 from typing import Any, Final
 
 from bson.regex import Regex
 
 from psdb_base.errors import MongoError
+from psdb_base.exact_codec import regex_options
 from psdb_base.values import RawRegex
 from psdb_query.context import CompileContext, Env
 from psdb_query.expressions.core import (
@@ -31,38 +31,18 @@ from psdb_query.regex.engine import CompiledRegex, Match, compile_regex
 _RESULT_BYTES_MAX: Final = 64 * 1024 * 1024
 _MATCH_BYTES: Final = 100
 """The size charged for each match in addition to its text."""
-_LETTERS: Final = (
-    ("i", re.IGNORECASE),
-    ("l", re.LOCALE),
-    ("m", re.MULTILINE),
-    ("s", re.DOTALL),
-    ("u", re.UNICODE),
-    ("x", re.VERBOSE),
-)
-"""Option letters and the corresponding flags of PyMongo's `Regex`."""
 
 _Find = Callable[[CompiledRegex | None, str | None], Any]
 
 
-def _text_and_letters(pattern: Any) -> tuple[str, str]:
-    """Return pattern and options of a regex value."""
-    if type(pattern) is RawRegex:
-        return pattern.pattern, pattern.options
-    text = pattern.pattern
-    if isinstance(text, bytes):
-        text = text.decode("utf-8", "surrogateescape")
-    letters = "".join(letter for letter, flag in _LETTERS if pattern.flags & flag)
-    return text, letters
-
-
-def _compile_pattern(name: str, pattern: Any, options: Any) -> CompiledRegex | None:
+def compile_pattern(name: str, pattern: Any, options: Any) -> CompiledRegex | None:
     """Validate and compile a pattern. Return None if it is nullish."""
     is_regex = type(pattern) is Regex or type(pattern) is RawRegex
     if not (is_regex or type(pattern) is str or is_nullish(pattern)):
         raise MongoError(51105, f"{name} needs 'regex' to be of type string or regex")
     if type(options) is not str and not is_nullish(options):
         raise MongoError(51106, f"{name} needs 'options' to be of type string")
-    text, letters = _text_and_letters(pattern) if is_regex else (pattern, "")
+    text, letters = regex_options(pattern) if is_regex else (pattern, "")
     if letters and not is_nullish(options):
         raise MongoError(
             51107, f"{name}: found regex option(s) specified in both 'regex' and 'option' fields"
@@ -103,7 +83,7 @@ def _regex_operator(name: str, find: _Find) -> Operator:
         read_input, pattern = operands["input"].evaluate, operands["regex"]
         options = operands.get("options", constant(None))
         is_constant = pattern.is_constant and options.is_constant and ctx.fold
-        precompiled = _compile_pattern(name, pattern.value, options.value) if is_constant else None
+        precompiled = compile_pattern(name, pattern.value, options.value) if is_constant else None
 
         def evaluate(doc: Any, env: Env) -> Any:
             text = read_input(doc, env)
@@ -113,7 +93,7 @@ def _regex_operator(name: str, find: _Find) -> Operator:
                 text = None
             compiled = precompiled
             if not is_constant:
-                compiled = _compile_pattern(
+                compiled = compile_pattern(
                     name, pattern.evaluate(doc, env), options.evaluate(doc, env)
                 )
             return find(compiled, text)

@@ -18,6 +18,7 @@ from psdb_query.expressions.core import (
     compile_args,
     derive,
     is_nullish,
+    null_or_raise,
     truthy,
     unary,
 )
@@ -50,12 +51,12 @@ def _union(operands: list[Expr], ctx: CompileContext) -> Expr:
 
     def evaluate(doc: Any, env: Env) -> Any:
         union: _Keyed = {}
-        for read in evaluates:
+        for read in (remaining := iter(evaluates)):
             array = read(doc, env)
             if is_nullish(array):
                 return None
             if type(array) is not list:
-                raise _not_array(17043, "$setUnion", array)
+                return null_or_raise(_not_array(17043, "$setUnion", array), remaining, doc, env)
             for element in counted_if_long(array):
                 union.setdefault(order.key(element, collation), element)
         return _sorted_values(union)
@@ -69,12 +70,13 @@ def _intersection(operands: list[Expr], ctx: CompileContext) -> Expr:
 
     def evaluate(doc: Any, env: Env) -> Any:
         common: _Keyed | None = None
-        for read in evaluates:
+        for read in (remaining := iter(evaluates)):
             array = read(doc, env)
             if is_nullish(array):
                 return None
             if type(array) is not list:
-                raise _not_array(17047, "$setIntersection", array)
+                error = _not_array(17047, "$setIntersection", array)
+                return null_or_raise(error, remaining, doc, env)
             elements = _keyed(array, collation)
             common = elements if common is None else _common(common, elements)
         return _sorted_values(common or {})

@@ -17,7 +17,7 @@ from bson.int64 import Int64
 from bson.timestamp import Timestamp
 
 from psdb_base.errors import MongoError
-from psdb_base.values import MISSING, Symbol
+from psdb_base.values import Symbol
 from psdb_query import numeric
 from psdb_query.context import CompileContext, Env
 from psdb_query.describe import type_name, value_text
@@ -30,8 +30,8 @@ from psdb_query.expressions.core import (
     compile_named,
     derive,
     is_nullish,
-    named,
     nary,
+    null_or_raise,
     unary,
 )
 from psdb_query.sizes import check_text_length, checked_text
@@ -109,12 +109,13 @@ def _compile_concat(spec: Any, ctx: CompileContext) -> Expr:
 
     def evaluate(doc: Any, env: Env) -> Any:
         pieces = []
-        for operand in evaluates:
+        for operand in (remaining := iter(evaluates)):
             value = operand(doc, env)
             if type(value) is not str:
                 if is_nullish(value):
                     return None
-                raise MongoError(16702, f"$concat only supports strings, not {type_name(value)}")
+                error = MongoError(16702, f"$concat only supports strings, not {type_name(value)}")
+                return null_or_raise(error, remaining, doc, env)
             pieces.append(value)
         check_text_length(sum(map(len, pieces)))
         return checked_text("".join(pieces))
@@ -332,63 +333,12 @@ def _not_string(name: str, description: str, value: Any, code: int) -> MongoErro
 # $split, $replaceOne and $replaceAll.
 
 
-def _split(text: Any, separator: Any) -> Any:
-    if is_nullish(text) or is_nullish(separator):
-        return None
-    for which, value, code in (("first", text, 40085), ("second", separator, 40086)):
-        if type(value) is not str:
-            raise MongoError(
-                code,
-                f"$split requires an expression that evaluates to a string as a {which} "
-                f"argument, found: {type_name(value)}",
-            )
-    if not separator:
-        raise MongoError(40087, "$split requires a non-empty separator")
-    return text.split(separator)
-
-
-def _replace_operator(name: str, count: int) -> Operator:
-    """Build an operator that replaces `count` occurrences, or all of them if `count` is -1."""
-    fields = NamedOperands(
-        name,
-        required=("input", "find", "replacement"),
-        not_object=(51751, "{name} requires an object as an argument, found: {type}"),
-        unknown=(51750, "{name} found an unknown argument: {field}"),
-        missing={
-            "find": (51748, "{name} requires 'find' to be specified"),
-            "input": (51749, "{name} requires 'input' to be specified"),
-            "replacement": (51747, "{name} requires 'replacement' to be specified"),
-        },
-    )
-
-    def replace(text: Any, find: Any, replacement: Any) -> Any:
-        for field, value, code in (
-            ("input", text, 51746),
-            ("find", find, 51745),
-            ("replacement", replacement, 51744),
-        ):
-            if type(value) is not str and not is_nullish(value):
-                raise MongoError(
-                    code, f"{name} requires that '{field}' be a string, found: {value_text(value)}"
-                )
-        if is_nullish(text) or is_nullish(find) or is_nullish(replacement):
-            return None
-        occurrences = 1 if count == 1 else text.count(find)
-        check_text_length(len(text) + occurrences * (len(replacement) - len(find)))
-        return checked_text(text.replace(find, replacement, count))
-
-    return named(fields, replace, absent=MISSING)
-
-
 OPERATORS: Final[dict[str, Operator]] = {
     "$concat": Operator(_compile_concat),
     "$indexOfBytes": _index_of("$indexOfBytes", (40091, 40092), _index_in_bytes),
     "$indexOfCP": _index_of("$indexOfCP", (40093, 40094), _index_in_code_points),
     "$ltrim": _trim_operator("$ltrim", left=True, right=False),
-    "$replaceAll": _replace_operator("$replaceAll", -1),
-    "$replaceOne": _replace_operator("$replaceOne", 1),
     "$rtrim": _trim_operator("$rtrim", left=False, right=True),
-    "$split": binary("$split", _split),
     "$strLenBytes": _length("$strLenBytes", 34473, bytes_length),
     "$strLenCP": _length("$strLenCP", 34471, len),
     "$strcasecmp": binary("$strcasecmp", _strcasecmp),

@@ -14,7 +14,14 @@ from psdb_query import decimal_quad, numeric
 from psdb_query.context import CompileContext, Env
 from psdb_query.describe import format_double, type_name
 from psdb_query.expressions.arithmetic import numeric_unary
-from psdb_query.expressions.core import Expr, Operator, compile_args, derive, is_nullish
+from psdb_query.expressions.core import (
+    Expr,
+    Operator,
+    compile_args,
+    derive,
+    is_nullish,
+    null_or_raise,
+)
 
 _PI_OVER_180: Final = decimal.Decimal("0.01745329251994329576923690768488613")
 _180_OVER_PI: Final = decimal.Decimal("57.29577951308232087679815481410517")
@@ -79,11 +86,13 @@ def _compile_atan2(spec: Any, ctx: CompileContext) -> Expr:
         y = first(doc, env)
         if is_nullish(y):
             return None
-        _require_number(y, 51044)
+        if type(y) not in numeric.RANKS:
+            return null_or_raise(_not_numeric(y, 51044), (second,), doc, env)
         x = second(doc, env)
         if is_nullish(x):
             return None
-        _require_number(x, 51045)
+        if type(x) not in numeric.RANKS:
+            raise _not_numeric(x, 51045)
         if type(y) is Decimal128 or type(x) is Decimal128:
             return _decimal("atan2", numeric.to_decimal(y), numeric.to_decimal(x))
         return math.atan2(y, x)
@@ -91,9 +100,8 @@ def _compile_atan2(spec: Any, ctx: CompileContext) -> Expr:
     return derive(evaluate, operands)
 
 
-def _require_number(value: Any, code: int) -> None:
-    if type(value) not in numeric.RANKS:
-        raise MongoError(code, f"$atan2 only supports numeric types, not {type_name(value)}")
+def _not_numeric(value: Any, code: int) -> MongoError:
+    return MongoError(code, f"$atan2 only supports numeric types, not {type_name(value)}")
 
 
 OPERATORS: Final[dict[str, Operator]] = {

@@ -1,4 +1,4 @@
-"""`$let`, `$literal` and `$const`, and the `let` option of commands."""
+"""`$let`, `$literal`, `$const` and `$expr`, and the `let` option of commands."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from psdb_query.expressions.core import (
 )
 from psdb_query.expressions.table import SYSTEM_VARIABLES
 
-_SYSTEM_NAMES: Final = frozenset((*SYSTEM_VARIABLES, "IS_MR", "JS_SCOPE"))
+_SYSTEM_NAMES: Final = frozenset((*SYSTEM_VARIABLES, "IDX", "IS_MR", "JS_SCOPE"))
 _LET: Final = NamedOperands(
     "$let",
     required=("vars", "in"),
@@ -47,6 +47,8 @@ def _compile_let(spec: Any, ctx: CompileContext) -> Expr:
     rebinds = "CURRENT" in bound
     inner = ctx.rebinding_current(*names) if rebinds else ctx.binding(*names)
     body = compile_expression(operands["in"], inner)
+    # An unused variable is not evaluated, so it cannot fail.
+    bound = {name: v for name, v in bound.items() if name == "CURRENT" or name in body.variables}
     if rebinds:
         evaluate = _with_current(bound, body)
     else:
@@ -124,6 +126,7 @@ def compile_literal(spec: Any, _ctx: CompileContext) -> Expr:
 
 OPERATORS: Final[dict[str, Operator]] = {
     "$const": Operator(compile_literal),
+    "$expr": Operator(compile_expression),
     "$let": Operator(_compile_let),
     "$literal": Operator(compile_literal),
 }

@@ -2,7 +2,8 @@ r"""Translation of PCRE syntax for Python's regex engines, and static analysis o
 
 MongoDB compiles patterns as UTF-8 without Unicode properties: `\d`, `\w`, `\s`, `\b` and the POSIX
 classes match only ASCII (unless the pattern begins with `(*UCP)`), while case folding follows
-Unicode. The engines differ in constructs such as `\z`, `\h`, `\Q...\E` and `(?<name>...)`.
+Unicode. Case folding applies only to literal characters and ranges, never to those named sets or to
+`\p{...}`. The engines differ in constructs such as `\z`, `\h`, `\Q...\E` and `(?<name>...)`.
 `translate` rewrites those and leaves the rest unchanged.
 """
 
@@ -79,7 +80,7 @@ _ASSERTIONS: Final[dict[str, str]] = {
 """Replacements for escapes that are valid only outside character classes."""
 
 _CONTROL: Final[dict[str, str]] = {"a": "\x07", "e": "\x1b", "f": "\x0c"}
-_PASS_THROUGH: Final = frozenset("AGKXnrtpPgk")
+_PASS_THROUGH: Final = frozenset("AGKXnrtgk")
 r"""Escapes outside classes that mean the same in `regex` and PCRE (`\k` is rewritten first)."""
 
 _UNICODE_PASS_THROUGH: Final = frozenset("BDSWbdsw")
@@ -89,6 +90,9 @@ _OCTAL: Final = re.compile(r"\{([0-7]{1,11})\}")
 _REFERENCE: Final = re.compile(r"\{(\w+)\}|<(\w+)>|'(\w+)'")
 _QUOTED_GROUP: Final = re.compile(r"\(\?'(\w+)'")
 _POSIX: Final = re.compile(r"\[:(\^?)([a-z]+):\]")
+_RANGE_HYPHEN: Final = re.compile(r"-[^\]]")
+_PROPERTY: Final = re.compile(r"\{[^}]*\}|.?", re.DOTALL)
+_FLAGS: Final = re.compile(r"\(\?([a-zA-Z]*)(?:-([a-zA-Z]*))?([:)])")
 
 
 def _invalid_pattern(reason: str) -> MongoError:
@@ -126,13 +130,18 @@ _GROUPED: Final = re.compile(r"\\.|\[\^?\]?(?:\\.|[^\]\\])*\]|[()|]", re.DOTALL)
 class _Translator:
     """A single-pass translator from PCRE to the syntax of `regex`."""
 
-    def __init__(self, pattern: str, *, verbose: bool) -> None:
+    def __init__(self, pattern: str, *, verbose: bool, caseless: bool) -> None:
         self.text = pattern
         self.offset = 0
         self.out: list[str] = []
         self.verbose = verbose
         self.unicode = False
         self.depth = 0
+        # Whether matching ignores case, for the pattern and for each open group.
+        self.caseless = [caseless]
+        # The named sets of the current character class that must be exempt from case folding.
+        self.exact_items: list[str] = []
+        self.class_start = 0
         # The group depth and the output position of each open lookbehind.
         self.lookbehinds: list[tuple[int, int]] = []
 
@@ -160,6 +169,8 @@ class _Translator:
                 if self.lookbehinds and self.lookbehinds[-1][0] == self.depth:
                     _check_lookbehind("".join(self.out[self.lookbehinds.pop()[1] :]))
                 self.depth -= 1
+                if len(self.caseless) > 1:
+                    self.caseless.pop()
             self.offset += 1
             self.out.append(letter)
 
@@ -174,6 +185,7 @@ class _Translator:
             self.depth -= 1
             self.offset = end + 1
             return
+        self.enter_flags()
         quoted = _QUOTED_GROUP.match(self.text, self.offset)
         if quoted:
             self.out.append(f"(?<{quoted[1]}>")
@@ -186,6 +198,26 @@ class _Translator:
             return
         self.out.append("(")
         self.offset += 1
+
+    def enter_flags(self) -> None:
+        """Track the `i` flag: `(?i:` sets it for a new group, and `(?i)` for the enclosing one."""
+        caseless = self.caseless[-1]
+        if flags := _FLAGS.match(self.text, self.offset):
+            caseless = (caseless or "i" in flags[1]) and "i" not in (flags[2] or "")
+            if flags[3] == ")":
+                self.caseless[-1] = caseless
+        self.caseless.append(caseless)
+
+    def exact(self, text: str) -> str:
+        """Exempt part of a pattern from case folding."""
+        return f"(?-i:{text})" if self.caseless[-1] else text
+
+    def property(self, letter: str) -> str:
+        r"""Read the name that follows `\p` or `\P`, and return the whole escape."""
+        name = _PROPERTY.match(self.text, self.offset)
+        assert name is not None
+        self.offset = name.end()
+        return f"\\{letter}{name[0]}"
 
     def literal(self, text: str) -> None:
         for letter in text:
@@ -210,9 +242,12 @@ class _Translator:
         elif self.unicode and letter in _UNICODE_PASS_THROUGH:
             self.out.append("\\" + letter)
         elif letter in _CLASS_ITEMS:
-            self.out.append(f"[{_CLASS_ITEMS[letter]}]")
+            items = f"[{_CLASS_ITEMS[letter]}]"
+            self.out.append(self.exact(items) if letter in "wW" else items)
         elif letter in _ASSERTIONS:
-            self.out.append(_ASSERTIONS[letter])
+            self.out.append(self.exact(_ASSERTIONS[letter]))
+        elif letter in "pP":
+            self.out.append(self.exact(self.property(letter)))
         elif letter == "k":
             self.reference()
         elif letter.isdigit() and letter != "0":
@@ -272,10 +307,10 @@ class _Translator:
     def character_class(self) -> None:
         """Translate a class, expanding escapes and escaping the set operators of `regex`."""
         self.offset += 1
-        self.out.append("[")
-        if self.text.startswith("^", self.offset):
-            self.out.append("^")
-            self.offset += 1
+        negated = self.text.startswith("^", self.offset)
+        self.offset += negated
+        start = self.class_start = len(self.out)
+        self.exact_items = []
         if self.text.startswith("]", self.offset):
             self.out.append("\\]")
             self.offset += 1
@@ -285,9 +320,18 @@ class _Translator:
                 raise _invalid_pattern("missing terminating ] for character class")
             self.offset += 1
             if letter == "]":
-                self.out.append("]")
-                return
+                break
             self.class_item(letter)
+        items, exact_items = "".join(self.out[start:]), "".join(self.exact_items)
+        self.out[start:] = [_class_text(items, exact_items, negated=negated)]
+
+    def named_set(self, items: str) -> None:
+        """Add a set that case folding would change to the current character class."""
+        # Next to a range's hyphen, which PCRE rejects, the set is expanded in place as always, so
+        # that the same patterns are valid with and without the `i` flag.
+        follows_hyphen = self.out[-1:] == ["-"] and len(self.out) > self.class_start + 1
+        in_range = follows_hyphen or _RANGE_HYPHEN.match(self.text, self.offset)
+        (self.exact_items if self.caseless[-1] and not in_range else self.out).append(items)
 
     def class_item(self, letter: str) -> None:
         if letter == "\\":
@@ -301,14 +345,15 @@ class _Translator:
             if posix[2] not in items:
                 raise _invalid_pattern("unknown POSIX class name")
             self.offset = posix.end()
-            self.out.append(items[posix[2]])
+            ignores_case = self.caseless[-1] and posix[2] in ("lower", "upper")
+            self.named_set(items["alpha" if ignores_case else posix[2]])
         elif letter == "-" and self.text[self.offset : self.offset + 1] not in ("-", ""):
             self.out.append("-")
         else:
             self.literal_in_class(letter)
 
     def literal_in_class(self, letter: str) -> None:
-        self.out.append("\\" + letter if letter in "-&~|[#" else letter)
+        self.out.append("\\" + letter if letter in "-&~|[#^" else letter)
 
     def class_escape(self) -> None:
         letter = self.text[self.offset : self.offset + 1]
@@ -323,9 +368,13 @@ class _Translator:
             pass
         elif self.unicode and letter in "dDwWsS":
             self.out.append("\\" + letter)
+        elif letter in "wW":
+            self.named_set(_CLASS_ITEMS[letter])
         elif letter in _CLASS_ITEMS:
             self.out.append(_CLASS_ITEMS[letter])
-        elif letter in "nrtpP":
+        elif letter in "pP":
+            self.named_set(self.property(letter))
+        elif letter in "nrt":
             self.out.append("\\" + letter)
         elif letter.isdigit():
             self.offset -= 1
@@ -334,9 +383,22 @@ class _Translator:
             self.character(letter)
 
 
+def _class_text(items: str, exact_items: str, *, negated: bool) -> str:
+    """Build a character class from items that may be case-folded and items that must not be."""
+    opening = "[^" if negated else "["
+    if not exact_items:
+        return f"{opening}{items}]"
+    if not items:
+        return f"(?-i:{opening}{exact_items}])"
+    exact = f"(?-i:[{exact_items}])"
+    # The alternatives are disjoint, so repeating the class cannot backtrack exponentially.
+    folded = f"(?!{exact}){opening}{items}]"
+    return f"(?:{folded})" if negated else f"(?:{exact}|{folded})"
+
+
 def translate(pattern: str, options: str) -> str:
     """Translate a PCRE pattern for `regex` (V1). Raises Location51091 if PCRE rejects it."""
-    return _Translator(pattern, verbose="x" in options).run()
+    return _Translator(pattern, verbose="x" in options, caseless="i" in options).run()
 
 
 def expansion(pattern: str) -> int:

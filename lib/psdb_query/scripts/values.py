@@ -24,6 +24,7 @@ from bson.objectid import ObjectId
 from bson.regex import Regex
 from bson.timestamp import Timestamp
 
+from psdb_base.bson_codec import encode
 from psdb_base.errors import Code, MongoError
 from psdb_base.exact_codec import regex_options
 from psdb_base.values import UNDEFINED, DBPointer, Missing, RawRegex, Symbol, Undefined
@@ -104,6 +105,28 @@ def from_script(value: Any) -> Any:
         return {name: from_script(field) for name, field in value.items()}
     if kind is list:
         return [from_script(item) for item in value]
+    return value
+
+
+def function_result(value: Any, arguments: list[Any]) -> Any:
+    """Convert the result of a function call to a BSON value.
+
+    A script turns the integers of arrays into doubles, except in an object argument that it returns
+    unmodified.
+    """
+    result = from_script(value)
+    if type(result) is dict:
+        for argument in arguments:
+            if argument == result and encode(_with_double_elements(argument)) == encode(result):
+                return argument
+    return result
+
+
+def _with_double_elements(value: Any) -> Any:
+    if type(value) is dict:
+        return {name: _with_double_elements(field) for name, field in value.items()}
+    if type(value) is list:
+        return [float(item) if type(item) is int else _with_double_elements(item) for item in value]
     return value
 
 

@@ -49,6 +49,12 @@ class Range(Struct, frozen=True):
         moved = date_arithmetic.add(int(value), self.unit, int(self.step), find_zone("UTC"))
         return numeric.date_plus(moved)
 
+    def widened(self, value: Any) -> Any:
+        """Return a value in the numeric type that adding a step would give it."""
+        if self.unit is not None:
+            return value
+        return numeric.add(value, numeric.subtract(self.step, self.step))
+
 
 class DensifyStage(Stage):
     """Inserts generated documents into sorted input."""
@@ -156,7 +162,7 @@ class _Densifier:
         if self.least is MISSING:
             self.least = partition.last = value
         elif partition.last is MISSING:
-            yield from self._start(partition, self.least, value)
+            yield from self._start(partition, self.range.widened(self.least), value)
         else:
             yield from self._advance(partition, value)
 
@@ -244,12 +250,14 @@ class _Densifier:
         return found
 
     def _fields_of(self, doc: Document) -> Document:
-        """Extract the partition fields of a document."""
+        """Extract the partition fields of a document. A missing field still gets its parents."""
         fields: Document = {}
         for path in self.stage.partition:
             value = paths.get(doc, path)
             if value is not MISSING:
                 fields = set_at(fields, path, value)
+            elif len(path) > 1 and paths.get(fields, path[:-1]) is MISSING:
+                fields = set_at(fields, path[:-1], {})
         return fields
 
     def _check_overwrite(self, fields: Document) -> None:

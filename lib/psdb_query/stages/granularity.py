@@ -6,13 +6,17 @@ import decimal
 import math
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from bson.decimal128 import Decimal128
 
 from psdb_base.errors import MongoError
 from psdb_query.describe import text_of, type_name
-from psdb_query.numeric import CONTEXT, bson_integer, decimal128, is_number, to_double
+from psdb_query.numeric import CONTEXT, bson_integer, decimal128, from_double, is_number, to_double
+
+_Real = TypeVar("_Real", float, decimal.Decimal)
+_ONE_WITH_ALL_DIGITS: Final = decimal.Decimal("1." + "0" * 33)
+"""Pads a product to the 34 digits that MongoDB's powers of two have."""
 
 _SERIES: Final[dict[str, str]] = {
     "1-2-5": "10 20 50",
@@ -58,62 +62,66 @@ _SERIES: Final[dict[str, str]] = {
 
 
 class Rounder:
-    """Rounds strictly up or down to a number of a series. Zero is left unchanged."""
+    """Rounds strictly up or down to a number of a series. Zero is left unchanged.
+
+    The series is scaled by repeatedly multiplying or dividing by ten, in the type of the value. The
+    results therefore have MongoDB's rounding errors, such as 10.600000000000001.
+    """
 
     def __init__(self, name: str) -> None:
         self.name = name
-        self._series = [int(number) for number in _SERIES.get(name, "").split()]
+        self._doubles = [float(number) for number in _SERIES.get(name, "").split()]
+        self._decimals = [from_double(number) for number in self._doubles]
 
     def up(self, value: Any) -> Any:
         """Return the smallest number of the series that is greater than `value`."""
-        return self._round(value, self._next, _power_above)
+        return self._round(value, _next, _power_above)
 
     def down(self, value: Any) -> Any:
         """Return the largest number of the series that is less than `value`."""
-        return self._round(value, self._previous, _power_below)
+        return self._round(value, _previous, _power_below)
 
     def _round(
-        self,
-        value: Any,
-        series: Callable[[decimal.Decimal], decimal.Decimal],
-        power: Callable[[float], float],
+        self, value: Any, neighbor: Callable[[Any, Any, Any], Any], power: Callable[[float], float]
     ) -> Any:
         _check(value)
         if type(value) is Decimal128:
             exact = value.to_decimal()
-            if exact.is_zero():
+            if exact.is_zero() or exact.is_infinite():
                 return value
-            if not self._series:
+            if not self._decimals:
                 return decimal128(_decimal_power(exact, up=power is _power_above))
-            return value if exact.is_infinite() else decimal128(series(exact))
+            with decimal.localcontext(CONTEXT):
+                return decimal128(neighbor(self._decimals, exact, decimal.Decimal(1)))
         number = to_double(value)
         if number == 0:
             return value
-        if not self._series:
+        if not self._doubles:
             found = power(number)
             return bson_integer(int(found)) if 1 <= found < 2.0**63 else found
-        if math.isinf(number):
-            return number
-        return float(series(decimal.Decimal(number)))
+        return number if math.isinf(number) else neighbor(self._doubles, number, 1.0)
 
-    def _decade(self, number: decimal.Decimal) -> decimal.Decimal:
-        """Return the power of ten that scales the series to the decade of `number`."""
-        digits = len(str(self._series[0])) - 1
-        return decimal.Decimal(1).scaleb(number.adjusted() - digits)
 
-    def _next(self, number: decimal.Decimal) -> decimal.Decimal:
-        unit = self._decade(number)
-        at = bisect_right(self._series, number, key=lambda member: member * unit)
-        if at == len(self._series):
-            return self._series[0] * unit * 10
-        return self._series[at] * unit
+def _next(series: list[_Real], number: _Real, scale: _Real) -> _Real:
+    while number >= series[-1] * scale:
+        scale *= 10
+    while number < (first := series[0] * scale):
+        scale /= 10
+        if number >= series[-1] * scale:
+            return first
+    return series[bisect_right(series, number, key=lambda member: member * scale)] * scale
 
-    def _previous(self, number: decimal.Decimal) -> decimal.Decimal:
-        unit = self._decade(number)
-        at = bisect_left(self._series, number, key=lambda member: member * unit) - 1
-        if at < 0:
-            return self._series[-1] * unit / 10
-        return self._series[at] * unit
+
+def _previous(series: list[_Real], number: _Real, scale: _Real) -> _Real:
+    while number <= series[0] * scale:
+        scale /= 10
+    if not scale:
+        return scale
+    while number > (last := series[-1] * scale):
+        scale *= 10
+        if number <= series[0] * scale:
+            return last
+    return series[bisect_left(series, number, key=lambda member: member * scale) - 1] * scale
 
 
 def _power_above(number: float) -> float:
@@ -127,8 +135,6 @@ def _power_below(number: float) -> float:
 
 def _decimal_power(number: decimal.Decimal, *, up: bool) -> decimal.Decimal:
     """Return the next power of two above or below a decimal, which may not fit in a double."""
-    if number.is_infinite():
-        return number
     top, bottom = number.as_integer_ratio()
     exponent = top.bit_length() - bottom.bit_length()
     if exponent >= 0:
@@ -138,7 +144,8 @@ def _decimal_power(number: decimal.Decimal, *, up: bool) -> decimal.Decimal:
     if top < bottom:
         exponent -= 1
     step = 1 if up else -1 if top == bottom else 0
-    return CONTEXT.power(decimal.Decimal(2), exponent + step)
+    power = CONTEXT.power(decimal.Decimal(2), exponent + step)
+    return CONTEXT.multiply(power, _ONE_WITH_ALL_DIGITS)
 
 
 def _check(value: Any) -> None:

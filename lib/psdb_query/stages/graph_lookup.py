@@ -145,7 +145,7 @@ class _Graph:
             found = await self._fetch(list(missing.values())) if missing else []
             if found is not None:
                 table = HashTable(self.stage.connect_to, self.collation)
-                table.add(found)
+                table.add(self._connectable(found))
                 for key in missing:
                     self.cache[key] = table.find([key])
                 return [doc for key in frontier for doc in self.cache[key]]
@@ -153,6 +153,15 @@ class _Graph:
         if self.table is None:
             self.table = await self._build()
         return self.table.find(list(frontier))
+
+    def _connectable(self, batch: Batch) -> Batch:
+        """Drop the documents that lack `connectToField`. Unlike in a filter, null skips them."""
+        parts = paths.split(self.stage.connect_to)
+        return [
+            doc
+            for doc in batch
+            if any(value is not MISSING for value in paths.values_along(doc, parts))
+        ]
 
     async def _fetch(self, values: list[Any]) -> Batch | None:
         found = await self.foreign.lookup(self.stage.connect_to, values, self.collation)
@@ -168,7 +177,7 @@ class _Graph:
         try:
             async for batch in source:
                 await self.run.ports.checkpoint(len(batch))
-                table.add(batch)
+                table.add(self._connectable(batch))
                 size += sizes_of(batch)
                 if size > self.run.memory_bytes:
                     raise MongoError(40099, _MEMORY_LIMIT_MESSAGE)

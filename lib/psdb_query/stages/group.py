@@ -27,7 +27,7 @@ from psdb_query.accumulators.core import (
     values_of,
 )
 from psdb_query.accumulators.keys import keys_of
-from psdb_query.context import CompileContext, Env
+from psdb_query.context import SLOT_BASED, CompileContext, Env
 from psdb_query.expressions.core import Expr, compile_expression
 from psdb_query.sizes import sizes_of
 from psdb_query.sorting import column_of
@@ -118,12 +118,14 @@ class GroupStage(Stage):
         accumulators: The accumulator of each output field.
         partial: Whether to output accumulator states instead of results, as a shard does.
         merging: Whether the input consists of such states, as on the router.
-        translate_error: Converts an error to the one that MongoDB's slot-based engine raises.
-        convert_output: Converts results as that engine does when it passes them to the next stage.
+        slot_based: Whether MongoDB would run the stage in its slot-based engine.
+        translate_error: Converts an error to the one that this engine raises.
+        convert_output: Converts results as this engine does when it passes them to the next stage.
     """
 
     name = "$group"
     reads_exhaustive = True
+    slot_based = False
     translate_error: Callable[[MongoError], MongoError] | None = None
     convert_output: Callable[[Batch], Batch] | None = None
 
@@ -154,7 +156,7 @@ class GroupStage(Stage):
         )
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
-        groups = _GroupTable(self, run)
+        groups = _GroupTable(self, run.binding({SLOT_BASED: True}) if self.slot_based else run)
         try:
             async for batch in coalesce_batches(source, run):
                 await self._take(groups, batch)
@@ -377,11 +379,28 @@ def make_group(spec: Document, context: StageContext) -> GroupStage:
         raise MongoError(15955, "a group specification must include an _id")
     return GroupStage(
         key,
-        accumulators,
+        _with_shared_sorts_last(accumulators),
         partial=marks["$willBeMerged"],
         merging=marks["$doingMerge"],
         collation=ctx.collation,
     )
+
+
+def _with_shared_sorts_last(accumulators: dict[str, Accumulator]) -> dict[str, Accumulator]:
+    """Order the fields as MongoDB does after it combines `$top` or `$bottom` with equal sorts."""
+    by_sort: dict[str, list[str]] = {}
+    for field, accumulator in accumulators.items():
+        if accumulator.name in ("$bottom", "$bottomN", "$top", "$topN"):
+            spec = accumulator.argument
+            signature = repr((accumulator.name, spec["sortBy"], spec.get("n")))
+            by_sort.setdefault(signature, []).append(field)
+    if all(len(fields) == 1 for fields in by_sort.values()):
+        return accumulators
+    ordered = dict(accumulators)
+    for fields in sorted(by_sort.values(), key=lambda fields: len(fields) > 1):
+        for field in fields:
+            ordered[field] = ordered.pop(field)
+    return ordered
 
 
 def _parse_group(spec: Any, context: StageContext) -> list[Stage]:

@@ -84,3 +84,8 @@ def asks_for_score(spec: Any) -> bool:
     """Return whether a specification may read the text score, as `textScore` or `score`."""
     text = repr(spec)
     return "textScore" in text or "'$meta': 'score'" in text
+
+
+def asks_for(spec: Any, keyword: str) -> bool:
+    """Return whether a specification may read the metadata `keyword`."""
+    return repr({"$meta": keyword}) in repr(spec)

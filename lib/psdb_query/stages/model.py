@@ -13,11 +13,12 @@ from typing import TYPE_CHECKING, Any, Final
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from psdb_base.errors import Code, MongoError
 from psdb_base.limits import SORT_MEMORY_BYTES_MAX, YIELD_DOCUMENTS
 from psdb_base.values import Document
 from psdb_query.context import CompileContext, Env
 from psdb_query.sizes import check_expanded
-from psdb_query.stages.meta import MetaBatch, per_document
+from psdb_query.stages.meta import MetaBatch, cut, per_document
 from psdb_query.stages.ports import Batch, PipelinePorts
 
 if TYPE_CHECKING:
@@ -44,6 +45,8 @@ class Run(Struct, frozen=True):
         nearest_first: The field and query point, if the source already returns the documents of a
             leading `$geoNear` in order of distance.
         scripted: Whether expressions may call JavaScript and must run through `ports.apply`.
+        limited: Whether a later `$limit` may stop reading. A stage must then yield the documents
+            that precede a failing one before it raises the error.
     """
 
     ports: PipelinePorts
@@ -52,6 +55,7 @@ class Run(Struct, frozen=True):
     memory_bytes: int = SORT_MEMORY_BYTES_MAX
     nearest_first: tuple[str, NearPoint] | None = None
     scripted: bool = False
+    limited: bool = False
 
     def binding(self, values: Mapping[str, Any]) -> Run:
         """Return a copy with additional variables."""
@@ -113,11 +117,14 @@ class Stage:
         reads: The input paths that it reads; `""` stands for the whole document.
         reads_exhaustive: Whether its output depends only on `reads`, as for `$group` or an
             inclusion projection. No other input field reaches later stages.
+        sets_metadata: Whether a `$sort` or `$sample` records its key for `$meta`. That is costly,
+            so the compiler enables it only if the pipeline reads the key.
     """
 
     name: str = ""
     reads: frozenset[str] = NOTHING
     reads_exhaustive: bool = False
+    sets_metadata: bool = False
 
     def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
         """Consume the batches of `source` and yield the output batches."""
@@ -160,21 +167,48 @@ class Transform(Stage):
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
         """Transform each batch, keeping metadata with its document."""
-        transform, env, checkpoint = self.transform, run.env, run.ports.checkpoint
+        checkpoint = run.ports.checkpoint
         async for batch in _split_large_batches(source):
             await checkpoint(len(batch))
-            if type(batch) is MetaBatch:
-                work: Callable[[], Batch] = partial(per_document, transform, batch, env)
-                result = await run.ports.apply(work) if run.scripted else work()
-            elif run.scripted:
-                result = await run.ports.apply(partial(transform, batch, env))
-            else:
-                result = transform(batch, env)
-            if self.checks_expansion:
-                for document in result:
-                    check_expanded(document, self.name)
+            try:
+                result = await self._apply(batch, run)
+            except MongoError as error:
+                if run.limited and len(batch) > 1 and is_deferrable(error):
+                    for at in range(len(batch)):
+                        if result := await self._apply(cut(batch, at, at + 1), run):
+                            yield result
+                raise
             if result:
                 yield result
+
+    async def _apply(self, batch: Batch, run: Run) -> Batch:
+        if type(batch) is MetaBatch:
+            work: Callable[[], Batch] = partial(per_document, self.transform, batch, run.env)
+            result = await run.ports.apply(work) if run.scripted else work()
+        elif run.scripted:
+            result = await run.ports.apply(partial(self.transform, batch, run.env))
+        else:
+            result = self.transform(batch, run.env)
+        if self.checks_expansion:
+            for document in result:
+                check_expanded(document, self.name)
+        return result
+
+
+_INTERRUPTIONS: Final = frozenset(
+    (
+        Code.CLIENT_DISCONNECT,
+        Code.INTERRUPTED,
+        Code.INTERRUPTED_AT_SHUTDOWN,
+        Code.INTERRUPTED_DUE_TO_REPL_STATE_CHANGE,
+        Code.MAX_TIME_MS_EXPIRED,
+    )
+)
+
+
+def is_deferrable(error: MongoError) -> bool:
+    """Return whether an error concerns one document, as opposed to ending the whole operation."""
+    return error.code not in _INTERRUPTIONS
 
 
 async def _split_large_batches(source: AsyncIterator[Batch]) -> AsyncIterator[Batch]:

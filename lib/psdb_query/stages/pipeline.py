@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Iterable
 from typing import Any
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
@@ -54,8 +55,11 @@ class Pipeline(Struct, frozen=True):
         The source and all stages are closed when the result is exhausted, fails or is closed.
         """
         streams = [source]
-        for stage in self.stages[skip_stages:]:
-            streams.append(stage.run(streams[-1], run))
+        stages = self.stages[skip_stages:]
+        last_limit = max((at for at, s in enumerate(stages) if s.name == "$limit"), default=0)
+        limited = replace(run, limited=True) if last_limit else run
+        for at, stage in enumerate(stages):
+            streams.append(stage.run(streams[-1], limited if at < last_limit else run))
         try:
             async for batch in streams[-1]:
                 yield batch
@@ -111,7 +115,7 @@ def _leading(stages: tuple[Stage, ...]) -> LeadingStages:
         match = stages[at]
         at += 1
     after_match = after_sort = at
-    if at < len(stages) and stages[at].name == "$sort":
+    if at < len(stages) and stages[at].name == "$sort" and not stages[at].sets_metadata:
         sort = stages[at]
         at += 1
         after_sort = at

@@ -7,6 +7,7 @@ change type when they are passed on to a classic stage.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
@@ -23,18 +24,19 @@ from psdb_query.stages.lookup import LookupStage
 from psdb_query.stages.match import MatchStage
 from psdb_query.stages.model import Stage
 from psdb_query.stages.ports import Batch
-from psdb_query.stages.sbe_errors import SBE_ERRORS
+from psdb_query.stages.sbe_errors import SBE_ERRORS, SBE_ERRORS_BY_MESSAGE
 
 _CLASSIC_ONLY_EXPRESSIONS: Final = frozenset(
     (
         "$allElementsTrue", "$arrayElemAt", "$avg", "$binarySize", "$bitAnd", "$bitNot", "$bitOr",
-        "$bitXor", "$convert", "$filter", "$first", "$firstN", "$function", "$getField", "$in",
-        "$indexOfArray", "$last", "$lastN", "$log", "$map", "$max", "$maxN", "$median",
-        "$mergeObjects", "$meta", "$min", "$minN", "$percentile", "$rand", "$reduce",
-        "$replaceAll", "$setField", "$size", "$slice", "$split", "$stdDevPop", "$stdDevSamp",
-        "$strLenCP", "$strcasecmp", "$substr", "$substrBytes", "$substrCP", "$sum", "$toBool",
-        "$toDate", "$toDecimal", "$toDouble", "$toHashedIndexKey", "$toInt", "$toLong",
-        "$toObjectId", "$toString", "$toUUID", "$type", "$unsetField", "$zip",
+        "$bitXor", "$convert", "$createObjectId", "$createUUID", "$deserializeEJSON", "$filter",
+        "$first", "$firstN", "$function", "$getField", "$hash", "$hexHash", "$in", "$indexOfArray",
+        "$last", "$lastN", "$log", "$map", "$max", "$maxN", "$median", "$mergeObjects", "$meta",
+        "$min", "$minN", "$percentile", "$rand", "$reduce", "$replaceAll", "$replaceOne",
+        "$serializeEJSON", "$setField", "$size", "$slice", "$split", "$stdDevPop", "$stdDevSamp",
+        "$strcasecmp", "$substr", "$substrBytes", "$substrCP", "$subtype", "$sum", "$toArray",
+        "$toBool", "$toDate", "$toDecimal", "$toDouble", "$toHashedIndexKey", "$toInt", "$toLong",
+        "$toObject", "$toObjectId", "$toString", "$toUUID", "$type", "$unsetField",
     )
 )  # fmt: skip
 """Expressions that SBE does not support. A `$group` that uses one runs in the classic engine."""
@@ -64,6 +66,7 @@ def emulate(stages: list[Stage]) -> None:
         elif not isinstance(stage, GroupStage) or not _supports_group(stage):
             return
         else:
+            stage.slot_based = True
             stage.translate_error = _translator(stage)
             successor = stages[at] if at < len(stages) else None
             if successor is not None and not isinstance(successor, GroupStage):
@@ -125,6 +128,9 @@ def _translator(stage: GroupStage) -> Callable[[MongoError], MongoError]:
         if error.code == 40400:
             return MongoError(5911200, "$mergeObjects only supports objects")
         used = set(_operators(stage))
+        for classic_code, pattern, code, message in SBE_ERRORS_BY_MESSAGE:
+            if classic_code == error.code and re.search(pattern, error.message):
+                return MongoError(code, message)
         for classic_code, operators, code, message in SBE_ERRORS:
             if classic_code == error.code:
                 name = next((operator for operator in operators.split() if operator in used), None)

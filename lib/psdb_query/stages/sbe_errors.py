@@ -20,6 +20,7 @@ SBE_ERRORS: Final = (
         ),
     ),
     (14, "$multiply", 7157721, "only numbers are allowed in an {name} expression"),
+    (14, "$sigmoid", 7157721, "only numbers are allowed in an $multiply expression"),
     (14, "$add", 7157723, "only numbers and dates are allowed in an {name} expression"),
     (
         16004,
@@ -51,9 +52,9 @@ SBE_ERRORS: Final = (
     (17047, "$setIntersection", 7158100, "All operands of {name} must be arrays."),
     (17048, "$setDifference", 7158100, "All operands of {name} must be arrays."),
     (17049, "$setDifference", 7158100, "All operands of {name} must be arrays."),
-    (17046, "$setIsSubset", 7158100, "All operands of {name} must be arrays."),
     (18533, "$dateToString", 4997903, "{name} parameter 'format' must be a string"),
     (28664, "$concatArrays", 7158000, "{name} only supports arrays"),
+    (28680, "$abs", 7157701, "{text}"),
     (28714, "$sqrt", 7157710, "{name}'s argument must be greater than or equal to 0"),
     (28761, "$log10", 7157708, "{name}'s argument must be a positive number"),
     (28762, "$pow", 5154200, "{name} only supports numeric types"),
@@ -96,6 +97,8 @@ SBE_ERRORS: Final = (
     (34447, "$range", 7157713, "{name} only supports numeric types for step"),
     (34448, "$range", 7157716, "{name} step argument cannot be represented as a 32-bit integer"),
     (34449, "$range", 7157717, "{name} requires a non-zero step value"),
+    (34468, "$zip", 5156500, "All operands of {name} must be array expressions."),
+    (34471, "$strLenCP", 5155900, "{name} requires a string argument"),
     (34473, "$strLenBytes", 5155800, "{name} requires a string argument"),
     (
         40066,
@@ -112,10 +115,32 @@ SBE_ERRORS: Final = (
     (40386, "$arrayToObject", 5153200, "{name} requires an array input"),
     (40390, "$objectToArray", 5153215, "{name} requires an object input"),
     (
+        40391,
+        "$arrayToObject",
+        5153208,
+        "{name} requires a consistent input format. Expected an object",
+    ),
+    (40393, "$arrayToObject", 5153212, "{name} requires an object with keys 'k' and 'v'."),
+    (
+        40394,
+        "$arrayToObject",
+        5153213,
+        (
+            "{name} requires an object with keys 'k' and 'v', where the value of 'k' must be of "
+            "type string"
+        ),
+    ),
+    (
         40395,
         "$arrayToObject",
         5153204,
         "{name} requires an array of key-value pairs, where the key must be of type string",
+    ),
+    (
+        40396,
+        "$arrayToObject",
+        5153202,
+        "{name} requires a consistent input format. Expected an array",
     ),
     (40398, "$arrayToObject", 5153201, "Input to {name} should be either an array or object"),
     (40485, "$dateFromString", 4997808, "{name} parameter 'timezone' must be a valid timezone"),
@@ -193,9 +218,14 @@ SBE_ERRORS: Final = (
         5126604,
         "{name}: regex flags must not have embedded null bytes",
     ),
-    (51744, "$replaceOne", 7158302, "{name} requires that 'replacement' be a string"),
-    (51745, "$replaceOne", 7158302, "{name} requires that 'find' be a string"),
-    (51746, "$replaceOne", 7158302, "{name} requires that 'input' be a string"),
+    (721210, "$topN", 1127469, "{name} requires 'n' to be an integer"),
+    (721211, "$topN", 11274611, "{name} input argument must be an array"),
+    (721212, "$topN", 11274610, "{name} requires a non-negative integer for the n argument"),
+    (721213, "$top", 11274612, "{name} input argument must be an array"),
+    (721214, "$bottomN", 1127469, "{name} requires 'n' to be an integer"),
+    (721215, "$bottomN", 11274611, "{name} input argument must be an array"),
+    (721216, "$bottomN", 11274610, "{name} requires a non-negative integer for the n argument"),
+    (721217, "$bottom", 11274612, "{name} input argument must be an array"),
     (2942504, "$sortArray", 7158001, "{name} input argument must be an array"),
     (5166307, "$dateDiff", 7157921, "{name} parameter 'startDate' must be coercible to date"),
     (
@@ -244,4 +274,22 @@ SBE_ERRORS: Final = (
 
 In a message, `{name}` is the operator, `{plain}` is the operator without `$`, and `{text}` is the
 classic engine's message up to its description of the offending value.
+"""
+
+_KEY_COUNT: Final = (
+    "$arrayToObject requires an object keys of 'k' and 'v'. Found incorrect number of keys"
+)
+_PAIR_SIZE: Final = "$arrayToObject requires an array of size 2 arrays"
+SBE_ERRORS_BY_MESSAGE: Final = (
+    (40392, ":0$", 5153209, _KEY_COUNT),
+    (40392, ":1$", 5153210, _KEY_COUNT),
+    (40392, "", 5153211, _KEY_COUNT),
+    (40397, ": 0$", 5153203, _PAIR_SIZE),
+    (40397, ": 1$", 5153205, _PAIR_SIZE),
+    (40397, "", 5153206, _PAIR_SIZE),
+    (5166307, "'endDate'", 7157922, "$dateDiff parameter 'endDate' must be coercible to date"),
+)
+"""Errors that SBE distinguishes and the classic engine does not. The first matching row applies.
+
+Rows are `(classic engine's code, pattern in its message, SBE code, SBE message)`.
 """

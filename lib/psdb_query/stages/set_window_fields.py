@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import MISSING, Document
+from psdb_query.accumulators.core import Values
 from psdb_query.accumulators.keys import key_of
 from psdb_query.context import CompileContext, Env
 from psdb_query.describe import type_name
@@ -15,7 +16,14 @@ from psdb_query.expressions.core import Expr, compile_expression, split_path
 from psdb_query.sizes import sizes_of
 from psdb_query.sorting import Sorter, SortPart, compile_sort
 from psdb_query.stages.meta import META, MetaBatch, envs
-from psdb_query.stages.model import ModifiedPaths, Run, Stage, StageContext, modified_by_setting
+from psdb_query.stages.model import (
+    ModifiedPaths,
+    Run,
+    Stage,
+    StageContext,
+    is_deferrable,
+    modified_by_setting,
+)
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.sort import SortStage
 from psdb_query.stages.specs import read_object
@@ -114,6 +122,25 @@ def partition_value(expr: Expr, doc: Document, env: Env) -> Any:
     return None if value is MISSING else value
 
 
+class _ColumnWithErrors(list[Any]):
+    """A column that holds the error of each failed evaluation and raises it when it is read."""
+
+    def __getitem__(self, position: Any) -> Any:
+        value = super().__getitem__(position)
+        if isinstance(value, MongoError):
+            raise value
+        return value
+
+
+def _value_or_error(values: Values, doc: Document, env: Env) -> Any:
+    try:
+        return values([doc], env)[0]
+    except MongoError as error:
+        if not is_deferrable(error):
+            raise
+        return error.with_traceback(None)
+
+
 class _PartitionBuffer:
     """The documents and function inputs of the current partition."""
 
@@ -147,9 +174,17 @@ class _PartitionBuffer:
     def _evaluate(self, batch: Batch, env: Env) -> None:
         stage, partition = self.stage, self.partition
         partition.count += len(batch)
-        for column, function in zip(self.columns, stage.output.values(), strict=True):
-            if function.values is not None:
-                column += function.values(batch, env)
+        for at, function in enumerate(stage.output.values()):
+            if function.values is None:
+                continue
+            try:
+                self.columns[at] += function.values(batch, env)
+            except MongoError as error:
+                if not function.lazy or not is_deferrable(error):
+                    raise
+                if type(self.columns[at]) is not _ColumnWithErrors:
+                    self.columns[at] = _ColumnWithErrors(self.columns[at])
+                self.columns[at] += [_value_or_error(function.values, doc, env) for doc in batch]
         if self._wants_values:
             assert stage.sort_path is not None
             evaluate = stage.sort_path.evaluate

@@ -86,7 +86,9 @@ class SampleStage(Stage):
 
     def split_for_shards(self) -> tuple[SampleStage, SampleStage]:
         """Return the shard stage and the merging stage."""
-        return SampleStage(self.size, partial=True), SampleStage(self.size, merging=True)
+        merging = SampleStage(self.size, merging=True)
+        merging.sets_metadata = self.sets_metadata
+        return SampleStage(self.size, partial=True), merging
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
         """Reservoir sampling: keep the documents with the smallest random keys."""
@@ -112,7 +114,12 @@ class SampleStage(Stage):
         if self.partial:
             kept = [(key, order, {"r": -key, "d": doc}, meta) for key, order, doc, meta in kept]
         chosen: Batch = [entry[2] for entry in kept]
-        if any_meta:
+        if self.sets_metadata:
+            chosen = MetaBatch(
+                chosen,
+                [{**meta, "randVal": 1 + key, "sortKey": [1 + key]} for key, _, _, meta in kept],
+            )
+        elif any_meta:
             chosen = MetaBatch(chosen, [entry[3] for entry in kept])
         async for part in rechunk(chosen):
             yield part

@@ -12,7 +12,7 @@ from psdb_base.values import Document
 from psdb_query.context import Env
 from psdb_query.sizes import sizes_of
 from psdb_query.sorting import Sorter, TopK, compile_sort
-from psdb_query.stages.meta import MetaBatch, envs
+from psdb_query.stages.meta import META, MetaBatch, envs
 from psdb_query.stages.model import Run, Stage, StageContext, rechunk
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.spilling import Record, SortedRuns, refuse_spilling
@@ -44,9 +44,16 @@ class SortStage(Stage):
                 await run.ports.checkpoint(len(batch))
                 await buffer.add(batch)
             async for result in buffer.result():
-                yield result
+                yield self._with_sort_keys(result, run.env) if self.sets_metadata else result
         finally:
             await buffer.runs.close()
+
+    def _with_sort_keys(self, batch: Batch, env: Env) -> MetaBatch:
+        metas = [
+            {**doc_env.get(META, {}), "sortKey": list(self.sorter.values(doc, doc_env))}
+            for doc, doc_env in zip(batch, envs(batch, env), strict=True)
+        ]
+        return MetaBatch(batch, metas)
 
     def serialize(self) -> Document:
         """Return the stage, with an absorbed limit in MongoDB's explain format."""

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any, Final
 
 from psdb_base import order
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import MISSING
+from psdb_query.accumulators.collected import MergeObjectsState
 from psdb_query.accumulators.core import Values, compile_named_accumulator, values_of
 from psdb_query.accumulators.n_argument import n_of_group
 from psdb_query.accumulators.quantiles import parse_quantiles
@@ -45,7 +47,13 @@ def _sliding_function(
     def compute(column: list[Any], partition: Partition) -> Iterator[Any]:
         return slide(column, partition.windows(bounds), new)
 
-    return WindowFunction(values, compute, operand.paths, wants_sort_values=bounds.by_range)
+    return WindowFunction(
+        values,
+        compute,
+        operand.paths,
+        wants_sort_values=bounds.by_range,
+        lazy=bounds.lower == UNBOUNDED,
+    )
 
 
 def _simple(
@@ -98,7 +106,7 @@ def _first_or_last(*, last: bool) -> Callable[[Any, WindowContext], WindowFuncti
                 yield None if value is MISSING else value
 
         return WindowFunction(
-            values_of(operand), compute, operand.paths, wants_sort_values=bounds.by_range
+            values_of(operand), compute, operand.paths, wants_sort_values=bounds.by_range, lazy=True
         )
 
     return parse
@@ -174,8 +182,21 @@ def _quantiles(argument: Any, context: WindowContext) -> WindowFunction:
     spec, fractions = parse_quantiles(context.name, argument, context.expressions)
     operand = compile_expression(spec, context.expressions)
     single = context.name == "$median"
+    new = partial(
+        QuantileWindow, list(fractions), single=single, counts_nan=bounds.lower != UNBOUNDED
+    )
+    return _sliding_function(bounds, operand, values_of(operand), new)
+
+
+def _parse_merge_objects(argument: Any, context: WindowContext) -> WindowFunction:
+    bounds = context.bounds()
+    operand = compile_expression(argument, context.expressions)
+    if bounds.lower != UNBOUNDED:
+        raise MongoError(
+            5461500, "Window function $mergeObjects is not supported with a removable window"
+        )
     return _sliding_function(
-        bounds, operand, values_of(operand), lambda: QuantileWindow(list(fractions), single=single)
+        bounds, operand, values_of(operand), lambda: NonRemovableWindow(MergeObjectsState())
     )
 
 
@@ -225,6 +246,7 @@ FUNCTIONS: Final = {
     "$max": _simple(lambda ctx: ExtremeWindow(-1, ctx.collation)),
     "$maxN": _extreme_n(-1),
     "$median": _quantiles,
+    "$mergeObjects": _parse_merge_objects,
     "$min": _simple(lambda ctx: ExtremeWindow(1, ctx.collation)),
     "$minN": _extreme_n(1),
     "$percentile": _quantiles,

@@ -56,6 +56,8 @@ class WindowFunction(Struct, frozen=True):
         reads: The document paths that the argument reads.
         wants_sort_values: Whether `Partition.sort_values` must be filled.
         wants_sort_keys: Whether `Partition.sort_keys` must be filled.
+        lazy: Whether an error in the argument counts only if `compute` uses that document's value.
+            Such a function must read its column by index.
     """
 
     values: Values | None
@@ -63,6 +65,7 @@ class WindowFunction(Struct, frozen=True):
     reads: frozenset[str]
     wants_sort_values: bool = False
     wants_sort_keys: bool = False
+    lazy: bool = False
 
 
 class WindowContext(Struct, frozen=True):

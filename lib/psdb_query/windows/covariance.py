@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import decimal
+import math
 from typing import Any
 
 from bson.decimal128 import Decimal128
 
 from psdb_query import numeric
-from psdb_query.windows.sliding import AvgWindow, SumWindow, WindowState
+from psdb_query.windows.sliding import AvgWindow, DoubleDouble, WindowState
 
 
 def _is_pair(value: Any) -> bool:
@@ -19,17 +21,45 @@ def _is_pair(value: Any) -> bool:
     )
 
 
-def _non_finite_term(pair: list[Any]) -> Any:
+def _non_finite_term(pair: list[Any]) -> float | None:
     """Return the contribution of a pair with an infinity or NaN, or None if it is finite."""
     if all(numeric.is_finite(value) for value in pair):
         return None
     found = [numeric.to_double(value) for value in pair]
     infinite = [value for value in found if value - value != 0 and value == value]
     is_nan = any(value != value for value in found) or len(dict.fromkeys(infinite)) > 1
-    total = float("nan") if is_nan else infinite[0]
-    if any(type(value) is Decimal128 for value in pair):
-        return Decimal128(str(total))
-    return total
+    return float("nan") if is_nan else infinite[0]
+
+
+class _ProductSum:
+    """The sum of the products of deviations.
+
+    Unlike in `SumWindow`, the terms that are removed are not the ones that were added, and may have
+    another type. The decimal part therefore still counts when `_decimal_terms` is back at zero.
+    """
+
+    __slots__ = ("_decimal_terms", "_decimals", "_doubles")
+
+    def __init__(self) -> None:
+        self._decimal_terms = 0
+        self._decimals = decimal.Decimal(0)
+        self._doubles = DoubleDouble()
+
+    def add(self, term: Any, sign: int = 1) -> None:
+        """Add a term, or subtract it if `sign` is -1."""
+        if type(term) is Decimal128 and numeric.is_finite(term):
+            self._decimal_terms += sign
+            operation = numeric.CONTEXT.add if sign > 0 else numeric.CONTEXT.subtract
+            self._decimals = operation(self._decimals, term.to_decimal())
+        else:
+            self._doubles.add(numeric.to_double(term), sign)
+
+    def result(self) -> Any:
+        double = self._doubles.value()
+        if not math.isfinite(double) or not (self._decimal_terms or self._decimals):
+            return double
+        total = numeric.CONTEXT.add(self._decimals, self._doubles.exact())
+        return numeric.decimal128(total) if self._decimal_terms else float(total)
 
 
 class CovarianceWindow(WindowState):
@@ -48,7 +78,7 @@ class CovarianceWindow(WindowState):
         self._count = 0
         self._mean_x = AvgWindow()
         self._mean_y = AvgWindow()
-        self._products = SumWindow()
+        self._products = _ProductSum()
 
     def add(self, value: Any) -> None:
         if not _is_pair(value):
@@ -71,7 +101,7 @@ class CovarianceWindow(WindowState):
             return
         non_finite = _non_finite_term(value)
         if non_finite is not None:
-            self._products.remove(non_finite)
+            self._products.add(non_finite, -1)
             return
         self._count -= 1
         if not self._count:
@@ -81,13 +111,13 @@ class CovarianceWindow(WindowState):
         self._mean_x.remove(x)
         x_deviation = numeric.subtract(x, self._mean_x.average())
         y_deviation = numeric.subtract(y, self._mean_y.average())
-        self._products.remove(numeric.multiply(x_deviation, y_deviation))
+        self._products.add(numeric.multiply(x_deviation, y_deviation), -1)
         self._mean_y.remove(y)
 
     def _reset_finite(self) -> None:
         non_finite = self._products.result()
         self._reset()
-        if numeric.is_number(non_finite) and _non_finite_term([non_finite, 0]) is not None:
+        if not numeric.is_finite(non_finite):
             self._products.add(non_finite)
 
     def result(self) -> Any:

@@ -84,7 +84,7 @@ def _parse_shift(argument: Any, context: WindowContext) -> WindowFunction:
             value = column[position] if 0 <= position < partition.count else MISSING
             yield default.value if value is MISSING else value
 
-    return WindowFunction(values_of(operand), compute, operand.paths)
+    return WindowFunction(values_of(operand), compute, operand.paths, lazy=True)
 
 
 FUNCTIONS: Final = {

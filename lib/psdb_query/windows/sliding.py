@@ -32,7 +32,9 @@ from psdb_query.numeric import (
     bson_integer,
     decimal128,
     is_finite,
+    multiply,
     rank,
+    subtract,
     to_double,
 )
 from psdb_query.windows.bounds import Window
@@ -186,7 +188,9 @@ class SumWindow(WindowState):
         elif kind is Decimal128:
             exact = value.to_decimal()
             if exact.is_finite():
-                self._decimals = CONTEXT.add(self._decimals, exact if sign > 0 else -exact)
+                self._decimals = CONTEXT.add(
+                    self._decimals, exact if sign > 0 else exact.copy_negate()
+                )
             else:
                 self._infinite.add(float(exact), sign)
             if not self._counts[DECIMAL]:
@@ -324,11 +328,15 @@ class RankedWindow(WindowState):
 
 
 class QuantileWindow(WindowState):
-    """`$percentile` and `$median`: the numbers of the window, sorted."""
+    """`$percentile` and `$median`: the numbers of the window, sorted.
 
-    __slots__ = ("_fractions", "_nans", "_single", "_sorted")
+    As in MongoDB, NaN counts only in a window with a moving lower bound (`counts_nan`).
+    """
 
-    def __init__(self, fractions: list[float], *, single: bool) -> None:
+    __slots__ = ("_counts_nan", "_fractions", "_nans", "_single", "_sorted")
+
+    def __init__(self, fractions: list[float], *, single: bool, counts_nan: bool) -> None:
+        self._counts_nan = counts_nan
         self._fractions = fractions
         self._single = single
         self._sorted: list[float] = []
@@ -338,7 +346,7 @@ class QuantileWindow(WindowState):
         if type(value) in RANKS:
             number = to_double(value)
             if number != number:
-                self._nans += 1
+                self._nans += self._counts_nan
             else:
                 insort(self._sorted, number)
 
@@ -346,7 +354,7 @@ class QuantileWindow(WindowState):
         if type(value) in RANKS:
             number = to_double(value)
             if number != number:
-                self._nans -= 1
+                self._nans -= self._counts_nan
             else:
                 del self._sorted[bisect_left(self._sorted, number)]
 
@@ -486,12 +494,19 @@ class DeviationWindow(WindowState):
             self._reset()
         else:
             if self._count:
-                deviation = self._count * to_double(value) - to_double(self._total.result())
+                deviation = self._deviation(value)
                 self._add_square(
                     sign * deviation * deviation / ((self._count + sign) * self._count)
                 )
             self._count += sign
             (self._total.add if sign > 0 else self._total.remove)(value)
+
+    def _deviation(self, value: Any) -> float:
+        """Return a value's distance from the mean, multiplied by the count."""
+        total = self._total.result()
+        if type(value) is Decimal128 or type(total) is Decimal128:
+            return to_double(subtract(multiply(self._count, value), total))
+        return self._count * to_double(value) - to_double(total)
 
     def _add_square(self, value: float) -> None:
         """Add a term with compensation. The rounding error is carried into the next addition."""

@@ -29,6 +29,7 @@ FUNCTIONS: Final[dict[str, str]] = {
     "$max": "aggregates",
     "$maxN": "aggregates",
     "$median": "aggregates",
+    "$mergeObjects": "aggregates",
     "$min": "aggregates",
     "$minMaxScaler": "scaler",
     "$minN": "aggregates",

@@ -25,7 +25,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_query import steps
 from psdb_query.context import Env
-from psdb_query.scripts.values import from_script, to_script
+from psdb_query.scripts.values import from_script, function_result, to_script
 from psdb_server.dispatch.operations import Operation
 from psdb_world.ports import ScriptHost, ScriptSlot
 
@@ -69,7 +69,8 @@ class Scripts:
         self.used = True
 
         def call(arguments: list[Any]) -> Any:
-            return from_script(self._ask("fn", source, [[None, to_script(arguments)]])[0])
+            (result,) = self._ask("fn", source, [[None, to_script(arguments)]])
+            return function_result(result, arguments)
 
         return call
 

@@ -8,7 +8,8 @@
 //
 // Values are plain JSON where possible, and {$: kind, ...} otherwise. An integer in a request is an
 // int32; a plain number in a reply is a double. An object from a request remembers which of its
-// fields were int32, and they keep that type if the script leaves them unchanged.
+// fields were int32, and they keep that type if the script leaves them unchanged. The elements of
+// an array do not, as in MongoDB.
 (function () {
   "use strict";
   const global = globalThis;
@@ -320,14 +321,10 @@
   function revive(value) {
     if (value === null || typeof value !== "object") return value;
     if (isArray(value)) {
-      let found;
       for (let at = 0; at < value.length; at++) {
         const one = value[at];
-        if (typeof one === "number") {
-          if (isInteger(one)) (found ||= new Set()).add(String(at));
-        } else if (one !== null && typeof one === "object") value[at] = revive(one);
+        if (one !== null && typeof one === "object") value[at] = revive(one);
       }
-      if (found) ints.set(value, found);
       return value;
     }
     return hasOwn.call(value, "$") ? IN[value.$](value) : reviveFields(value);
@@ -363,15 +360,15 @@
     if (depth > DEPTH_MAX)
       throw new Error("exceeded depth limit of " + DEPTH_MAX
         + " when converting js object to BSON. Do you have a cycle?");
-    const inner = ints.get(value);
     if (isArray(value)) {
       const out = [];
       for (let at = 0; at < value.length; at++)
-        out.push(flatten(value[at], inner, String(at), depth + 1));
+        out.push(flatten(value[at], undefined, "", depth + 1));
       return out;
     }
     const special = leaf(value);
     if (special !== undefined) return special;
+    const inner = ints.get(value);
     const names = Object.keys(value);
     if (!names.includes("$") && !names.includes("__proto__")) {
       const out = {};

@@ -53,6 +53,8 @@ class QueryContexts:
             collation=Collation.parse(collation) if collation else None,
             variables=frozenset(let or ()),
             random=self._random.random,
+            identifiers=self._random,
+            clock=lambda: self._moment(None)[0],
             api_strict=api_strict,
             javascript=self._scripts() if scripts else None,
         )

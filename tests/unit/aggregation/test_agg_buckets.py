@@ -189,10 +189,16 @@ AUTO = [
         granularity="E24",
     ),
     auto(ranges((0.63, 1.6, 2), (1.6, 2.5, 1)), 1, 1.5, 2, buckets=2, granularity="R5"),
-    auto(ranges((D("0.80"), D("1.60"), 2)), D("1"), D("1.5"), buckets=1, granularity="R10"),
-    auto(ranges((0, 2.5, 2), (2.5, 6.3, 1)), 0, 0, 4, buckets=2, granularity="R5"),
+    auto(
+        ranges((D("0.800000000000000"), D("1.60000000000000"), 2)),
+        D("1"),
+        D("1.5"),
+        buckets=1,
+        granularity="R10",
+    ),
+    auto(ranges((0, 2.5, 2), (2.5, 6.300000000000001, 1)), 0, 0, 4, buckets=2, granularity="R5"),
     # Powers of two where a double has none.
-    auto(ranges((D("4"), D("16"), 1)), D("8"), granularity="POWERSOF2"),
+    auto(ranges((D("4." + "0" * 33), D("16." + "0" * 32), 1)), D("8"), granularity="POWERSOF2"),
     auto(
         ranges(
             (

@@ -255,7 +255,7 @@ ACCUMULATED = [
     window({"$concatArrays": "$v"}, Fails(14), 1),
     window({"$count": {"x": 1}}, Fails(9), 1),
     window({"$foo": 1}, Fails(9, "Unrecognized window function, $foo"), 1),
-    window({"$mergeObjects": "$v"}, Fails(9), 1),
+    window({"$mergeObjects": "$v"}, Fails(40400), 1),
     window({"sum": 1}, Fails(9, "Expected a $-prefixed window function, sum"), 1),
     window({"$sum": 1, "$avg": 1}, Fails(9, "Cannot specify two functions"), 1),
     window({"$sum": 1, "x": 1}, Fails(9, "unknown argument: x"), 1),

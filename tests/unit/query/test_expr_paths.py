@@ -167,8 +167,14 @@ CASES: list[Case] = [
         ),
     ),
     ("operators", {}, {"$add": [1], "x": 1}, Err(15983)),
-    ("operators", {}, {"$top": {}}, Err(238, "The expression '$top' is not supported")),
-    ("operators", {}, {"$toArray": 1}, Err(238)),
+    (
+        "operators",
+        {},
+        {"$encStrContains": {}},
+        Err(238, "The expression '$encStrContains' is not supported"),
+    ),
+    ("operators", {}, {"$top": {}}, Err(7212115)),
+    ("operators", {}, {"$toArray": 1}, Err(241)),
     # $literal and $const.
     ("$literal", {"a": 1}, {"$literal": "$a"}, "$a"),
     ("$literal", {"a": 1}, {"$literal": {"$add": [2, 3]}}, {"$add": [2, 3]}),

@@ -438,7 +438,8 @@ SPLIT = [
             7,
             Err(
                 40086,
-                "$split requires an expression that evaluates to a string as a second argument, "
+                "$split requires an expression that evaluates to a string or regular expression "
+                "as a second argument, "
                 "found: int",
             ),
         ),
@@ -475,10 +476,23 @@ REPLACE: list[Case] = [
         ("a", None, "b", None),
         ("a", "a", None, None),
         ("a", "a", "$missing", None),
-        (5, "a", "b", Err(51746, "$replaceOne requires that 'input' be a string, found: 5")),
-        ("a", 5, "b", Err(51745, "$replaceOne requires that 'find' be a string, found: 5")),
-        ("a", "a", 5, Err(51744, "$replaceOne requires that 'replacement' be a string, found: 5")),
-        (None, 5, "b", Err(51745)),
+        (5, "a", "b", Err(10503904, "$replaceOne requires that 'input' be a string, found: 5")),
+        (
+            "a",
+            5,
+            "b",
+            Err(
+                10503903,
+                "$replaceOne requires that 'find' be a string or regular expression, found: 5",
+            ),
+        ),
+        (
+            "a",
+            "a",
+            5,
+            Err(10503902, "$replaceOne requires that 'replacement' be a string, found: 5"),
+        ),
+        (None, 5, "b", Err(10503903)),
     ),
     *replacing(
         "$replaceAll",
@@ -491,7 +505,7 @@ REPLACE: list[Case] = [
         ("abab", "ab", "", ""),
         ("abc", "z", "y", "abc"),
         (None, "a", "b", None),
-        ([], "a", "b", Err(51746, "$replaceAll requires that 'input' be a string, found: []")),
+        ([], "a", "b", Err(10503904, "$replaceAll requires that 'input' be a string, found: []")),
     ),
     (
         "$replaceOne",
