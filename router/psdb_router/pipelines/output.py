@@ -107,17 +107,22 @@ class PipelineOutput:
         placement = await self._routing.find(db, name, create=True)
         names = placement.pattern.names if isinstance(placement, ChunkMap) else ()
         default_key = tuple(dict.fromkeys(("_id", *names)))
+        specs = await self._indexes.of(db, name)
+        matching = [
+            spec
+            for spec in specs
+            if Collation.parse(spec.get("collation", SIMPLE)) == target.collation
+        ]
         if on is None or sorted(on) == sorted(default_key):
-            return MergeKey(default_key)
-        for spec in await self._indexes.of(db, name):
-            unique = spec.get("unique") or spec["name"] == "_id_"
-            if (
-                unique
-                and sorted(spec["key"]) == sorted(on)
-                and "partialFilterExpression" not in spec
-                and Collation.parse(spec.get("collation", SIMPLE)) == target.collation
-            ):
-                return MergeKey(on, bool(spec.get("sparse")))
+            # The `_id` index has the collection's default collation.
+            if not specs or any(list(spec["key"]) == ["_id"] for spec in matching):
+                return MergeKey(default_key)
+        else:
+            for spec in matching:
+                unique = spec.get("unique") or spec["name"] == "_id_"
+                is_complete = "partialFilterExpression" not in spec
+                if unique and is_complete and sorted(spec["key"]) == sorted(on):
+                    return MergeKey(on, bool(spec.get("sparse")))
         raise MongoError(51183, "Cannot find index to verify that join fields will be unique")
 
     async def merge(

@@ -9,6 +9,7 @@ from typing import Any, Final, TypeVar
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
+from psdb_query.stored_definitions import upgraded
 from psdb_server.arguments.namespaces import check_new_collection_name
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog.collections import VIEW_DEPTH_MAX, not_on_view
@@ -131,7 +132,7 @@ class LocalCatalog:
             if current is None or not current.is_view:
                 return name, pipeline, collation
             name = current.options["viewOn"]
-            pipeline = [*current.options.get("pipeline", []), *pipeline]
+            pipeline = [*upgraded(current.options.get("pipeline", [])), *pipeline]
             current = self._storage.engine.collection(db, name)
         raise MongoError(
             Code.VIEW_DEPTH_LIMIT_EXCEEDED,

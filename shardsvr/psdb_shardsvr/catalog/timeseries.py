@@ -175,6 +175,23 @@ def expiry(value: int | str, now_ms: int) -> Int64 | None:
     return Int64(value)
 
 
+_ROUNDING_SECONDS: Final = {"hours": 86_400, "minutes": 3_600, "seconds": 60}
+"""The interval to which MongoDB rounds down the start of a bucket, by granularity."""
+
+
+def last_expired_ms(collection: Collection, seconds: float, now_ms: int) -> int:
+    """Return the time of the newest measurement that has expired, given `expireAfterSeconds`.
+
+    MongoDB deletes a bucket only after its whole span has expired. A measurement is treated as the
+    first one of its bucket, which is the longest that MongoDB would keep it.
+    """
+    options = collection.options["timeseries"]
+    rounding = options.get("bucketRoundingSeconds") or _ROUNDING_SECONDS[options["granularity"]]
+    rounding_ms = int(rounding * 1000)
+    last_start = now_ms - int((seconds + options["bucketMaxSpanSeconds"]) * 1000)
+    return last_start - last_start % rounding_ms + rounding_ms - 1
+
+
 EXPIRY_SECONDS_MAX: Final = 2**31 - 1
 
 

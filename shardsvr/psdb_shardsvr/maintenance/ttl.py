@@ -14,6 +14,7 @@ from bson.datetime_ms import DatetimeMS
 
 from psdb_base.errors import MongoError
 from psdb_server.parameters import Parameters
+from psdb_shardsvr.catalog.timeseries import last_expired_ms
 from psdb_shardsvr.concurrency.write_admission import WriteAdmission
 from psdb_shardsvr.core.storage import Storage
 from psdb_store.indexes.index import Index
@@ -98,7 +99,7 @@ class TtlMonitor:
     async def _sweep_measurements(self, collection: Collection, seconds: float) -> None:
         """Delete measurements whose time has passed; they come in no particular order."""
         name = collection.options["timeseries"]["timeField"]
-        horizon = self._world.clock.now_ms() - int(seconds * 1000)
+        horizon = last_expired_ms(collection, seconds, self._world.clock.now_ms())
         after: int | None = None
         while True:
             while collection.busy is not None:
@@ -128,7 +129,12 @@ class TtlMonitor:
                 return
             if self._storage.engine.collection(collection.db, collection.name) is not collection:
                 return
-            rids = index.expired(self._world.clock.now_ms(), UNIT_DOCUMENTS, seconds)
+            now_ms = self._world.clock.now_ms()
+            if collection.is_timeseries and index.expire_after_seconds is not None:
+                horizon = last_expired_ms(collection, index.expire_after_seconds, now_ms)
+                rids = index.expired(horizon, UNIT_DOCUMENTS, 0)
+            else:
+                rids = index.expired(now_ms, UNIT_DOCUMENTS, seconds)
             if not rids or collection.indexes.get(index.name) is not index:
                 return
             unit = self._storage.engine.unit("ttl")

@@ -35,7 +35,6 @@ from psdb_shardsvr.writes.documents import DocumentPreparer
 from psdb_shardsvr.writes.update_outcomes import Outcomes
 from psdb_shardsvr.writes.validation import Validators
 from psdb_shardsvr.writes.writer import Writer
-from psdb_store.indexes.index import IdIndex
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
 from psdb_store.transactions.write_intents import IntentConflictError
@@ -127,19 +126,19 @@ class OutputStages:
         collection = self._check_target(op, target.database, target.collection)
         if collection is not None and collection.is_timeseries:
             raise not_on_view(collection)
-        if target.on is None or (target.on == ("_id",) and collection is None):
+        on = target.on or ("_id",)
+        if on == ("_id",) and (
+            collection is None or same_collation(collection.collation, target.collation)
+        ):
             return MergeKey()
         for index in [] if collection is None else collection.indexes.values():
-            unique = index.unique or isinstance(index, IdIndex)
             if (
-                unique
-                and sorted(index.key_pattern) == sorted(target.on)
+                index.unique
+                and sorted(index.key_pattern) == sorted(on)
                 and index.partial is None
                 and same_collation(index.collation, target.collation)
             ):
-                return MergeKey(target.on, index.sparse)
-        if collection is not None and collection.is_clustered and target.on == ("_id",):
-            return MergeKey()
+                return MergeKey(on, index.sparse)
         raise MongoError(51183, "Cannot find index to verify that join fields will be unique")
 
     async def merge(

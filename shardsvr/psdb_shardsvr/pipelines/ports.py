@@ -29,7 +29,7 @@ from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.pipelines.geo_near import geo_index
-from psdb_shardsvr.pipelines.source_planning import plan_source
+from psdb_shardsvr.pipelines.source_planning import plan_lazy_source
 from psdb_shardsvr.pipelines.spill import SpillFile
 from psdb_shardsvr.planning import Query, next_records, plan_query
 from psdb_shardsvr.planning.indexes import same_collation
@@ -317,7 +317,7 @@ def run_over(
             ports.op, collection.db, collection.name, Access.READ
         )
         return pipeline.run(oplog.batches(ports.runner.storage.engine, first.get("$match")), run)
-    found = plan_source(ports.state_of(collection), pipeline, env, hint, ports.scope)
+    found = plan_lazy_source(ports.state_of(collection), pipeline, env, hint, ports.scope)
     if found.near is not None:
         run = replace(run, nearest_first=(found.near.path, found.near.condition))
     needed = needed_paths(pipeline.stages[found.done :])

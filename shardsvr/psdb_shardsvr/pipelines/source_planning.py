@@ -7,11 +7,13 @@ from typing import Any, Final
 from msgspec import Struct
 
 from psdb_query.context import Env
-from psdb_query.filters import compile_filter
+from psdb_query.filters import compile_filter, tree
+from psdb_query.filters.filter import walk
 from psdb_query.stages.pipeline import Pipeline
 from psdb_shardsvr.pipelines.geo_near import NearSource, nearest_first
 from psdb_shardsvr.pipelines.sources import group_keys, shown_fields
 from psdb_shardsvr.planning import Plan, plan_query
+from psdb_shardsvr.planning.nodes import CollectionScan, Node
 from psdb_shardsvr.planning.query import Query
 from psdb_shardsvr.reads.metadata import wanted_meta
 from psdb_shardsvr.sharding.scope import Scope
@@ -89,6 +91,33 @@ def plan_source(
         Query(state, chosen, env, hint=hint, collation=context.collation, projection=shown)
     )
     return PlannedSource(plain, leading.after_match)
+
+
+def plan_lazy_source(
+    state: State, pipeline: Pipeline, env: Env, hint: Any, scope: Scope | None = None
+) -> PlannedSource:
+    """Plan a source for execution, leaving an `$expr` before a `$limit` to the pipeline.
+
+    A collection scan filters whole batches, so the expression could fail on a document beyond the
+    limit, which MongoDB never reads. The `$match` stage defers such an error.
+    """
+    found = plan_source(state, pipeline, env, hint, scope)
+    leading = pipeline.leading()
+    if leading.limit is None or leading.match is None or leading.sort is not None or found.wanted:
+        return found
+    has_expr = any(isinstance(node, tree.ExprNode) for node in walk(leading.match.filter.tree))
+    if not has_expr or not _is_collection_scan(found.plan.winner):
+        return found
+    everything = compile_filter({}, pipeline.context.expressions)
+    if scope is not None and scope.is_of(state.ns):
+        everything = scope.guarded(everything)
+    return PlannedSource(plan_query(Query(state, everything, env, hint=hint)), 0)
+
+
+def _is_collection_scan(node: Node) -> bool:
+    return isinstance(node, CollectionScan) or (
+        len(node.children) == 1 and _is_collection_scan(node.children[0])
+    )
 
 
 def _wanted_of_records(pipeline: Pipeline) -> frozenset[str]:

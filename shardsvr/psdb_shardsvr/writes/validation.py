@@ -8,6 +8,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import Filter, compile_filter
+from psdb_query.stored_definitions import upgraded
 from psdb_store.records.collection import Collection
 from psdb_world.log import Logger
 
@@ -26,7 +27,8 @@ class Validators:
             return None
         known = self._compiled.get(collection)
         if known is None or known[0] is not spec:
-            known = (spec, compile_filter(spec, CompileContext(collation=collection.collation)))
+            context = CompileContext(collation=collection.collation)
+            known = (spec, compile_filter(upgraded(spec), context))
             self._compiled[collection] = known
         return known[1]
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import datetime
-import time
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +12,7 @@ from pymongo.errors import BulkWriteError, CollectionInvalid, OperationFailure
 
 from support.errors import code_of
 from support.servers import Server
+from support.waiting import wait_until
 
 START = datetime.datetime(2026, 1, 1)
 HOUR = datetime.timedelta(hours=1)
@@ -182,16 +182,21 @@ def test_old_documents_expire(tmp_path: Path) -> None:
     with Server(["shardsvr", *flags], data) as server, MongoClient(server.uri) as client:
         series = {"timeseries": {"timeField": "t"}}
         clustered = {"clusteredIndex": {"key": {"_id": 1}, "unique": True}}
-        for name, options in (("series", series), ("clustered", clustered)):
-            client.db.command({"create": name, **options, "expireAfterSeconds": 100})
-            times = [now - datetime.timedelta(seconds=age) for age in (0, 50, 150, 500)]
-            client.db[name].insert_many({"_id": at, "t": at} for at in times)
-        for name in ("series", "clustered"):
-            deadline = time.monotonic() + 20
-            while client.db[name].count_documents({}) != 2 and time.monotonic() < deadline:
-                time.sleep(0.05)
-            ages = [round((now - found["t"]).total_seconds()) for found in client.db[name].find()]
-            assert sorted(ages) == [0, 50]
+        partial = {"partialFilterExpression": {"m": 1}, "expireAfterSeconds": 100}
+        client.db.command({"create": "series", **series, "expireAfterSeconds": 100})
+        client.db.command({"create": "clustered", **clustered, "expireAfterSeconds": 100})
+        client.db.create_collection("indexed", timeseries={"timeField": "t", "metaField": "m"})
+        client.db.indexed.create_index("t", **partial)
+        # A measurement lives until its whole bucket, which spans an hour, has expired.
+        kept = {"series": [0, 50, 150, 3500], "indexed": [0, 50, 150, 3500], "clustered": [0, 50]}
+        times = [now - datetime.timedelta(seconds=age) for age in (0, 50, 150, 3500, 3701)]
+        for name in kept:
+            client.db[name].insert_many({"_id": at, "t": at, "m": 1} for at in times)
+
+        def ages(name: str) -> list[int]:
+            return sorted(round((now - row["t"]).total_seconds()) for row in client.db[name].find())
+
+        wait_until(lambda: {name: ages(name) for name in kept} == kept)
 
 
 def test_measurements_survive_a_restart(tmp_path: Path) -> None:

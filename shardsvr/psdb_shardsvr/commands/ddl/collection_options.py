@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
+from psdb_query.context import CompileContext
 from psdb_query.describe import text_of
 from psdb_query.filters import compile_filter
 from psdb_query.filters.plain import compile_plain
@@ -222,7 +223,8 @@ def check_validator(request: Request[Member]) -> None:
     # With scripts first, so that `$where` is refused for where it stands and not for itself.
     compile_plain(args["validator"], request.node.contexts.context(scripts=True))
     try:
-        compile_filter(args["validator"], request.node.contexts.context())
+        # Validators run without scripts, randomness or a clock.
+        compile_filter(args["validator"], CompileContext())
     except MongoError as error:
         if error.code == 31264:
             raise MongoError(4660800, "$function cannot be used inside a validator.") from None

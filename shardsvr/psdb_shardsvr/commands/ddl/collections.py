@@ -80,20 +80,23 @@ def _check_view(request: Request[Member], options: Document) -> None:
         collection=options["viewOn"],
         place="view",
     )
-    _check_reads(request, options, 1)
-    target = member.engine.collection(request.db, options["viewOn"])
-    while target is not None and target.is_view:
-        if _collation(target.options) != _collation(options):
+    sources = _check_reads(request, options, 1)
+    for source in sources:
+        # MongoDB implements a time-series collection as a view.
+        is_view = source.is_view or source.is_timeseries
+        if is_view and _collation(source.options) != _collation(options):
             raise MongoError(
                 Code.OPTION_NOT_SUPPORTED_ON_VIEW,
                 f"View {request.db}.{name_of(request)} has conflicting collation with view "
-                f"{target.ns}",
+                f"{source.ns}",
             )
-        target = member.engine.collection(request.db, target.options["viewOn"])
 
 
-def _check_reads(request: Request[Member], options: Document, depth: int) -> None:
-    """Raise 5 for a view that reads itself, through whatever others, and 165 for too many."""
+def _check_reads(request: Request[Member], options: Document, depth: int) -> list[Collection]:
+    """Return the existing collections and views that a view reads, directly or indirectly.
+
+    Raises GraphContainsCycle (5) if it reads itself, and ViewDepthLimitExceeded (165).
+    """
     if depth > VIEW_DEPTH_MAX:
         raise MongoError(
             Code.VIEW_DEPTH_LIMIT_EXCEEDED,
@@ -101,14 +104,19 @@ def _check_reads(request: Request[Member], options: Document, depth: int) -> Non
         )
     engine, own = request.node.engine, (request.db, name_of(request))
     read = [(request.db, options["viewOn"]), *foreign_names(options["pipeline"], request.db)]
+    sources = []
     for db, name in dict.fromkeys(read):
         if (db, name) == own:
             raise MongoError(
                 Code.GRAPH_CONTAINS_CYCLE, f"View cycle detected: {request.db}.{request.target}"
             )
         found = engine.collection(db, name)
-        if found is not None and found.is_view and db == request.db:
-            _check_reads(request, {"pipeline": [], **found.options}, depth + 1)
+        if found is None:
+            continue
+        sources.append(found)
+        if found.is_view and db == request.db:
+            sources += _check_reads(request, {"pipeline": [], **found.options}, depth + 1)
+    return list(dict.fromkeys(sources))
 
 
 def _collation(options: Document) -> Document | None:

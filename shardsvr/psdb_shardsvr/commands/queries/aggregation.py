@@ -7,12 +7,13 @@ from typing import Any
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
-from psdb_query.context import Env
+from psdb_query.context import Collation, Env
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.stages.diagnostics import check_read_concern
 from psdb_query.stages.namespaces import foreign_names
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch
+from psdb_query.stages.table import STAGES
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
 from psdb_server.sessions.cursors import BatchSource
@@ -59,6 +60,7 @@ class Aggregation:
             member.collections.get(request.op, request.db, name) if name is not None else None
         )
         collation = args.get("collation")
+        given, compiled_name = spec, name
         if collection is not None and collection.is_view and not _tells_of_itself(spec):
             of_view = collection
             name, prefix, view_collation = member.collections.resolve_view(request.op, of_view)
@@ -70,7 +72,8 @@ class Aggregation:
             collation = view_collation
             _check_local(request, of_view, name, prefix, view_collation)
             _check_joined(request, spec)
-            spec = [*prefix, *spec]
+            if not _reads_by_name(spec):
+                spec, compiled_name = [*prefix, *spec], name
             collection = member.collections.get(request.op, request.db, name)
         else:
             _check_joined(request, spec)
@@ -86,7 +89,7 @@ class Aggregation:
             spec,
             context,
             database=request.db,
-            collection=name,
+            collection=compiled_name,
             # What a router sends as a part of its own pipeline was checked there.
             place="internal" if args.get("fromRouter") else "top",
         )
@@ -95,6 +98,7 @@ class Aggregation:
         check_read_concern(spec, request.generic.read_concern.get("level"))
         if not args.get("fromRouter"):
             _check_score(self.pipeline)
+            _check_time_series_collations(request, given, context.collation)
         scope = member.versions.scope(request, name) if name is not None else None
         self.ports = ports_for(
             request, name, scope, validates=not args.get("bypassDocumentValidation", False)
@@ -146,8 +150,29 @@ def _check_score(pipeline: Pipeline) -> None:
         raise no_score()
     if "$geoNear" not in names:
         check_distance(wanted)
-    if "sortKey" in wanted and "$sort" not in names:
+    if "sortKey" in wanted and names.isdisjoint(("$sample", "$sort")):
         raise MongoError(Code.BAD_VALUE, "cannot use sortKey $meta projection without a sort")
+
+
+def _check_time_series_collations(
+    request: Request[Member], spec: list[Any], collation: Collation | None
+) -> None:
+    """Raise OptionNotSupportedOnView (167) for a joined time series with another collation.
+
+    Only the client's stages are checked, so that views from earlier versions keep working.
+    """
+    for db, name in foreign_names(spec, request.db):
+        found = request.node.engine.collection(db, name)
+        if found is None or not found.is_timeseries:
+            continue
+        if not same_collation(found.collation, collation):
+            raise not_the_views(found)
+
+
+def _reads_by_name(spec: list[Any]) -> bool:
+    """Return whether the first stage opens the collection or view itself, as `$rankFusion` does."""
+    row = STAGES.get(next(iter(spec[0]), "")) if spec and type(spec[0]) is dict else None
+    return row is not None and row.first_only and row.foreign
 
 
 def _check_joined(request: Request[Member], spec: list[Any]) -> None:
