@@ -32,6 +32,7 @@ from psdb_server.dispatch.aliases import ALIASES
 from psdb_server.dispatch.command import Command, CommandTable
 from psdb_server.dispatch.middleware import MiddlewareStack
 from psdb_server.dispatch.operations import Operation, Operations
+from psdb_server.dispatch.parse_cache import ParseCache
 from psdb_server.dispatch.templates import FastPath, RequestTemplate
 from psdb_server.failpoints.registry import FailPoints
 from psdb_server.parameters import COMPONENTS, LOG_LEVEL, Parameters, settings_at_start
@@ -117,6 +118,7 @@ class Node:
         self._login_secret = b""
         self.next_rejection_log = 0.0
         self.held_grants = HeldGrants()
+        self.parse_cache = ParseCache()
         self._tasks: list[asyncio.Task[None]] = []
         self.compose(MiddlewareStack())
 

@@ -16,14 +16,15 @@ from psdb_base.values import Document
 
 if TYPE_CHECKING:
     from psdb_server.dispatch.command import Command
-    from psdb_wire.frames import Message
 
 _SESSION_LISTS: Final = frozenset({"endSessions", "killSessions", "refreshSessions"})
 _CURSOR_COMMANDS: Final = frozenset({"getMore", "killCursors"})
 
 
-def bind_sessions(command: Command, message: Message, body: Document, digest: bytes) -> Document:
-    """Return a client's command with the user's digest in each session id.
+def bind_sessions(
+    command: Command, body: Document, digest: bytes
+) -> tuple[Document, Document | None]:
+    """Return a client's command with the user's digest in each session id, and its new `lsid`.
 
     Raises Unauthorized (13) for a session of another user.
     """
@@ -33,15 +34,15 @@ def bind_sessions(command: Command, message: Message, body: Document, digest: by
     elif lsid is None and (command.rule.opens_cursor or name in _CURSOR_COMMANDS):
         # A cursor is identified with its owner through its session, so it needs one.
         lsid = {"id": Binary(digest[:16], UUID_SUBTYPE), "uid": Binary(digest)}
-    if lsid is not None:
-        message.overrides = {"lsid": lsid}
-        body = message.decoded = body | message.overrides
+    overrides = None if lsid is None else {"lsid": lsid}
+    if overrides is not None:
+        body = body | overrides
     if name in _SESSION_LISTS and type(body[name]) is list:
         # The rule of `killSessions` decides about the sessions of other users.
         bind = _with_default_digest if name == "killSessions" else _with_digest
         sessions = [bind(one, digest) if type(one) is dict else one for one in body[name]]
         body = body | {name: sessions}
-    return body
+    return body, overrides
 
 
 def _with_default_digest(lsid: Document, digest: bytes) -> Document:

@@ -11,7 +11,6 @@ import asyncio
 from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING
 
-from psdb_base import bson_codec
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
 from psdb_query import steps
@@ -40,7 +39,7 @@ async def handle(node: Node, connection: Connection, message: Message) -> bytes 
     body = message.decoded
     if body is None:
         try:
-            message.decoded = body = bson_codec.decode(message.body)
+            message.decoded = body = node.parse_cache.decode(connection, message)
         except MongoError as error:
             return node.error_message(error, message)
     if message.flags & EXHAUST_ALLOWED and next(iter(body), "") == "getMore":

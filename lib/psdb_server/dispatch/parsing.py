@@ -13,6 +13,7 @@ from psdb_server.auth.grants import AUDIT_FIELD, read_audit_field
 from psdb_server.auth.session_ownership import bind_sessions
 from psdb_server.dispatch.aliases import ALIASES, with_canonical_name
 from psdb_server.dispatch.command import Command, Request
+from psdb_server.dispatch.parse_cache import CachedBody, ParsedCommand
 from psdb_wire.states import PeerKind
 
 if TYPE_CHECKING:
@@ -27,19 +28,51 @@ _BEFORE_HELLO_BYTES_MAX: Final = 16_384
 
 def parse(node: Node, connection: Connection, message: Message, body: Document) -> Request:
     """Look up and validate a command, and begin its operation, which the caller must end."""
+    from_server = connection.kind is PeerKind.SERVER or message.internal
+    if type(body) is not CachedBody:
+        parsed = _parse_command(node, connection, message, body, from_server=from_server)
+    elif node.role in body.parsed:
+        parsed = body.parsed[node.role]
+    else:
+        parsed = _parse_command(node, connection, message, body, from_server=from_server)
+        body.parsed[node.role] = parsed
+    command, name, db, target, args, generic, body, sequences, overrides = parsed
+    if overrides is not None:
+        message.overrides, message.decoded = overrides, body
+    message.generic = generic
+    if generic.internal_field and not from_server:
+        field = f"{command.name}.{generic.internal_field}"
+        raise MongoError(40415, f"BSON field '{field}' is an unknown field.")
+    time = generic.cluster_time
+    if time > node.clock.number and (from_server or node.proofs.holds(body["$clusterTime"])):
+        node.clock.observe_number(time)
+    if connection.kind is PeerKind.SERVER and AUDIT_FIELD in body:
+        message.grants = read_audit_field(body[AUDIT_FIELD])
+    op = _begin(node, connection, command, db, generic)
+    op.command, op.grants = body, message.grants
+    op.ns = f"{db}.{target}" if type(target) is str else db
+    return Request(
+        node, command, name, db, target, args, generic, body, sequences, message, connection, op
+    )
+
+
+def _parse_command(
+    node: Node, connection: Connection, message: Message, body: Document, *, from_server: bool
+) -> ParsedCommand:
     name = next(iter(body), "")
     command = node.table.get(name)
     if command is None or command.run is None or command.test_only:
         command = node.find_command(name)
-    from_server = connection.kind is PeerKind.SERVER or message.internal
     is_authorized_here = node.enforces_auth and not from_server
     account = connection.account
     if is_authorized_here and account is None:
         check_authenticated(node, connection, command)
     if name in ALIASES:
         body = with_canonical_name(name, body)
+    overrides = None
     if account is not None and not from_server and message.overrides is None:
-        body = bind_sessions(command, message, body, account.digest)
+        bound, overrides = bind_sessions(command, body, account.digest)
+        body = CachedBody(bound) if type(body) is CachedBody else bound
     db = body.get("$db")
     if type(db) is not str:
         if db is None:
@@ -63,21 +96,7 @@ def parse(node: Node, connection: Connection, message: Message, body: Document) 
         target = args.get(command.name)
         if not command.forwarded:
             body = whole
-    message.generic = generic
-    if generic.internal_field and not from_server:
-        field = f"{command.name}.{generic.internal_field}"
-        raise MongoError(40415, f"BSON field '{field}' is an unknown field.")
-    time = generic.cluster_time
-    if time > node.clock.number and (from_server or node.proofs.holds(body["$clusterTime"])):
-        node.clock.observe_number(time)
-    if connection.kind is PeerKind.SERVER and AUDIT_FIELD in body:
-        message.grants = read_audit_field(body[AUDIT_FIELD])
-    op = _begin(node, connection, command, db, generic)
-    op.command, op.grants = body, message.grants
-    op.ns = f"{db}.{target}" if type(target) is str else db
-    return Request(
-        node, command, name, db, target, args, generic, body, sequences, message, connection, op
-    )
+    return ParsedCommand(command, name, db, target, args, generic, body, sequences, overrides)
 
 
 def _validate(

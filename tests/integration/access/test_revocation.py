@@ -158,3 +158,10 @@ def test_other_routers_follow_within_the_cache_interval(tmp_path):
             assert not is_denied()
             revoke(root)
             wait_until(is_denied, seconds=20)
+
+
+def test_a_repeated_read_is_authorized_each_time(root, user):
+    for _ in range(20):
+        assert user.x.things.find_one({"_id": {"$gte": 19, "$lt": 20}}) == {"_id": 19}
+    revoke(root)
+    assert code_of(user.x.things.find_one, {"_id": {"$gte": 19, "$lt": 20}}) == 13
