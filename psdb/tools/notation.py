@@ -241,7 +241,7 @@ class Parser:
         arguments = [value for _, value in self._items(")", lambda: (None, self.value(depth + 1)))]
         try:
             return constructor(*arguments)
-        except (BSONError, OverflowError, TypeError, ValueError) as error:
+        except (ArithmeticError, BSONError, TypeError, ValueError) as error:
             self.fail(f"{word[0]}: {error}")
 
 

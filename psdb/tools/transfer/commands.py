@@ -3,27 +3,21 @@
 from __future__ import annotations
 
 import argparse
-import gzip
-import stat
 import sys
-import tempfile
-import traceback
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from pathlib import Path
-from typing import Any, BinaryIO, Final, cast
-
-from pymongo.errors import PyMongoError
+from typing import Any, Final
 
 from psdb.cli.exit_codes import EXIT_BAD_OPTIONS, EXIT_FAILED
 from psdb.cli.messages import print_error
 from psdb.cli.progress import Progress
-from psdb.tools.transfer.connection import describe_driver_error, open_collection
+from psdb.tools.transfer.connection import open_collection
 from psdb.tools.transfer.errors import TransferError, UsageError
 from psdb.tools.transfer.exporter import export_documents, find_documents
 from psdb.tools.transfer.json_writer import to_json
 from psdb.tools.transfer.loader import LoadResult, load
 from psdb.tools.transfer.options import ExportOptions, ReadOptions, WriteOptions
+from psdb.tools.transfer.output_file import open_output
 from psdb.tools.transfer.reader import CheckedInput, read_input
 from psdb.tools.transfer.text_encoding import detect_encoding
 
@@ -33,28 +27,12 @@ _EXPORT_SUFFIXES: Final = {".csv": "csv", ".tsv": "tsv", ".xlsx": "xlsx"}
 
 
 def run(flags: argparse.Namespace) -> int:
-    """Run `psdb import` or `psdb export` and return the exit code."""
-    command: Callable[[argparse.Namespace], int] = _import if flags.command == "import" else _export
+    """Run `psdb import` or `psdb export` and return the exit code. `run_tool` reports failures."""
     try:
-        return command(flags)
-    except BrokenPipeError:  # the reader, such as `head`, has seen enough
-        sys.stdout = None  # otherwise Python reports the failed flush at exit
-        return EXIT_FAILED
-    except (OSError, PyMongoError, TransferError, KeyboardInterrupt) as error:
-        if flags.verbose:
-            traceback.print_exc()
-        _report(flags, _describe(error))
-        return EXIT_BAD_OPTIONS if isinstance(error, UsageError) else EXIT_FAILED
-
-
-def _describe(error: BaseException) -> str:
-    if isinstance(error, PyMongoError):
-        return describe_driver_error(error)
-    if isinstance(error, OSError) and error.filename:
-        return f"{error.filename}: {error.strerror}; check the path and its permissions"
-    if isinstance(error, OSError):
-        return f"{error.strerror or error}; check the free space, including that in TMPDIR"
-    return "interrupted" if isinstance(error, KeyboardInterrupt) else str(error)
+        return _import(flags) if flags.command == "import" else _export(flags)
+    except UsageError as error:
+        _report(flags, error)
+        return EXIT_BAD_OPTIONS
 
 
 def _report(flags: argparse.Namespace, message: object) -> None:
@@ -214,7 +192,7 @@ def _export(flags: argparse.Namespace) -> int:
         is_partial = options.query or options.skip or options.limit
         total = 0 if quiet or is_partial else collection.estimated_document_count()
         with (
-            _open_output(flags.out) as out,
+            open_output(flags.out) as out,
             Progress("psdb export", total, "documents", quiet=quiet) as progress,
         ):
             result = export_documents(progress.over(documents), out, options)
@@ -236,6 +214,9 @@ def _export_options(flags: argparse.Namespace) -> ExportOptions:
             "CSV mode requires a field list: give --fields, or omit --type and name the output "
             "file *.csv to export all fields"
         )
+    has_json_flags = flags.jsonArray or flags.pretty or flags.jsonFormat == "canonical"
+    if flags.type is None and output_format != "json" and has_json_flags:
+        raise UsageError(f"the JSON flags do not apply to a {suffix} file; add --type json")
     if flags.escapeFormulas and output_format not in ("csv", "tsv"):
         raise UsageError("--escapeFormulas applies only to CSV and TSV; omit it")
     if output_format == "xlsx" and not flags.out and sys.stdout.isatty():
@@ -256,38 +237,3 @@ def _export_options(flags: argparse.Namespace) -> ExportOptions:
         header_line=not flags.noHeaderLine,
         escape_formulas=flags.escapeFormulas,
     )
-
-
-@contextmanager
-def _open_output(name: str | None) -> Iterator[BinaryIO]:
-    if not name:
-        yield sys.stdout.buffer
-        sys.stdout.buffer.flush()
-        return
-    with ExitStack() as stack:
-        out = stack.enter_context(_replace_on_success(Path(name)))
-        if name.lower().endswith(".gz"):
-            out = cast(BinaryIO, stack.enter_context(gzip.GzipFile("", "wb", 6, out)))
-        yield out
-
-
-@contextmanager
-def _replace_on_success(path: Path) -> Iterator[BinaryIO]:
-    """Write to a temporary file and rename it, so that a failure leaves an existing file intact."""
-    # /dev/stdout may resolve to a regular file, which the shell holds open.
-    is_descriptor = str(path).startswith(("/dev/std", "/dev/fd/", "/proc/"))
-    if is_descriptor or (path.exists() and not path.is_file()):
-        with path.open("ab") as out:
-            yield out
-        return
-    target = path.resolve()
-    target.parent.mkdir(parents=True, exist_ok=True)
-    if target.exists():
-        target.open("ab").close()  # a rename would bypass the file's write protection
-    with tempfile.TemporaryDirectory(dir=target.parent, prefix=".psdb-export-") as directory:
-        temporary = Path(directory, target.name)
-        with temporary.open("wb") as out:
-            yield out
-        if target.exists():
-            temporary.chmod(stat.S_IMODE(target.stat().st_mode))
-        temporary.replace(target)

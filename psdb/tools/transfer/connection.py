@@ -1,4 +1,4 @@
-"""The connection flags of import and export, and one-line descriptions of driver errors."""
+"""Opens the collection that the connection flags of import and export name."""
 
 from __future__ import annotations
 
@@ -9,20 +9,14 @@ from typing import Any, Final
 
 from pymongo import MongoClient
 from pymongo.collection import Collection
-from pymongo.errors import ConfigurationError, ConnectionFailure, InvalidName, PyMongoError
+from pymongo.errors import ConfigurationError, InvalidName
 
-from psdb.cli.messages import error_summary
 from psdb.tools.connecting import arguments
 from psdb.tools.transfer.errors import UsageError
 from psdb.tools.transfer.exporter import parse_argument
 from psdb_base import bson_codec
-from psdb_base.errors import Code
 
 _SERVER_SELECTION_MS: Final = 10_000
-_REMEDIES: Final[dict[int | None, str]] = {
-    Code.AUTHENTICATION_FAILED: "check --username, --password and --authenticationDatabase",
-    Code.UNAUTHORIZED: "log in with --username as a user who has this privilege",
-}
 _WRITE_CONCERN: Final = {"w": "w", "j": "journal", "wtimeout": "wTimeoutMS", "fsync": "fsync"}
 _READ_PREFERENCE: Final = {
     "mode": "readPreference",
@@ -84,15 +78,3 @@ def _settings(text: str | None, flag: str, names: dict[str, str]) -> dict[str, A
             raise UsageError(f"tagSets in {flag} must be an array of documents")
         document["tagSets"] = [",".join(f"{k}:{v}" for k, v in tags.items()) for tags in tag_sets]
     return {names[name]: value for name, value in document.items()}
-
-
-def describe_driver_error(error: PyMongoError) -> str:
-    """Return the cause and, if one is known, the remedy, without the driver's state dump."""
-    summary = error_summary(error).rstrip(".")
-    if isinstance(error, ConnectionFailure):
-        return (
-            f"cannot reach the server ({summary}); start it with 'psdb up', or check --uri, "
-            "--host, --port and the TLS flags"
-        )
-    remedy = _REMEDIES.get(getattr(error, "code", None))
-    return f"{summary}; {remedy}" if remedy else summary

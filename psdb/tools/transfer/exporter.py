@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import takewhile
-from typing import Any, BinaryIO
+from typing import Any, BinaryIO, Final
 
 from bson.raw_bson import RawBSONDocument
 from pymongo.collection import Collection
@@ -20,6 +20,9 @@ from psdb.tools.transfer.workbook_writer import COLUMNS_MAX, write_workbook
 from psdb_base import bson_codec
 from psdb_base.values import Document
 
+_BATCH_DOCUMENTS: Final = 5000
+"""A full 16 MB batch of small documents would take over 100 MB in the driver."""
+
 
 @dataclass
 class ExportResult:
@@ -33,6 +36,7 @@ def find_documents(collection: Collection[Any], options: ExportOptions) -> Itera
     cursor = collection.find_raw_batches(
         RawBSONDocument(query), _projection(options.fields), skip=options.skip, limit=options.limit
     )
+    cursor.batch_size(_BATCH_DOCUMENTS)
     if sort := bson_codec.decode(parse_argument(options.sort or "{}", "--sort")):
         if not all(isinstance(order, int | float | dict) for order in sort.values()):
             raise TransferError("--sort takes 1 or -1 for each field, as in '{\"age\": -1}'")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from itertools import pairwise
 from typing import Final
 
 from psdb.tools.transfer.table import Row, is_blank
@@ -21,11 +20,11 @@ def find_header(rows: Sequence[Row]) -> int:
     leaves a column with values unnamed, the import stops and asks for `--skipLines`.
     """
     filled = [{i for i, cell in enumerate(cells) if not is_blank(cell)} for _, cells in rows]
-    # The first column may be unnamed, as pandas writes its index.
-    names_all = [columns | {0} >= set().union(*filled[i:]) for i, columns in enumerate(filled)]
     start = 0
     for index in range(min(len(rows) - 1, _PREAMBLE_ROWS_MAX)):
-        if names_all[index] and not _is_comment(rows[index], rows[index + 1]):
+        # The first column may be unnamed, as pandas writes its index.
+        names_all = filled[index] | {0} >= set().union(*filled[index:])
+        if names_all and not _is_comment(rows[index], rows[index + 1]):
             if index == start or _is_set_apart(rows[start : index + 1]):
                 return index
             break
@@ -58,5 +57,5 @@ def _is_set_apart(rows: Sequence[Row]) -> bool:
         return True
     return all(
         str(cells[0]).rstrip().endswith(":") or str(cells[0]).startswith("#")
-        for (_, cells), _ in pairwise(rows)
+        for _, cells in rows[:-1]
     )

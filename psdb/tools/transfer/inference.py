@@ -4,29 +4,21 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections import Counter
 from collections.abc import Callable, Iterable
 from datetime import datetime
 from typing import Any, Final, NamedTuple
 
 from psdb.tools.transfer.cell_kinds import ANY_NUMBER, NUMBERS, Kind, classify, parse_number
+from psdb.tools.transfer.column_profile import ColumnProfile, Example
 from psdb.tools.transfer.errors import Problem, TransferError, excerpt
 
 _TEXT: Final = frozenset({Kind.FORMATTED, Kind.LOCAL_DATE, Kind.TEXT})
 _GROUPED: Final = frozenset({Kind.GROUPED_COMMA, Kind.GROUPED_POINT})
 _WITH_COMMA: Final = frozenset({Kind.COMMA, Kind.COMMA_GROUPS})
-_VERSION_COLUMN: Final = re.compile(
-    r"(?<![a-z])(?i:version|ver|release|revision|rev|section|chapter|code)s?(?![a-z])|Version"
-)
 _DATE_COLUMN: Final = re.compile(r"(?<![a-z])(?i:date|day)(?![a-z])|Date")
 _SERIAL: Final = re.compile(r"[34]\d{4}")
 """A spreadsheet's day number for the years 1982 to 2036."""
 _ISO_DATE: Final = re.compile(r"\d{4}-\d\d-\d\d(?:$|[T ]\d)")
-
-
-class Example(NamedTuple):
-    line: int
-    cell: Any
 
 
 class ColumnType(NamedTuple):
@@ -34,65 +26,6 @@ class ColumnType(NamedTuple):
 
     name: str
     convert: Callable[[Any], Any]
-
-
-class ColumnProfile:
-    """Statistics of one column, in constant space: a count and the first example of each kind."""
-
-    def __init__(self, name: str) -> None:
-        self.name = name
-        self.counts: Counter[Kind] = Counter()
-        self.examples: dict[Kind, Example] = {}
-        self.padded: Example | None = None
-        self.plus_sign = False
-        self.minus_sign = False
-        self.trailing_zero: Example | None = None
-        self.fraction_lengths: set[int] = set()
-        self.numbers_as_text = 0
-        self.first_number_as_text: Example | None = None
-
-    def add(self, line: int, cell: Any) -> None:
-        kind = classify(cell)
-        if kind is Kind.BLANK:
-            return
-        if kind not in self.examples:
-            self.examples[kind] = Example(line, cell)
-        self.counts[kind] += 1
-        if type(cell) is not str:
-            return
-        text = cell.strip()
-        if kind not in ANY_NUMBER:
-            if self.padded is None and text != cell:
-                self.padded = Example(line, cell)
-            return
-        self.numbers_as_text += 1
-        self.first_number_as_text = self.first_number_as_text or Example(line, cell)
-        if not text[0].isdigit():
-            self.plus_sign |= text[0] == "+"
-            self.minus_sign |= text[0] in "-\u2212"
-        if kind is Kind.POINT and (fraction := text.partition(".")[2]).isdigit():
-            self.fraction_lengths.add(len(fraction))
-            if self.trailing_zero is None and len(fraction) > 1 and fraction[-1] == "0":
-                self.trailing_zero = Example(line, cell)
-
-    def count(self, kinds: Iterable[Kind]) -> int:
-        return sum(self.counts[kind] for kind in kinds)
-
-    def first(self, kinds: Iterable[Kind]) -> Example:
-        return min(self.examples[kind] for kind in kinds if kind in self.examples)
-
-    def holds_codes(self) -> bool:
-        """Return whether the column holds identifiers, some of which look like numbers."""
-        return (
-            Kind.CODE in self.examples
-            or (self.plus_sign and not self.minus_sign)
-            or (self.trailing_zero is not None and bool(_VERSION_COLUMN.search(self.name)))
-        )
-
-    def decimal_separators(self) -> set[str]:
-        """Return the decimal separators that some cell requires."""
-        kinds = self.examples.keys() & ANY_NUMBER
-        return {mark for mark, other in (".,", ",.") if kinds - NUMBERS[other]}
 
 
 class TypeInference:

@@ -12,6 +12,7 @@ from typing import Any, Final
 from bson.datetime_ms import DatetimeMS
 
 from psdb.tools.transfer import cell_kinds
+from psdb.tools.transfer.column_profile import ColumnProfile
 from psdb.tools.transfer.declared_types import (
     PARSE_ERRORS,
     DeclaredType,
@@ -21,7 +22,7 @@ from psdb.tools.transfer.declared_types import (
 from psdb.tools.transfer.errors import Problem, TransferError, UsageError, excerpt
 from psdb.tools.transfer.field_paths import FieldPath, check_paths, field_path, set_path
 from psdb.tools.transfer.header import SAMPLE_ROWS, find_header
-from psdb.tools.transfer.inference import ColumnProfile, ColumnType, TypeInference, cell_text
+from psdb.tools.transfer.inference import ColumnType, TypeInference, cell_text
 from psdb.tools.transfer.options import ReadOptions
 from psdb.tools.transfer.table import Row, Table, is_blank
 from psdb_base import bson_codec
@@ -101,15 +102,22 @@ class TableReader:
         self._is_fenced = self._title_rows > 0 and str(sample[0][1][0]).startswith("```")
         self._header_line, cells = sample[self._title_rows]
         headings = [" ".join(cell_text(cell).split()) for cell in cells]
-        first, *others = [heading for heading in headings if heading]
-        # A title above a single column cannot be distinguished from its header.
-        may_be_title = first.startswith(("# ", "```")) or (" " in first and not others)
-        if may_be_title and self._options.skip_lines is None:
-            message = f"{excerpt(first)} is taken for a column name; if it is a title, add"
-            self._warnings.append(
-                Problem(self._header_line, f"{message} --skipLines {self._header_line}")
-            )
+        if self._options.skip_lines is None:
+            self._warn_if_not_header(self._header_line, list(filter(None, headings)))
         return headings
+
+    def _warn_if_not_header(self, line: int, names: list[str]) -> None:
+        # A title above a single column cannot be distinguished from its header.
+        if names[0].startswith(("# ", "```")) or (len(names) == 1 and " " in names[0]):
+            suspect, remedy = names[0], f"if it is a title, add --skipLines {line}"
+        else:
+            # Whole numbers beside other names are usually years.
+            numbers = [name for name in names if cell_kinds.classify(name) in cell_kinds.ANY_NUMBER]
+            if self._options.header_line or (numbers != names and all(map(str.isdigit, numbers))):
+                return
+            suspect, remedy = numbers[0], "if the table has no header, give --fields"
+        message = f"{excerpt(suspect)} is taken for a column name; {remedy}"
+        self._warnings.append(Problem(line, message))
 
     def _column(self, heading: str, *, is_generated: bool = False) -> _Column:
         options = self._options

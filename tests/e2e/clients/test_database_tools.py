@@ -14,10 +14,12 @@ from typing import Any
 from urllib.request import urlopen
 
 import pytest
-from bson import encode
+from bson import ObjectId, encode
 from pymongo import MongoClient
 
 from e2e.cluster.up import Cluster
+from psdb.cli import main
+from psdb_base import bson_codec
 from support.replication_kit import free_ports
 from support.servers import ROOT, Server
 from support.waiting import wait_until
@@ -155,6 +157,86 @@ def test_typed_columns_are_read_as_mongoimport_reads_them(server, tmp_path):
     with MongoClient(server.uri) as client:
         assert encode(client.typed.ours.find_one()) == encode(client.typed.theirs.find_one())
         client.drop_database("typed")
+
+
+KEYED = '{"k":"a","v":2}\n{"_id":7,"k":"n"}\n{"z":1}\n{"k":null,"v":3}\n'
+CSV = "--type csv --headerline"
+SHARED_IMPORT_FLAGS = [
+    ("--upsertFields k", KEYED),
+    ("--upsertFields k,missing", KEYED),
+    ("--mode merge --upsertFields k", KEYED),
+    ("--mode delete --upsertFields k", KEYED),
+    ("--mode upsert", '{"_id":1,"new":true}'),
+    ("--drop --jsonArray", '[{"q":{"$regex":"a"},"n":12345678901234567890,"d":{"$date":5}}]'),
+    ("--legacy", '{d: ISODate("2020-01-02T03:04:05Z"), "n": NumberLong(5), u: undefined, r: /a/i}'),
+    (f"{CSV} --useArrayIndexFields", "at.0,at.1,p.0.x\n1,2.5,x\n"),
+    (f"{CSV} --ignoreBlanks", 'a, b.c,d\n" x ", y ,\n'),
+    ("--type tsv --headerline", 'a\tb\n"Big" lamp\t3000000000\n'),
+    ("--type csv --fields a,b", "1,2,3\n"),
+]
+
+
+@pytest.mark.parametrize(("flags", "text"), SHARED_IMPORT_FLAGS)
+def test_shared_flags_store_what_mongoimport_stores(server, tmp_path, flags, text):
+    (tmp_path / "input").write_text(text)
+    arguments = ["-d", "parity", *flags.split(), str(tmp_path / "input")]
+    with MongoClient(server.uri) as client:
+        client.drop_database("parity")
+        for name in ("ours", "theirs"):
+            client.parity[name].insert_many([{"_id": 1, "k": "a", "o": 1}, {"_id": 2, "k": None}])
+        tool("mongoimport", server.uri, "-c", "theirs", *arguments)
+        assert main(["import", "--uri", server.uri, "-c", "ours", *arguments]) == 0
+
+        def stored(name):
+            batches = client.parity[name].find_raw_batches()
+            documents = map(bson_codec.decode, bson_codec.split(b"".join(batches)))
+            return sorted(
+                bson_codec.encode(one | {"_id": 0} if type(one["_id"]) is ObjectId else one)
+                for one in documents
+            )
+
+        assert stored("ours") == stored("theirs")
+
+
+@pytest.mark.parametrize(
+    "flags",
+    [
+        "--jsonFormat canonical",
+        "--pretty",
+        "--jsonArray --sort {_id:-1} --skip 1",
+        "--type csv --fields _id,at,a.0,a.1,none,null,raw,text",
+    ],
+)
+def test_shared_flags_write_what_mongoexport_writes(server, tmp_path, flags):
+    values = {"at": datetime.datetime(2026, 1, 2), "a": [1.5, {"b": []}], "null": None}
+    with MongoClient(server.uri) as client:
+        client.drop_database("parity")
+        client.parity.c.insert_many(
+            {"_id": n, **values, "raw": b"\xab", "text": ' "é"'} for n in range(3)
+        )
+    arguments = ["-d", "parity", "-c", "c", *flags.split(), "-o"]
+    tool("mongoexport", server.uri, *arguments, str(tmp_path / "theirs"))
+    assert main(["export", "--uri", server.uri, *arguments, str(tmp_path / "ours")]) == 0
+    assert (tmp_path / "ours").read_bytes() == (tmp_path / "theirs").read_bytes()
+
+
+def test_import_and_export_on_each_topology(uri, tmp_path):
+    file, where = tmp_path / "plain.csv", ["--uri", uri, "-d", "generated"]
+    with MongoClient(uri) as client:
+        if client.is_mongos:
+            client.admin.command("shardCollection", "generated.plain", key={"_id": "hashed"})
+        file.write_text("n\n" + "".join(f"{n}\n" for n in range(300)))
+        assert main(["import", *where, str(file)]) == 0
+        assert all(client.generated.plain.find_one(one) for one in client.generated.plain.find())
+        expected = file.read_text()
+        assert (
+            main(
+                ["export", *where, *["-c", "plain", "-f", "n", "--sort", "{n:1}", "-o"], str(file)]
+            )
+            == 0
+        )
+        assert file.read_text() == expected
+        client.drop_database("generated")
 
 
 def test_users_come_back_from_a_dump_and_from_a_backup(tmp_path):

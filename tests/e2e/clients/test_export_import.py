@@ -257,6 +257,8 @@ def test_the_file_name_selects_the_format(
     server: Server, things: Any, tmp_path: Path, name: str
 ) -> None:
     out = tmp_path / name
+    pretty = psdb(server, "export", "-c", "things", "-o", str(out), "--pretty")
+    assert pretty.returncode == (0 if name == "out.json" else 2)
     assert psdb(server, "export", "-c", "things", "-o", str(out)).returncode == 0
     done = psdb(server, "import", str(out))
     assert f"detected {name.split('.')[1].upper()}" in done.stderr

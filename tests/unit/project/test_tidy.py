@@ -108,7 +108,7 @@ BANNED_IMPORTS = {
     "socket": REAL_WORLD | PROCESS | TESTS,
     "subprocess": PROCESS | TESTS | {"lib/psdb_world/javascript.py"},
     "tempfile": TESTS
-    | {f"psdb/tools/transfer/{name}.py" for name in ("commands", "spool", "workbook_writer")},
+    | {f"psdb/tools/transfer/{name}.py" for name in ("output_file", "spool", "workbook_writer")},
     "threading": (REAL_WORLD | SCRIPTS | TESTS | DASHBOARD | SYNC | {"psdb/container/initdb.py"}),
     "time": REAL_WORLD | CLIENTS | SCRIPTS,
     "uuid": set(),

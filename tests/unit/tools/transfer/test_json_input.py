@@ -110,6 +110,8 @@ def test_legacy_notation() -> None:
         "k": {"$regex": "a", "note": 1},
     }
     assert same_bson(read(text, "", legacy=True), [expected])
+    with pytest.raises(TransferError, match=r"document 1 .*NumberDecimal"):
+        read('{a: NumberDecimal("x")}', "", legacy=True)
 
 
 def test_an_empty_export_is_valid() -> None:

@@ -151,6 +151,12 @@ def test_unnamed_text_must_look_like_a_table() -> None:
             read(text, "")
 
 
+def test_a_header_that_looks_like_data_gets_a_warning() -> None:
+    for text in ("1,2\n3,4\n", "lamp,1.5\nbed,2.5\n"):
+        assert any("has no header, give --fields" in warning for warning in check(text).warnings)
+    assert not check("country,2024,2025\nCH,1,2\n").warnings
+
+
 def test_options_override_detection() -> None:
     assert read("a;b\n1.234;0,5\n", decimal=",") == [{"a": 1234, "b": 0.5}]
     assert read("a;b\n1.234;0,5\n", decimal=".") == [{"a": 1.234, "b": "0,5"}]
