@@ -229,12 +229,8 @@ def test_import_and_export_on_each_topology(uri, tmp_path):
         assert main(["import", *where, str(file)]) == 0
         assert all(client.generated.plain.find_one(one) for one in client.generated.plain.find())
         expected = file.read_text()
-        assert (
-            main(
-                ["export", *where, *["-c", "plain", "-f", "n", "--sort", "{n:1}", "-o"], str(file)]
-            )
-            == 0
-        )
+        flags = ["-c", "plain", "-f", "n", "--sort", "{n:1}", "-o", str(file)]
+        assert main(["export", *where, *flags]) == 0
         assert file.read_text() == expected
         client.drop_database("generated")
 
