@@ -238,7 +238,7 @@ REASONS: Final[dict[str, str]] = {
     "arbiters": "an arbiter would vote for data that it does not hold",
     "chained replication": "every member replicates from the primary",
     "primary catch-up": "a new primary has every committed write",
-    "replSetAbortPrimaryCatchUp": "a new primary has nothing to catch up",
+    "replSetAbortPrimaryCatchUp": "a new primary has no catch-up phase",
     "replSetMaintenance": "hide the member instead",
     "replSetSyncFrom": "every member replicates from the primary",
 }

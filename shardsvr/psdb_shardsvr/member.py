@@ -154,7 +154,11 @@ class Member(Node):
             self.sharding, self.storage, self.replication, self.identity
         )
         self.collections = CollectionAccess(
-            self.storage, self.catalog, self.parameters, self.versions.check_past, world.log
+            self.storage,
+            self.catalog,
+            self.parameters,
+            self.versions.check_snapshot_time,
+            world.log,
         )
         self.coordinators = PrimaryOnlyService(
             self.storage, self.catalog, self.operations, world, log, self.tasks

@@ -13,7 +13,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_query.context import CompileContext
 from psdb_query.filters import compile_filter
-from psdb_shardsvr.writes.upsert_retry import worth_retrying
+from psdb_shardsvr.writes.upsert_retry import should_retry
 from sim.client import RETRYABLE_LABEL, ConnectionLost, SimClient
 from sim.cluster import SHARD_ADDRESS, SimCluster
 from sim.script import play
@@ -138,12 +138,12 @@ def test_sharded_seed_448_an_upsert_is_tried_again_where_some_documents_are_hidd
     error = MongoError(
         Code.DUPLICATE_KEY, "", extra={"keyPattern": {"_id": 1}, "keyValue": {"_id": 1}}
     )
-    assert worth_retrying(found.tree, None, error)
+    assert should_retry(found.tree, None, error)
 
 
 class _Everything:
     paths = frozenset({"_id"})
-    lets_all_through = False
+    hides_nothing = False
 
     def matches(self, _document: Any) -> bool:
         return True

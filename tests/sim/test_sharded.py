@@ -68,11 +68,11 @@ def without_versions(patch: pytest.MonkeyPatch) -> None:
 
 
 def without_guard(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(ShardFilter, "lets_all_through", True)
+    patch.setattr(ShardFilter, "hides_nothing", True)
 
 
 def without_waiting_for_readers(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Readers, "are_left", lambda *_: False)
+    patch.setattr(Readers, "has_readers", lambda *_: False)
 
 
 def without_catching_up(patch: pytest.MonkeyPatch) -> None:

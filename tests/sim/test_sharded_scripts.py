@@ -220,7 +220,7 @@ def test_a_recipient_that_was_not_told_the_end_asks_for_it(monkeypatch: pytest.M
         config.cluster.store.write([], [(routing.OUTCOMES, row["_id"]) for row in rows])
 
     async def script(trial: Scripted) -> None:
-        monkeypatch.setattr("psdb_shardsvr.migration.donor.tell_recipient", tell_nobody)
+        monkeypatch.setattr("psdb_shardsvr.migration.donor.notify_recipient", tell_nobody)
         client = trial.router_client().inner
         move: Document = {"moveChunk": f"{DB}.items", "find": {"k": 1}}
         before = trial.loop.time()

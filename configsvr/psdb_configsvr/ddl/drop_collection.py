@@ -27,7 +27,7 @@ async def _remove_from_catalog(change: Coordinator[ClusterContext]) -> bool:
         if removals:
             cluster.store.write([], removals)
             await cluster.store.settled()
-        change.tell({"dropped": False})
+        change.respond({"dropped": False})
         return False
     change.begin_with([], [("collections", ns), *removals], uuid=row["uuid"])
     await cluster.store.settled()
@@ -62,6 +62,6 @@ DROP = Kind(
     (Phase("dropParts", _drop_parts),),
     begin=_remove_from_catalog,
     locks=lambda document: (document["_id"],),
-    lends_locks=True,
+    releases_locks=True,
     late="is dropped, but not on all shards yet",
 )

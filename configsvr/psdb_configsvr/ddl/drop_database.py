@@ -44,7 +44,7 @@ async def _begin(change: Coordinator[ClusterContext]) -> bool:
         if zones:
             cluster.store.write([], zones)
             await cluster.store.settled()
-        change.tell({"existed": False})
+        change.respond({"existed": False})
         return False
     change.begin_with(id=Binary(cluster.store.world.random.uuid(), 4))
     await cluster.store.settled()

@@ -17,7 +17,7 @@ from psdb_base.values import Document
 from psdb_server.auth.grants import Access
 from psdb_server.dispatch.operations import Operation
 from psdb_server.parameters import Parameters
-from psdb_shardsvr.catalog.collections import check_writable_name, made_inside, not_on_view
+from psdb_shardsvr.catalog.collections import check_writable_name, not_on_view, private_collection
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.concurrency.write_timeout import waiting
 from psdb_shardsvr.core.storage import Storage
@@ -135,13 +135,13 @@ class CollectionAccess:
         self.check_granted(op, db, name, access)
         check_writable_name(db, name)
         if op.snapshot is not None and f"{db}.{name}" in op.snapshot.made:
-            return made_inside(op, db, name)
+            return private_collection(op, db, name)
         while True:
             collection = self._storage.engine.collection(db, name)
             if collection is None:
                 self._catalog.check_new_name(db, name)
                 if isinstance(op.snapshot, Transaction):  # not a snapshot read with `$merge`
-                    return made_inside(op, db, name)
+                    return private_collection(op, db, name)
                 await self._catalog.create_quietly(db, name, {})
             elif collection.is_view:
                 raise not_on_view(collection)

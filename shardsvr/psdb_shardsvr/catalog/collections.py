@@ -42,7 +42,7 @@ def check_writable_name(db: str, name: str) -> None:
         raise MongoError(Code.INVALID_NAMESPACE, f"cannot write to '{db}.{name}'")
 
 
-def made_inside(op: Operation, db: str, name: str) -> Collection:
+def private_collection(op: Operation, db: str, name: str) -> Collection:
     """Return the transaction's private collection of this name, creating it if necessary."""
     transaction: Transaction | None = op.snapshot
     assert transaction is not None

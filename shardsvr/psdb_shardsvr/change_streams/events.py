@@ -235,12 +235,14 @@ def _of_document(entry: LogEntry, effect: Effect, place: int) -> Change:
 
 def _of_shard_key(entry: LogEntry, effect: Effect, place: int) -> Change:
     """Return the event for sharding or resharding a collection, or refining its key."""
-    told: Any = effect.document
-    details = {name: value for name, value in told.items() if name not in ("_id", "at", "uuid")}
+    key_change: Any = effect.document
+    details = {
+        name: value for name, value in key_change.items() if name not in ("_id", "at", "uuid")
+    }
     kind = "refineCollectionShardKey" if "oldShardKey" in details else "shardCollection"
     if "reshardUUID" in details:
         kind = "reshardCollection"
-    about = Effect("c", told["_id"], bytes(told["uuid"]), effect.body)
+    about = Effect("c", key_change["_id"], bytes(key_change["uuid"]), effect.body)
     return Change(entry, about, place, kind, details=details, is_expanded=True, uuid=about.uuid)
 
 
@@ -343,27 +345,29 @@ def _modified(
     if "before" not in change:  # an older entry, which does not record what changed
         return None
     uuid, before = effects[at].uuid, change["before"]
-    asked = change.get("asked")
+    requested = change.get("asked")
     if "viewOn" in before:
-        details: Document = _changed(before, change["options"]) if asked is None else asked
+        details: Document = _changed(before, change["options"]) if requested is None else requested
         return Change(entry, effects[at], place, "modify", details=details, is_expanded=True)
     state: Document = {"collectionOptions": {"uuid": Binary(uuid, UUID_SUBTYPE)}}
     if "index" in change:
         state["collectionOptions"] |= _shown_options(change["options"])
-        if asked is None:
-            asked = {"name": change["index"], **_changed(before, change["spec"])}
+        if requested is None:
+            requested = {"name": change["index"], **_changed(before, change["spec"])}
         state["indexOptions"] = {
-            name: before.get(name, False) for name in asked if name in _TOLD_BEFORE
+            name: before.get(name, False) for name in requested if name in _REPORTED_BEFORE
         }
-        details = {"index": asked}
+        details = {"index": requested}
     else:
         state["collectionOptions"] |= _shown_options(before)
-        details = _changed_options(before, change["options"]) if asked is None else dict(asked)
+        details = (
+            _changed_options(before, change["options"]) if requested is None else dict(requested)
+        )
     details["stateBeforeChange"] = state
     return Change(entry, effects[at], place, "modify", details=details, is_expanded=True, uuid=uuid)
 
 
-_TOLD_BEFORE: Final = ("expireAfterSeconds", "hidden", "prepareUnique")
+_REPORTED_BEFORE: Final = ("expireAfterSeconds", "hidden", "prepareUnique")
 """The index options whose previous values appear in an event."""
 _LAST: Final = ("validator", "validationLevel", "validationAction")
 

@@ -34,12 +34,12 @@ class Start(NamedTuple):
     """The starting position of a stream.
 
     The stream reads the entries after index `behind` and processes the changes whose tokens are
-    greater than `bound`. It returns the resulting events whose tokens are greater than `floor`.
+    greater than `bound`. It returns the resulting events with tokens after `returned_up_to`.
     """
 
     behind: int
     bound: str
-    floor: str
+    returned_up_to: str
 
 
 class ChangeStreams:
@@ -83,8 +83,8 @@ class ChangeStreams:
             if after.fragment is None:
                 return Start(index, after.data, after.data)
             # Process the split event again, to return its remaining fragments.
-            floor = resume_tokens.fragment_token(after.data, after.fragment)
-            return Start(index, after.data[:-2], floor)
+            returned_up_to = resume_tokens.fragment_token(after.data, after.fragment)
+            return Start(index, after.data[:-2], returned_up_to)
         index, start = versions.commit_index, versions.committed_at + 1
         if wanted.start is not None:
             start = wanted.start
@@ -122,9 +122,9 @@ class ChangeStreamSource:
         self._env = env
         self._at = start.behind
         self._bound = start.bound
-        self._last = self._floor = start.floor
+        self._last = self._returned_up_to = start.returned_up_to
         self._ready: deque[tuple[str, bytes]] = deque()
-        self._given = start.floor
+        self._given = start.returned_up_to
         self._is_part = is_part
         self._undecided: dict[Any, int] = {}
         self._held: list[Change] = []
@@ -147,7 +147,7 @@ class ChangeStreamSource:
         if self._feed is not self._streams.feed:
             raise MongoError(
                 Code.INTERRUPTED_DUE_TO_REPL_STATE_CHANGE,
-                "this member has taken over another one's data: resume the change stream",
+                "this member installed a snapshot: resume the change stream",
             )
         scanned = 0
         while not self._ready and not self.invalidated and scanned < _SCANNED_MAX:
@@ -183,13 +183,13 @@ class ChangeStreamSource:
                     if ending > self._bound:
                         # The drop or rename waited for all transactions on the namespace.
                         changes = sorted(self._held + changes, key=_token_of)
-                        await self._give(changes, change.invalidation())
+                        await self._emit(changes, change.invalidation())
                         self._last = ending
                         self.invalidated = True
                         return
         last = entries[-1]
         changes, undecided = self._settled(changes), min(self._undecided.values(), default=0)
-        await self._give(changes, None)
+        await self._emit(changes, None)
         self._at = last.index
         if undecided:
             self._last = max(self._last, resume_tokens.high_water_mark(undecided))
@@ -212,7 +212,7 @@ class ChangeStreamSource:
             changes = changes[: len(changes) - len(self._held)]
         return changes
 
-    async def _give(self, changes: list[Change], end: Document | None) -> None:
+    async def _emit(self, changes: list[Change], end: Document | None) -> None:
         wanted, pipeline = self._wanted, self._pipeline
         if (
             pipeline.passes
@@ -227,7 +227,7 @@ class ChangeStreamSource:
             events.append(end)
         for event in await pipeline.run(events, Run(self._ports, self._env)):
             data = event["_id"]["_data"]
-            if data > self._floor or self._is_part:  # a router drops duplicate fragments
+            if data > self._returned_up_to or self._is_part:  # a router drops duplicate fragments
                 raw = bson_codec.encode(event)
                 check_size(raw, _PART_BYTES_MAX if self._is_part else DOCUMENT_INTERNAL_BYTES_MAX)
                 self._ready.append((data, raw))

@@ -15,7 +15,7 @@ from psdb_shardsvr.core.tasks import retrieve_error
 from psdb_shardsvr.member import Member
 
 _CLIENT_SECONDS: Final = 20.0
-"""How long a client waits for servers that may be away."""
+"""How long a client waits for an operation whose participants may be unreachable."""
 
 MemberT = TypeVar("MemberT", bound=Member)
 Handler: TypeAlias = Callable[[Request[MemberT]], Coroutine[Any, Any, Reply]]
@@ -24,7 +24,7 @@ Handler: TypeAlias = Callable[[Request[MemberT]], Coroutine[Any, Any, Reply]]
 async def carry_out(
     request: Request[Member], kind: Kind, context: object, document: Document
 ) -> Document:
-    """Have a change made for a command: begin it, or join the same one; return its answer."""
+    """Start a coordinator for a command, or join an identical one, and return its reply."""
     service = request.node.coordinators
     change = service.joinable(kind, document) or service.start(kind, context, document)
     try:
@@ -32,13 +32,14 @@ async def carry_out(
             answer: Document = await request.op.watch(change.answer)
     except TimeoutError as error:
         raise MongoError(Code.HOST_UNREACHABLE, f"{change.ns} {kind.late}") from error
-    return {**answer}  # others may get it too
+    return {**answer}  # a copy, since other clients share the reply
 
 
 def detached(handler: Handler[MemberT]) -> Handler[MemberT]:
-    """Return the handler of a command whose work outlives its sender, `maxTimeMS` and `killOp`.
+    """Wrap a handler so that its work continues after a disconnect, `maxTimeMS` or `killOp`.
 
-    It is for what has no document of its own here: half of it is brought to its end by others.
+    This is for operations without a coordinator document, which other servers complete if they are
+    interrupted.
     """
 
     @wraps(handler)

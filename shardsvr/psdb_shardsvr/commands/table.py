@@ -1,4 +1,4 @@
-"""The commands a member answers."""
+"""The command table of a member."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ _OF_ROUTERS: Final = frozenset({
     "transitionFromDedicatedConfigServer", "transitionToDedicatedConfigServer",
     "unshardCollection", "updateZoneKeyRange",
 })  # fmt: skip
-"""A member does not know these commands at all, as in MongoDB."""
+"""Router-only commands, which are unknown to a member, as in MongoDB."""
 
 MEMBER_COMMANDS: Final[CommandTable] = make_table(
     tuple(row for row in NOT_YET if row.name not in _OF_ROUTERS),

@@ -12,16 +12,16 @@ from psdb_shardsvr.member import Member
 from psdb_store.records.collection import Collection
 
 _UUID_PER_STATEMENT: Final = frozenset({"delete", "insert", "update"})
-"""Commands whose statements each fail by themselves for another `collectionUUID`."""
+"""Commands that report a `collectionUUID` mismatch as a write error per statement."""
 
 _LEGAL_NAMES_ONLY: Final = frozenset(
     {"count", "delete", "distinct", "find", "findAndModify", "update"}
 )
-"""Commands that refuse a name no collection may have; to the others there is none."""
+"""Commands that reject a name containing `$`. The others treat the collection as missing."""
 
 
 def name_of(request: Request[Member]) -> str:
-    """Return the checked collection name of the command's first field."""
+    """Return the validated collection name from the command's first field."""
     name = check_collection_name(request.db, request.target)
     if name.startswith(BUCKETS):
         _check_buckets(request, name)
@@ -37,7 +37,7 @@ def name_of(request: Request[Member]) -> str:
 
 
 def _check_buckets(request: Request[Member], name: str) -> None:
-    """Raise 115 for MongoDB's own collection behind a time-series one: there are no buckets."""
+    """Raise CommandNotSupported (115) for the buckets namespace of a time series collection."""
     db = request.db
     collection = request.node.storage.engine.collection(db, name.removeprefix(BUCKETS))
     if collection is not None and collection.is_timeseries:
@@ -48,12 +48,15 @@ def _check_buckets(request: Request[Member], name: str) -> None:
 
 
 def find_collection(request: Request[Member]) -> Collection | None:
-    """Return the collection a command names, None when there is none."""
+    """Return the collection that a command names, or None."""
     return request.node.collections.get(request.op, request.db, name_of(request))
 
 
 def existing_collection(request: Request[Member]) -> Collection:
-    """Return the collection a command names; 26 when there is none, 166 for a view."""
+    """Return the collection that a command names.
+
+    Raises NamespaceNotFound (26) if it is missing, or CommandNotSupportedOnView (166) for a view.
+    """
     collection = find_collection(request)
     if collection is None:
         raise MongoError(

@@ -1,4 +1,4 @@
-"""What ends transactions: the commands of clients, and those of a commit over several shards."""
+"""`commitTransaction`, `abortTransaction` and the internal two-phase commit commands."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from psdb_world.hybrid_clock import time_of
 
 
 def _transaction(request: Request[Member]) -> SessionTransaction | None:
-    """Return the open transaction that a command is to end, None when it was committed."""
+    """Return the open transaction that a command ends, or None if it already committed."""
     if request.generic.autocommit is None:
         raise MongoError(
             Code.COMMAND_FAILED, f"{request.command.name} must be run within a transaction"
@@ -21,7 +21,7 @@ def _transaction(request: Request[Member]) -> SessionTransaction | None:
 
 
 async def commit(request: Request[Member]) -> Reply:
-    """Commit a transaction; one that is committed already has the same answer again."""
+    """Commit a transaction. Retrying a successful commit succeeds again."""
     transaction = _transaction(request)
     if transaction is not None:
         work, name, session = transaction.work, request.command.name, session_of(request)
@@ -42,10 +42,10 @@ async def abort(request: Request[Member]) -> Reply:
 
 
 async def coordinate(request: Request[Member]) -> Reply:
-    """Commit a transaction that has written to several shards, or tell how it has ended.
+    """Commit a cross-shard transaction, or report its outcome.
 
-    Without participants it is asked by a router that does not know them: who hears "aborted" begins
-    anew, so what is not prepared here is ended for good before that is said.
+    A router that is recovering a commit sends no participants. Its client restarts the transaction
+    if the answer is "aborted", so an unprepared local part is aborted before that answer is given.
     """
     member, (lsid, number) = request.node, session_of(request)
     transactions = member.transactions
@@ -64,7 +64,7 @@ async def coordinate(request: Request[Member]) -> Reply:
 
 
 async def _recover(request: Request[Member]) -> None:
-    """Return when a transaction is committed; raise 251 when it never will be."""
+    """Wait for the outcome. Raises NoSuchTransaction (251) if the transaction did not commit."""
     member, (lsid, number) = request.node, session_of(request)
     transactions = member.transactions
     transactions.end_part(lsid, number)
@@ -80,7 +80,7 @@ async def _recover(request: Request[Member]) -> None:
 
 
 async def prepare(request: Request[Member]) -> Reply:
-    """Put a transaction's part into the log; the answer, which waits for that, is a vote."""
+    """Prepare this shard's part of a transaction. The reply, sent after commit, is the vote."""
     known = request.node.engine.state.prepared.get(*session_of(request))
     if known is None:
         transaction = _transaction(request)
@@ -92,10 +92,10 @@ async def prepare(request: Request[Member]) -> Reply:
 
 
 async def decide(request: Request[Member]) -> Reply:
-    """Commit what is prepared, at the time that is given, or abort it where there is none.
+    """Commit the prepared part at `commitTimestamp`, or abort it if that field is absent.
 
-    What is not there any more has done so before. A part that is not prepared when the abort comes
-    never will be.
+    If nothing is prepared, the decision was either applied earlier or is an abort that preceded the
+    prepare. The open part is then aborted, so that it can never be prepared.
     """
     member, (lsid, number) = request.node, session_of(request)
     time = request.args.get("commitTimestamp")
@@ -116,7 +116,7 @@ COMMANDS = (
         (Field("commitTimestamp", "timestamp"),),
         admin_only=True,
         writes=True,
-        help="Internal: what becomes of a prepared transaction.",
+        help="Internal: commit or abort a prepared transaction.",
     ),
     Command(
         "_shardsvrPrepareTransaction",

@@ -27,12 +27,12 @@ class SessionCheckout:
         if waiting is None:
             self._waiting[lsid] = deque()
             return
-        turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        waiting.append(turn)
+        waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        waiting.append(waiter)
         try:
-            await turn
+            await waiter
         except asyncio.CancelledError:
-            if not turn.cancelled():  # the session was handed over just before the cancellation
+            if not waiter.cancelled():  # the session was handed over just before the cancellation
                 self.release(lsid)
             raise
 
@@ -40,8 +40,8 @@ class SessionCheckout:
         """Check the session in, handing it to the next waiter."""
         waiting = self._waiting[lsid]
         while waiting:
-            turn = waiting.popleft()
-            if not turn.done():
-                turn.set_result(None)
+            waiter = waiting.popleft()
+            if not waiter.done():
+                waiter.set_result(None)
                 return
         del self._waiting[lsid]

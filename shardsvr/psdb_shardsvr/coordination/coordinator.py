@@ -54,7 +54,7 @@ from psdb_world.ports import World
 
 ContextT = TypeVar("ContextT")
 _PAUSE_SECONDS: Final = 0.2
-_OTHERS_SECONDS: Final = 5.0
+_CONFLICT_WAIT_SECONDS: Final = 5.0
 """How long to wait for an operation with the same `_id` that is itself waiting for a shard."""
 
 Step = Callable[[Any], Awaitable[None]]
@@ -82,7 +82,7 @@ class GivenUpError(MongoError):
 
     def __init__(self) -> None:
         super().__init__(
-            Code.CONFLICTING_OPERATION_IN_PROGRESS, "the change took too long and was given up"
+            Code.CONFLICTING_OPERATION_IN_PROGRESS, "the operation timed out and was aborted"
         )
 
 
@@ -202,7 +202,7 @@ class Coordinator(Generic[ContextT]):
 
     # -- waiting clients -------------------------------------------------------------------------
 
-    def tell(self, answer: Document) -> None:
+    def respond(self, answer: Document) -> None:
         """Reply to the waiting clients. The operation itself may continue."""
         if not self.answer.done():
             self.answer.set_result(answer)
@@ -220,26 +220,26 @@ class Coordinator(Generic[ContextT]):
         try:
             await self._lock()
             if not self.is_new or await self._begin():
-                await self._go_through()
+                await self._run_phases()
         except MongoError as error:
             self.fail(error)
         except Exception as error:
             self.fail(error)
             raise
         else:
-            self.tell(self.result)
+            self.respond(self.result)
         finally:
             self._unlock()
             self.service.forget(self)
 
     async def _begin(self) -> bool:
         """Write the state document. Return False if there is no work, or a duplicate did it."""
-        end = self.service.world.clock.monotonic() + _OTHERS_SECONDS
+        end = self.service.world.clock.monotonic() + _CONFLICT_WAIT_SECONDS
         while self.stored() is not None:  # it belongs to a coordinator that released its locks
             self._unlock()
             other = self.service.joinable(self.kind, self.document)
             if other is not None:
-                self.tell(await asyncio.shield(other.answer))
+                self.respond(await asyncio.shield(other.answer))
                 return False
             if self.service.world.clock.monotonic() > end:
                 raise MongoError(
@@ -255,23 +255,23 @@ class Coordinator(Generic[ContextT]):
             await self.settled()
         return True
 
-    async def _go_through(self) -> None:
-        failure = None if self.is_new else stepped_down_meanwhile()
+    async def _run_phases(self) -> None:
+        failure = None if self.is_new else stepped_down_error()
         while (found := self.stored()) is not None:
             self.document = found
-            await self._carry_out(self.kind.phases[self.kind.phase(found)], failure)
+            await self._run_phase(self.kind.phases[self.kind.phase(found)], failure)
             failure = None
-            if not self._has_moved_on():
+            if not self._phase_ended():
                 await self._ready()
                 self.end_phase()
             await self.settled()
 
-    def _has_moved_on(self) -> bool:
+    def _phase_ended(self) -> bool:
         """Return whether the end of the current phase has been written."""
         found = self.stored()
         return found is None or found.get("phase") != self.document.get("phase")
 
-    async def _carry_out(self, phase: Phase, failure: MongoError | None) -> None:
+    async def _run_phase(self, phase: Phase, failure: MongoError | None) -> None:
         """Run a phase until it succeeds or has no attempts left.
 
         `failure` is set if an attempt by an earlier primary was interrupted and must be undone.
@@ -285,19 +285,19 @@ class Coordinator(Generic[ContextT]):
                     failure = error
                 else:
                     return
-            if phase.undo is not None and not self._has_moved_on():
-                await self._until_done(phase.undo)
-            if self._has_moved_on():
+            if phase.undo is not None and not self._phase_ended():
+                await self._retry_until_done(phase.undo)
+            if self._phase_ended():
                 return
             if attempts is not None:
                 attempts -= 1
-                if not attempts or not _may_pass(failure):
-                    await self._until_done(Coordinator._forget)
+                if not attempts or not _is_retryable(failure):
+                    await self._retry_until_done(Coordinator._forget)
                     raise failure
             await self._pause(failure)
             failure = None
 
-    async def _until_done(self, step: Step) -> None:
+    async def _retry_until_done(self, step: Step) -> None:
         while True:
             try:
                 await step(self)
@@ -320,10 +320,10 @@ class Coordinator(Generic[ContextT]):
             phase=self.document.get("phase"),
             reason=str(error),
         )
-        if self.kind.lends_locks:
+        if self.kind.releases_locks:
             self._unlock()
         await asyncio.sleep(_PAUSE_SECONDS)
-        if self.kind.lends_locks:
+        if self.kind.releases_locks:
             await self._lock()
 
     async def _lock(self) -> None:
@@ -362,7 +362,7 @@ class Kind(Struct, frozen=True):
         phases: The phases, in order.
         begin: Checks preconditions with the locks held. Returns False if there is nothing to do.
         locks: The namespaces whose DDL locks the operation holds.
-        lends_locks: The locks are released while the operation waits for an unreachable shard.
+        releases_locks: The locks are released while the operation waits for an unreachable shard.
         late: The error message for a client that has waited too long. If empty, clients keep
             waiting.
         make: The `Coordinator` class to instantiate.
@@ -374,7 +374,7 @@ class Kind(Struct, frozen=True):
     phases: tuple[Phase, ...]
     begin: Callable[[Any], Awaitable[bool]] = _always
     locks: Callable[[Document], tuple[str, ...]] = lambda _document: ()
-    lends_locks: bool = False
+    releases_locks: bool = False
     late: str = ""
     make: type[Coordinator[Any]] = Coordinator
 
@@ -390,15 +390,15 @@ class Kind(Struct, frozen=True):
         return any(phase.name == document.get("phase") for phase in self.phases)
 
 
-def stepped_down_meanwhile() -> MongoError:
+def stepped_down_error() -> MongoError:
     """Return the error for clients that are waiting when the primary steps down."""
     return MongoError(
         Code.INTERRUPTED_DUE_TO_REPL_STATE_CHANGE,
-        "the primary that carried the change out has left office; the next one goes on with it",
+        "the primary running this operation stepped down; the next primary continues it",
     )
 
 
-def _may_pass(error: MongoError) -> bool:
+def _is_retryable(error: MongoError) -> bool:
     return isinstance(error, GivenUpError) or error.code in RETRYABLE_CODES
 
 
@@ -436,16 +436,16 @@ class PrimaryOnlyService:
         """Start a background task that is canceled when this term as primary ends."""
         task = self._background.keep(work)
         self._tasks.append(task)
-        task.add_done_callback(self._note_end)
+        task.add_done_callback(self._on_task_done)
         return task
 
-    def _note_end(self, task: asyncio.Task[None]) -> None:
+    def _on_task_done(self, task: asyncio.Task[None]) -> None:
         if task in self._tasks:
             self._tasks.remove(task)
         error = None if task.cancelled() else task.exception()
         if error is not None:
-            say = self.log.warning if isinstance(error, MongoError) else self.log.error
-            say(7200010, "Work of a shard's primary has failed", error=repr(error))
+            log_at_level = self.log.warning if isinstance(error, MongoError) else self.log.error
+            log_at_level(7200010, "A primary-only task failed", error=repr(error))
 
     def end(self) -> None:
         """Cancel all work. The next primary recovers it from the log."""
@@ -467,7 +467,7 @@ class PrimaryOnlyService:
 
     def forget(self, change: Coordinator[Any]) -> None:
         """Unregister a coordinator, and fail any client that is still waiting for it."""
-        change.fail(stepped_down_meanwhile())
+        change.fail(stepped_down_error())
         self.operations.end(change.op)
         if change in self.running:
             self.running.remove(change)

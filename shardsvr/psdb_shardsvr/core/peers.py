@@ -57,6 +57,6 @@ class ClusterPeers:
         if host is None:
             raise MongoError(
                 Code.SHARDING_STATE_NOT_INITIALIZED,
-                "this shard was not told where its config server is",
+                "this shard has no config server connection string",
             )
         return self.peer(host)

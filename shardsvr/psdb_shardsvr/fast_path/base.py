@@ -61,17 +61,17 @@ class FastPathContext(Struct, frozen=True):
 
 
 class FastPathCommand:
-    """Answers the requests of one precedent.
+    """Executes the requests that match one request template.
 
-    It does not keep its collection: an idle connection would keep one that was dropped.
+    It holds no reference to its collection, since an idle connection would then keep a dropped
+    collection in memory.
 
     Attributes:
-        counted: What `serverStatus` says of its document.
+        counted: The `serverStatus` document counter that the command increments.
         returns: The number of documents in a cursor reply.
-        is_unsharded: The log names documents by their `_id` alone.
-        serves_sharded: It heeds `ownership`.
-        ownership: What of a sharded collection a router's request may see and make here.
-
+        is_unsharded: The log identifies the collection's documents by `_id` alone.
+        serves_sharded: The command respects `ownership`, so it may run on sharded collections.
+        ownership: The ranges of a sharded collection that a routed request may read and write.
     """
 
     counted: ClassVar[str] = ""
@@ -99,11 +99,11 @@ class FastPathCommand:
         self._sent = b""
 
     def execute(self, collection: Collection, known: RequestTemplate) -> bytes | None:
-        """Return the elements of the reply. With None, or an error, nothing has changed."""
+        """Return the reply's elements. If it returns None or raises, nothing has changed."""
         raise NotImplementedError
 
     def answer(self, known: RequestTemplate, connection: Connection) -> Answer:
-        """Answer a request; None when it has to take the road."""
+        """Execute a request, or return None if it must take the general path."""
         context, lsid = self.context, known.lsid
         node, engine, epoch = context.node, context.storage.engine, context.epoch
         if node.fail_points.active or not (lsid is None or lsid in node.sessions.last_use):
@@ -141,23 +141,24 @@ class FastPathCommand:
         reply, self._sent = self._sent, b""
         if not reply:
             reply = node.success(known.request_id, elements)
-            if known.generic.autocommit is None:  # else a router may add to it
+            if known.generic.autocommit is None:  # in a transaction, a router may extend the reply
                 known.send(reply)
         self._count(known, connection, collection, started, reply)
         return SENT if known.generic.autocommit is None else reply
 
     def acknowledge(self, known: RequestTemplate, elements: bytes, at: int) -> None:
-        """Answer a write whose entry, of this time, is committed; it takes effect in this turn."""
+        """Reply to a write that committed at time `at` and takes effect in this loop iteration."""
         self._sent = success(known.request_id, elements, at, at, self.context.node.proofs.prove(at))
         known.send(self._sent)
 
     def _admit(self, known: RequestTemplate) -> bool:
-        """Ask what holds for an era."""
+        """Run the checks whose results are valid for a whole metadata epoch."""
         context, routed = self.context, self._routed
         for step, is_no_op in self._per_epoch:
             if not is_no_op(known, routed):
                 if step == "ownership":
-                    known.fast_path = None  # the router may have newer routes for the next request
+                    # the router may have refreshed its routing by the next request
+                    known.fast_path = None
                 return False
         collection = context.storage.engine.collection(known.db, known.target)
         if collection is None or collection.options or collection.virtual:
@@ -188,7 +189,7 @@ class FastPathCommand:
         started: float,
         reply: bytes,
     ) -> None:
-        """Keep the books that `Node.finish` keeps, for the member and a router before it."""
+        """Update the counters as `Node.finish` does, for the member and an in-process router."""
         node, name = self.context.node, known.name
         micros = int((self._now() - started) * 1_000_000)
         for server in self._nodes:

@@ -110,7 +110,7 @@ class Insert(FastPathCommand):
             self.wall_ms(),
         )
         acknowledge = partial(self.acknowledge, known, _INSERTED)
-        document, line = documents.as_it_is(raw) or (None, b"")
+        document, line = documents.try_plain_document(raw) or (None, b"")
         if document is None:
             raw, document = self.context.preparer.prepare_insert(raw)
         elif self.is_unsharded and insert_alone(
@@ -206,7 +206,7 @@ class FindAndModify(UpdateOne):
         return self.modify(collection, known, query, spec, wants_new=wants_new)
 
 
-_LANES: Final[dict[str, type[FastPathCommand]]] = {
+_FAST_PATHS: Final[dict[str, type[FastPathCommand]]] = {
     "find": Find,
     "findAndModify": FindAndModify,
     "insert": Insert,
@@ -224,9 +224,13 @@ def open_fast_path(
     context: FastPathContext, known: RequestTemplate, routed: Routed | None
 ) -> FastPath | None:
     """Return the fast path for a template, or None. Internal databases never have one."""
-    if known.db in ("admin", "config", "local") and known.name in _LANES:
+    if known.db in ("admin", "config", "local") and known.name in _FAST_PATHS:
         return None
-    lane = (_LANES if known.generic.autocommit is None else _IN_TRANSACTIONS).get(known.name)
-    if lane is None or not (routed is None or routed.shard is UNSHARDED or lane.serves_sharded):
+    command = (_FAST_PATHS if known.generic.autocommit is None else _IN_TRANSACTIONS).get(
+        known.name
+    )
+    if command is None or not (
+        routed is None or routed.shard is UNSHARDED or command.serves_sharded
+    ):
         return None
-    return lane(context, known, routed).answer
+    return command(context, known, routed).answer

@@ -21,9 +21,9 @@ _ONE = document_elements({"n": 1})
 _COMMIT_TIME = b"\x11commitTimestamp\0"
 
 
-def _open(lane: FastPathCommand, lsid: SessionId, number: int) -> SessionTransaction | None:
+def _open(command: FastPathCommand, lsid: SessionId, number: int) -> SessionTransaction | None:
     """Return the session's transaction if it has this number, is open and created nothing."""
-    found = lane.context.transactions.latest.get(lsid)
+    found = command.context.transactions.latest.get(lsid)
     if found is None or found.number != number or not found.is_open or found.work.made:
         return None
     return found
@@ -47,7 +47,7 @@ class StagedInsert(FastPathCommand):
         context, lsid, number, raw = self.context, known.lsid, known.txn_number, known.statement
         if lsid is None or number is None:
             return None
-        document, _ = documents.as_it_is(raw) or (None, None)
+        document, _ = documents.try_plain_document(raw) or (None, None)
         if document is None or collection.busy is not None:
             return None
         if not (self.ownership is None or self.ownership.owns(document)):

@@ -14,7 +14,7 @@ _JUMP_SECONDS: Final = 60.0
 """A larger gap between wall time and monotonic time means a suspend or a clock adjustment."""
 
 
-class Awake:
+class IdleTimeout:
     """Detects suspends by comparing the wall clock with the monotonic clock between calls.
 
     Args:

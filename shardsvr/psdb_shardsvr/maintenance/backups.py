@@ -28,7 +28,7 @@ class Backups:
         """Return a backup's checkpoint. Raises KeyNotFound (211) for an unknown id."""
         found = self._open.get(number)
         if found is None:
-            raise MongoError(Code.KEY_NOT_FOUND, f"backup {number} is not under way")
+            raise MongoError(Code.KEY_NOT_FOUND, f"backup {number} is not in progress")
         self._open[number] = found[0], now
         return found[0]
 

@@ -6,7 +6,7 @@ from psdb_base.limits import SESSION_IDLE_MINUTES
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.concurrency.write_admission import WriteAdmission
 from psdb_shardsvr.core.storage import Storage
-from psdb_shardsvr.maintenance.awake import Awake
+from psdb_shardsvr.maintenance.awake import IdleTimeout
 from psdb_shardsvr.maintenance.backups import Backups
 from psdb_shardsvr.transactions.snapshot_reads import History
 from psdb_world.ports import Clock
@@ -28,7 +28,7 @@ class Reaper:
         self._admission = admission
         self._history = history
         self._backups = backups
-        self._awake = Awake(clock, SESSION_IDLE_MINUTES * 60)
+        self._awake = IdleTimeout(clock, SESSION_IDLE_MINUTES * 60)
 
     async def reap(self) -> None:
         """Run one pass. A session's record is removed after 30 minutes without a write."""

@@ -30,8 +30,8 @@ settle
 fsync lock
     Blocks writes while `fsync` holds the lock. It is inside `settle`, so the lock can be taken
     while a write waits for its commit.
-turn
-    The session checkout: one retryable write per session at a time. It is inside the fsync lock,
+session checkout
+    One retryable write per session at a time. It is inside the fsync lock,
         because a write that has checked out its session must be able to proceed. Otherwise a retry
         would be stuck behind a write that waits for the lock.
 """

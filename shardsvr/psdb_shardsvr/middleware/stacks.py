@@ -29,7 +29,7 @@ def _takes_fsync_lock(command: Command) -> bool:
     return command.writes and not command.passes_lock
 
 
-def _takes_turn(command: Command) -> bool:
+def _checks_out_session(command: Command) -> bool:
     return _takes_fsync_lock(command) and command.retryable
 
 
@@ -116,7 +116,10 @@ def command_stack(
                 no_op=NoOp(writes.may_write),
             ),
             DeclaredMiddleware(
-                "turn", writes.in_turn, _takes_turn, no_op=NoOp(writes.is_session_free)
+                "session checkout",
+                writes.with_session,
+                _checks_out_session,
+                no_op=NoOp(writes.is_session_free),
             ),
         ),
     )
@@ -165,7 +168,10 @@ def transaction_stack(
                 no_op=NoOp(writes.may_write),
             ),
             DeclaredMiddleware(
-                "turn", steps.in_turn, _changes_itself, no_op=NoOp(steps.is_session_free)
+                "session checkout",
+                steps.with_session,
+                _changes_itself,
+                no_op=NoOp(steps.is_session_free),
             ),
             DeclaredMiddleware(
                 "transaction", steps.as_part, _is_statement, no_op=NoOp(steps.has_nothing_prepared)

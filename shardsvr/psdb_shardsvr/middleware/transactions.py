@@ -1,7 +1,7 @@
 """The admissions and middleware that are specific to commands in transactions.
 
-turn
-    The session checkout: one command per session at a time, as for retryable writes.
+session checkout
+    One command per session at a time, as for retryable writes.
 transaction
     Runs the statement within its transaction, which any error aborts. An error reply waits until
     the data that caused it is committed, as a write's reply does. Successful replies need no wait,
@@ -27,7 +27,7 @@ from psdb_shardsvr.replication.states import not_primary
 from psdb_shardsvr.sharding.critical_sections import CriticalSections
 from psdb_shardsvr.transactions import describing
 from psdb_shardsvr.transactions.sessions import Transactions
-from psdb_shardsvr.transactions.waiting import decided, take_turn
+from psdb_shardsvr.transactions.waiting import check_out_session, decided
 from psdb_world.ports import Clock
 
 
@@ -41,7 +41,7 @@ class StatementSteps:
         identity: ShardIdentity,
         sections: CriticalSections,
         transactions: Transactions,
-        turns: SessionCheckout,
+        checkout: SessionCheckout,
         clock: Clock,
         epoch: MetadataEpoch,
     ) -> None:
@@ -50,7 +50,7 @@ class StatementSteps:
         self._identity = identity
         self._sections = sections
         self._transactions = transactions
-        self._turns = turns
+        self._checkout = checkout
         self._clock = clock
         self._epoch = epoch
 
@@ -85,30 +85,30 @@ class StatementSteps:
                     raise MongoError(
                         Code.LOCK_TIMEOUT,
                         f"Unable to acquire IX lock on '{{Collection : {ns}}}': "
-                        "who owns it is being changed",
+                        "its ownership is changing",
                     )
             return ask(request)
 
         return ask_at_once
 
-    def in_turn(self, run: Run) -> Run:
+    def with_session(self, run: Run) -> Run:
         """Run a command with its session checked out."""
-        turns = self._turns
+        checkout = self._checkout
 
-        async def in_turn(request: Request) -> Reply:
+        async def with_session(request: Request) -> Reply:
             lsid = request.generic.lsid
             assert lsid is not None, "checked with the generic arguments"
-            await take_turn(self._storage.engine, turns, request, lsid)
+            await check_out_session(self._storage.engine, checkout, request, lsid)
             try:
                 reply: Reply = await run(request)
             finally:
-                turns.release(lsid)
+                checkout.release(lsid)
             return reply
 
-        return in_turn
+        return with_session
 
     def is_session_free(self, known: RequestTemplate) -> bool:
-        return known.lsid not in self._turns
+        return known.lsid not in self._checkout
 
     def as_part(self, run: Run) -> Run:
         """Run a statement within its transaction."""

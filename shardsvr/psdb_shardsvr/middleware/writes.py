@@ -21,7 +21,7 @@ from psdb_shardsvr.middleware.admissions import check_write_block
 from psdb_shardsvr.replication import replicated_writes
 from psdb_shardsvr.replication.replica_set import ReplicaSet
 from psdb_shardsvr.replication.write_replies import answer, on_one_member, with_failure
-from psdb_shardsvr.transactions.waiting import take_turn
+from psdb_shardsvr.transactions.waiting import check_out_session
 
 
 class WriteLayers:
@@ -33,7 +33,7 @@ class WriteLayers:
         replica_set: ReplicaSet | None,
         settings: Settings,
         fsync_lock: FsyncLock,
-        turns: SessionCheckout,
+        checkout: SessionCheckout,
         admission: WriteAdmission,
         epoch: MetadataEpoch,
     ) -> None:
@@ -41,7 +41,7 @@ class WriteLayers:
         self._replica_set = replica_set
         self._settings = settings
         self._fsync_lock = fsync_lock
-        self._turns = turns
+        self._checkout = checkout
         self._admission = admission
         self._epoch = epoch
 
@@ -83,28 +83,28 @@ class WriteLayers:
     def may_write(self, _known: RequestTemplate) -> bool:
         return self._admission.may_start()
 
-    def in_turn(self, run: Run) -> Run:
-        turns = self._turns
+    def with_session(self, run: Run) -> Run:
+        checkout = self._checkout
 
-        async def in_turn(request: Request) -> Reply:
+        async def with_session(request: Request) -> Reply:
             lsid = request.generic.lsid
             assert lsid is not None
-            await take_turn(self._storage.engine, turns, request, lsid)
+            await check_out_session(self._storage.engine, checkout, request, lsid)
             try:
                 reply: Reply = await run(request)
             finally:
-                turns.release(lsid)
+                checkout.release(lsid)
             return reply
 
         def write(request: Request) -> Coroutine[Any, Any, Reply]:
-            return run(request) if request.generic.txn_number is None else in_turn(request)
+            return run(request) if request.generic.txn_number is None else with_session(request)
 
         return write
 
     def is_session_free(self, known: RequestTemplate) -> bool:
         """Return whether a write need not wait for its session or for a prepared transaction."""
         return known.txn_number is None or (
-            known.lsid not in self._turns and self._epoch.end is not None
+            known.lsid not in self._checkout and self._epoch.end is not None
         )
 
     async def write_through(

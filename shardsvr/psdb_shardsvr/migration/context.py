@@ -35,7 +35,7 @@ class Incoming:
     measurements: Copies | None = None
 
 
-class Arrival:
+class IncomingDatabase:
     """A `movePrimary` to this shard.
 
     Attributes:
@@ -51,7 +51,7 @@ class Arrival:
         self.made: set[str] = set()
 
 
-class Arrivals:
+class IncomingDatabases:
     """The databases that are moving to this shard.
 
     Attributes:
@@ -60,12 +60,12 @@ class Arrivals:
     """
 
     def __init__(self) -> None:
-        self.latest: dict[str, Arrival] = {}
+        self.latest: dict[str, IncomingDatabase] = {}
         self.step = asyncio.Lock()
 
 
 @dataclass(slots=True)
-class Successor:
+class ReshardingTarget:
     """The temporary collection that a resharding operation is filling.
 
     Attributes:
@@ -113,8 +113,8 @@ class Migrations:
         self.clock = clock
         self.world = world
         self.incoming: dict[bytes, Incoming] = {}
-        self.arrivals = Arrivals()
-        self.successors: dict[bytes, Successor] = {}
+        self.arrivals = IncomingDatabases()
+        self.successors: dict[bytes, ReshardingTarget] = {}
         self.wake = asyncio.Event()
 
     def reset(self) -> None:
@@ -122,7 +122,7 @@ class Migrations:
         self.sharding.sections.open_all()
         self.incoming = {}
         self.successors = {}
-        self.arrivals = Arrivals()
+        self.arrivals = IncomingDatabases()
 
     @property
     def donating(self) -> Coordinator[Any] | None:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
-from psdb_shardsvr.writes.documents import as_they_are
+from psdb_shardsvr.writes.documents import try_plain_documents
 from psdb_store.records.collection import Collection
 
 if TYPE_CHECKING:
@@ -27,7 +27,7 @@ _UNIT_DOCUMENTS: Final = 256
 
 def insert_copies(unit: WriteUnit, collection: Collection, raws: list[bytes]) -> bool:
     """Bulk-insert under consecutive record ids. Return False if per-document checks are needed."""
-    found = None if collection.options else as_they_are(raws)
+    found = None if collection.options else try_plain_documents(raws)
     return found is not None and unit.insert_all(collection, raws, *found)
 
 
@@ -37,17 +37,19 @@ class Copies:
     def __init__(self, engine: Engine, collection: Collection) -> None:
         self._engine = engine
         self._collection = collection
-        self._here: dict[int, int] = {}
-        self._aside: dict[int, bytes] = {}
+        self._local_rids: dict[int, int] = {}
+        self._deferred: dict[int, bytes] = {}
 
     async def take(self, batch: Document, check: Callable[[], object]) -> None:
         """Apply a batch: upsert `documents` by their `origins`, and delete the rest of `changed`.
 
         `check` runs before each write unit and raises if the transfer has been abandoned.
         """
-        news: dict[int, bytes | None] = dict.fromkeys(batch["changed"])
-        news.update(zip(batch["origins"], bson_codec.split(bytes(batch["documents"])), strict=True))
-        rows = list(news.items())
+        updates: dict[int, bytes | None] = dict.fromkeys(batch["changed"])
+        updates.update(
+            zip(batch["origins"], bson_codec.split(bytes(batch["documents"])), strict=True)
+        )
+        rows = list(updates.items())
         for at in range(0, len(rows), _UNIT_DOCUMENTS):
             await self._engine.throttle()
             check()
@@ -56,23 +58,23 @@ class Copies:
                 unit.commit()
             await asyncio.sleep(0)
 
-    def _put_all(self, unit: WriteUnit, news: dict[int, bytes | None]) -> None:
-        raws, first = list(filter(None, news.values())), self._collection.next_rid
+    def _put_all(self, unit: WriteUnit, updates: dict[int, bytes | None]) -> None:
+        raws, first = list(filter(None, updates.values())), self._collection.next_rid
         if (
-            len(raws) == len(news)
-            and not self._aside
-            and self._here.keys().isdisjoint(news)
+            len(raws) == len(updates)
+            and not self._deferred
+            and self._local_rids.keys().isdisjoint(updates)
             and insert_copies(unit, self._collection, raws)
         ):
-            self._here.update(zip(news, range(first, first + len(raws)), strict=True))
+            self._local_rids.update(zip(updates, range(first, first + len(raws)), strict=True))
             return
-        for origin, raw in news.items():
+        for origin, raw in updates.items():
             self._put(unit, origin, raw)
 
     def _put(self, unit: WriteUnit, origin: int, raw: bytes | None) -> None:
         collection = self._collection
-        self._aside.pop(origin, None)
-        old = collection.get(self._here.pop(origin, 0))
+        self._deferred.pop(origin, None)
+        old = collection.get(self._local_rids.pop(origin, 0))
         if raw is not None:
             try:
                 new = (
@@ -83,9 +85,9 @@ class Copies:
             except MongoError as error:
                 if error.code != Code.DUPLICATE_KEY:
                     raise
-                self._aside[origin] = raw
+                self._deferred[origin] = raw
             else:
-                self._here[origin] = new.rid
+                self._local_rids[origin] = new.rid
                 return
         if old is not None:
             unit.delete(collection, old)
@@ -93,7 +95,7 @@ class Copies:
     def finish(self) -> None:
         """Insert the deferred copies. Raises DuplicateKey (11000) for a real duplicate."""
         with self._engine.unit("migration") as unit:
-            for raw in self._aside.values():
+            for raw in self._deferred.values():
                 unit.insert(self._collection, raw)
             unit.commit()
-        self._aside.clear()
+        self._deferred.clear()

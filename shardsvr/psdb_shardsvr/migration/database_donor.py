@@ -20,7 +20,7 @@ from psdb_shardsvr.migration.context import Migrations
 from psdb_shardsvr.sharding import documents as names
 from psdb_store.records.collection import Collection
 
-Tell: TypeAlias = Callable[[Document], Awaitable[Document]]
+Send: TypeAlias = Callable[[Document], Awaitable[Document]]
 """Runs a command on the recipient shard."""
 _BATCH_DOCUMENTS: Final = 1000
 _BATCH_BYTES: Final = 4 * 1024 * 1024
@@ -34,29 +34,34 @@ async def clone_database(migrations: Migrations, op: Operation, args: Document) 
     section = migrations.sharding.sections.closed.get(db)
     if section is None:
         raise MongoError(
-            Code.CONFLICTING_OPERATION_IN_PROGRESS, f"{db} may be written to: it cannot be copied"
+            Code.CONFLICTING_OPERATION_IN_PROGRESS,
+            f"{db} cannot be copied outside its critical section",
         )
     section.busy += 1
     try:
-        tell = partial(migrations.peers.hand_over, args["toHost"])
+        send = partial(migrations.peers.hand_over, args["toHost"])
         sharded = args["sharded"]
         command: Document = {"_shardsvrArrive": 1, "id": identifier, "database": db}
-        await tell({**command, "step": "begin", "sharded": sharded})
-        cloned = [one for one in migrations.storage.engine.collections(db) if one.ns not in sharded]
+        await send({**command, "step": "begin", "sharded": sharded})
+        cloned = [
+            source
+            for source in migrations.storage.engine.collections(db)
+            if source.ns not in sharded
+        ]
         for rows in await session_parts(migrations.storage):  # for retries of writes executed here
-            await tell(
+            await send(
                 {"_shardsvrTakeCopies": 1, "id": identifier, "ns": f"{db}.", "sessions": rows}
             )
             op.check()
         for collection in cloned:
-            await _clone(op, tell, identifier, collection)
-        await tell({**command, "step": "end"})
+            await _clone(op, send, identifier, collection)
+        await send({**command, "step": "end"})
         spec = migrations.sharding.records.find(names.COORDINATORS, identifier)
         if spec is None:
             raise MongoError(
-                Code.CONFLICTING_OPERATION_IN_PROGRESS, f"this move of database {db} was given up"
+                Code.CONFLICTING_OPERATION_IN_PROGRESS, f"this move of database {db} was aborted"
             )
-        moved = [{"ns": one.ns, "uuid": one.uuid} for one in cloned]
+        moved = [{"ns": source.ns, "uuid": source.uuid} for source in cloned]
         await migrations.sharding.records.write(
             put=[(names.COORDINATORS, {**spec, "cloned": moved})]
         )
@@ -64,8 +69,8 @@ async def clone_database(migrations: Migrations, op: Operation, args: Document) 
         section.busy -= 1
 
 
-async def _clone(op: Operation, tell: Tell, identifier: Any, collection: Collection) -> None:
-    await tell(
+async def _clone(op: Operation, send: Send, identifier: Any, collection: Collection) -> None:
+    await send(
         {
             "_shardsvrMakePart": 1,
             "id": identifier,
@@ -86,7 +91,7 @@ async def _clone(op: Operation, tell: Tell, identifier: Any, collection: Collect
             after, size = record.rid, size + len(record.raw)
             if size > _BATCH_BYTES:
                 break
-        await tell(
+        await send(
             {
                 "_shardsvrTakeCopies": 1,
                 "id": identifier,
@@ -97,7 +102,7 @@ async def _clone(op: Operation, tell: Tell, identifier: Any, collection: Collect
         await op.checkpoint(len(raws))
 
 
-async def drop_what_has_left(
+async def drop_moved_collections(
     migrations: Migrations, identifier: Any, database: Document | None
 ) -> None:
     """Drop the copied collections if the database now has another primary shard."""

@@ -11,8 +11,8 @@ from typing import Any
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
-from psdb_shardsvr.migration.context import Arrival, Migrations
-from psdb_shardsvr.migration.recipient import make_collection, note_session, put_copies
+from psdb_shardsvr.migration.context import IncomingDatabase, Migrations
+from psdb_shardsvr.migration.recipient import make_collection, put_copies, store_session
 
 
 async def expect_database(migrations: Migrations, args: Document) -> None:
@@ -24,7 +24,7 @@ async def expect_database(migrations: Migrations, args: Document) -> None:
     known = migrations.arrivals.latest.get(db)
     if known is not None and known.identifier == bytes(identifier) and known.accepted:
         return  # the command was sent twice
-    migrations.arrivals.latest[db] = arrival = Arrival(bytes(identifier))
+    migrations.arrivals.latest[db] = arrival = IncomingDatabase(bytes(identifier))
     reply = await migrations.peers.config.command(
         "admin",
         {
@@ -47,7 +47,9 @@ async def expect_database(migrations: Migrations, args: Document) -> None:
         arrival.accepted = True
 
 
-def _arrival(migrations: Migrations, db: str, identifier: Any, *, accepted: bool = True) -> Arrival:
+def _arrival(
+    migrations: Migrations, db: str, identifier: Any, *, accepted: bool = True
+) -> IncomingDatabase:
     """Return the current move. Raises ConflictingOperationInProgress (117) if the id differs."""
     arrival = migrations.arrivals.latest.get(db)
     if arrival is None or arrival.identifier != bytes(identifier):
@@ -59,18 +61,18 @@ def _arrival(migrations: Migrations, db: str, identifier: Any, *, accepted: bool
 
 def _unexpected(db: str) -> MongoError:
     return MongoError(
-        Code.CONFLICTING_OPERATION_IN_PROGRESS, f"this move of database {db} is not under way"
+        Code.CONFLICTING_OPERATION_IN_PROGRESS, f"this move of database {db} is not in progress"
     )
 
 
-def expect_no_more(migrations: Migrations, args: Document) -> None:
+def end_transfer(migrations: Migrations, args: Document) -> None:
     """End the transfer, so that further data for this move is rejected."""
     arrival = migrations.arrivals.latest.get(args["database"])
     if arrival is not None and arrival.identifier == bytes(args["id"]):
         arrival.accepted = False
 
 
-async def forget_copies(migrations: Migrations, args: Document) -> None:
+async def discard_copies(migrations: Migrations, args: Document) -> None:
     """Drop the collections of an aborted move, unless a later move has started."""
     db, identifier = args["database"], bytes(args["id"])
     async with migrations.arrivals.step:
@@ -112,7 +114,7 @@ async def take(migrations: Migrations, args: Document) -> None:
 
     check()
     for row in args.get("sessions", ()):
-        note_session(migrations.storage, row)
+        store_session(migrations.storage, row)
     if "documents" not in args:
         return
     collection = migrations.storage.engine.collection(db, name)

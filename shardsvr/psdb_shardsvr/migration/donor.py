@@ -35,7 +35,7 @@ from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.migration import outcomes
 from psdb_shardsvr.migration.cloning import records_in, size_of
 from psdb_shardsvr.migration.context import Migrations
-from psdb_shardsvr.migration.recipient import NOT_UNDER_WAY
+from psdb_shardsvr.migration.recipient import UNKNOWN_MIGRATION
 from psdb_shardsvr.migration.section_holder import SectionHolder
 from psdb_shardsvr.sharding import documents as names
 from psdb_shardsvr.sharding.ownership import Ownership
@@ -61,7 +61,7 @@ _SessionRow: TypeAlias = tuple[SessionId, int, list[Run]]
 T = TypeVar("T")
 
 
-class Part:
+class MigratingRange:
     """The shard key range that is being migrated.
 
     Attributes:
@@ -102,7 +102,7 @@ class MigrationSource(SectionHolder):
         self.id: Binary = document["_id"]
         self.counts = {"cloned": 0, "clonedBytes": 0, "catchup": 0}
         self.result = {"counts": self.counts}
-        self._part: Part
+        self._part: MigratingRange
         self._at = 0
         self._unpin: Callable[[], None] | None = None
 
@@ -140,7 +140,7 @@ class MigrationSource(SectionHolder):
         await self._catch_up(part)
         self.close_section()
         with self._opened_on_error():
-            await self.writers_end(_WRITERS_SECONDS)
+            await self.wait_for_writers(_WRITERS_SECONDS)
             if self.context.sharding.ownership(self.ns) is not part.own:
                 self._check()
 
@@ -152,9 +152,9 @@ class MigrationSource(SectionHolder):
         with self._opened_on_error():  # safe: only this coordinator can send the commit
             await self._send_changes(self._part, self.context.storage.engine.log_end)
             await self._commit()
-        await self._take_over()
+        await self._apply_commit()
 
-    async def learn_outcome(self) -> None:
+    async def resolve_outcome(self) -> None:
         """Write the fence, which aborts the migration unless it has already committed."""
         committed = (
             await outcomes.fence(self.context, self.id) == "committed"
@@ -162,18 +162,18 @@ class MigrationSource(SectionHolder):
             else await is_committed(self.context, self.document)
         )
         if committed:
-            await self._take_over()
+            await self._apply_commit()
             return
         self.open_section()
         self.context.coordinators.spawn(
-            tell_recipient(self.context, self.document, committed=False)
+            notify_recipient(self.context, self.document, committed=False)
         )
 
-    async def _take_over(self) -> None:
+    async def _apply_commit(self) -> None:
         """Apply the committed ownership, leave the critical section and notify the recipient."""
         await finish(self.context, self.document)
         self.open_section()
-        await tell_recipient(self.context, self.document, committed=True)
+        await notify_recipient(self.context, self.document, committed=True)
 
     @contextmanager
     def _opened_on_error(self) -> Iterator[None]:
@@ -185,7 +185,7 @@ class MigrationSource(SectionHolder):
 
     # -- range checks ------------------------------------------------------------------------------
 
-    async def _look_up(self) -> Part:
+    async def _look_up(self) -> MigratingRange:
         """Look up the range, refreshing the metadata if this shard does not yet know it owns it."""
         try:
             return self._check()
@@ -193,13 +193,13 @@ class MigrationSource(SectionHolder):
             await self.context.sharding.refresh(self.ns)
             return self._check()
 
-    def _check(self) -> Part:
+    def _check(self) -> MigratingRange:
         db, _, name = self.ns.partition(".")
         own = self.context.sharding.ownership(self.ns)
         collection = self.context.storage.engine.collection(db, name)
         if own is None or collection is None or bytes(own.row["uuid"]) != self.document["uuid"]:
             raise MongoError(Code.NAMESPACE_NOT_SHARDED, f"Namespace {self.ns} is not sharded here")
-        part = Part(collection, own, self.document["range"])
+        part = MigratingRange(collection, own, self.document["range"])
         if not own.ranges.covers(part.low, part.high):
             raise MongoError(
                 Code.CONFLICTING_OPERATION_IN_PROGRESS,
@@ -207,7 +207,7 @@ class MigrationSource(SectionHolder):
             )
         return part
 
-    async def _check_size(self, part: Part) -> None:
+    async def _check_size(self, part: MigratingRange) -> None:
         """Raise ChunkTooBig (153) if the range exceeds the size limit."""
         limit = self.document.get("bytesMax")
         if limit is None or self.document.get("forceJumbo"):
@@ -230,14 +230,14 @@ class MigrationSource(SectionHolder):
             return await self.context.peers.hand_over(self.document["toHost"], command)
         except MongoError as error:
             # A retryable code from the recipient would be mistaken for a failure of this shard.
-            lost = error.code in RETRYABLE_CODES or error.code == NOT_UNDER_WAY
+            lost = error.code in RETRYABLE_CODES or error.code == UNKNOWN_MIGRATION
             raise MongoError(
                 Code.OPERATION_FAILED if lost else error.code,
                 f"moveChunk failed to engage TO-shard in the data transfer: {error}",
                 extra={"recipientLost": True} if lost else error.extra,
             ) from error
 
-    async def _start_recipient(self, part: Part) -> None:
+    async def _start_recipient(self, part: MigratingRange) -> None:
         collection, own = part.collection, part.own
         indexes = [index.spec for name, index in collection.indexes.items() if name != "_id_"]
         await self._to_recipient(
@@ -280,7 +280,7 @@ class MigrationSource(SectionHolder):
         nothing: Document = {"documents": Binary(b""), "removed": [], "sessions": []}
         await self._to_recipient({"_shardsvrReceiveBatch": 1, "id": self.id, **nothing, **fields})
 
-    async def _clone(self, part: Part) -> None:
+    async def _clone(self, part: MigratingRange) -> None:
         copies: list[Record] = []
         size = 0
         async for records in records_in(
@@ -300,7 +300,7 @@ class MigrationSource(SectionHolder):
         self.counts["clonedBytes"] += size
         self.op.check()
 
-    async def _catch_up(self, part: Part) -> None:
+    async def _catch_up(self, part: MigratingRange) -> None:
         """Send the changes made during cloning until the remaining backlog is small."""
         for _ in range(_CATCH_UP_ROUNDS):
             end = self.context.storage.engine.log_end
@@ -309,7 +309,7 @@ class MigrationSource(SectionHolder):
             if sent < _CATCH_UP_ENTRIES:
                 return
 
-    async def _send_changes(self, part: Part, end: int) -> None:
+    async def _send_changes(self, part: MigratingRange, end: int) -> None:
         """Send the changes in the log entries up to index `end`."""
         engine = self.context.storage.engine
         await engine.committed(end)
@@ -325,7 +325,7 @@ class MigrationSource(SectionHolder):
             await self.op.checkpoint(len(entries))
 
     def _changes(
-        self, part: Part, entries: list[LogEntry]
+        self, part: MigratingRange, entries: list[LogEntry]
     ) -> tuple[list[Record], list[Any], list[_SessionRow]]:
         """Return the current versions, removals and session records for some log entries."""
         touched: dict[bytes, Any] = {}
@@ -432,7 +432,7 @@ async def is_committed(migrations: Migrations, spec: Document) -> bool:
         return True
     while True:
         try:
-            row = (await migrations.sharding.news_of(spec["ns"])).get("ownership")
+            row = (await migrations.sharding.fetch_metadata(spec["ns"])).get("ownership")
             break
         except MongoError:
             await asyncio.sleep(_RETRY_SECONDS)
@@ -448,7 +448,7 @@ async def finish(migrations: Migrations, spec: Document) -> None:
     ns = spec["ns"]
     while True:
         try:
-            reply = await migrations.sharding.news_of(ns)
+            reply = await migrations.sharding.fetch_metadata(ns)
             break
         except MongoError:
             await asyncio.sleep(_RETRY_SECONDS)
@@ -465,7 +465,7 @@ async def finish(migrations: Migrations, spec: Document) -> None:
     }
     engine = migrations.storage.engine
     with engine.unit() as unit:
-        migrations.sharding.note_ownership(unit, ns, reply.get("ownership"))
+        migrations.sharding.store_ownership(unit, ns, reply.get("ownership"))
         migrations.sharding.records.put(unit, names.DELETIONS, task)
         migrations.sharding.records.remove(unit, names.COORDINATORS, spec["_id"])
         unit.commit()
@@ -473,7 +473,7 @@ async def finish(migrations: Migrations, spec: Document) -> None:
     migrations.wake.set()
 
 
-async def tell_recipient(migrations: Migrations, spec: Document, *, committed: bool) -> None:
+async def notify_recipient(migrations: Migrations, spec: Document, *, committed: bool) -> None:
     """Send the outcome to the recipient. If the message is lost, the recipient resolves it."""
     try:
         await migrations.peers.hand_over(
@@ -482,7 +482,7 @@ async def tell_recipient(migrations: Migrations, spec: Document, *, committed: b
         )
     except MongoError as error:
         migrations.sharding.log.warning(
-            5899113, "The recipient was not told a migration's outcome", error=str(error)
+            5899113, "Failed to send the migration outcome to the recipient", error=str(error)
         )
 
 
@@ -491,8 +491,10 @@ MOVE_RANGE = Kind(
     "MoveChunk",
     names.COORDINATORS,
     (
-        Phase("cloning", MigrationSource.clone, undo=MigrationSource.learn_outcome, attempts=1),
-        Phase("section", MigrationSource.hand_over, undo=MigrationSource.learn_outcome, attempts=1),
+        Phase("cloning", MigrationSource.clone, undo=MigrationSource.resolve_outcome, attempts=1),
+        Phase(
+            "section", MigrationSource.hand_over, undo=MigrationSource.resolve_outcome, attempts=1
+        ),
     ),
     begin=MigrationSource.look_up,
     make=MigrationSource,

@@ -17,15 +17,15 @@ from psdb_server.dispatch.error_labels import RETRYABLE_CODES
 from psdb_shardsvr.coordination.coordinator import Kind, Phase
 from psdb_shardsvr.migration import outcomes, replacement
 from psdb_shardsvr.migration.context import Migrations
-from psdb_shardsvr.migration.database_donor import drop_what_has_left
+from psdb_shardsvr.migration.database_donor import drop_moved_collections
 from psdb_shardsvr.migration.section_holder import SectionHolder
 from psdb_shardsvr.sharding import documents as names
 from psdb_shardsvr.sharding.state import ShardingState
 
 _WRITERS_SECONDS: Final = 30.0
 _BUSY_SECONDS: Final = 10.0
-_NEWS_ATTEMPTS: Final = 20
-_NEWS_PAUSE_SECONDS: Final = 0.25
+_FETCH_ATTEMPTS: Final = 20
+_FETCH_PAUSE_SECONDS: Final = 0.25
 _SILENT_SECONDS: Final = 20.0
 """After this long without activity, the shard fences the operation and releases itself."""
 
@@ -47,7 +47,7 @@ async def _close(change: SectionHolder) -> bool:
     if migrations.donates(ns):
         raise MongoError(Code.CONFLICTING_OPERATION_IN_PROGRESS, f"{ns} is being changed already")
     change.close_section()
-    await change.writers_end(_WRITERS_SECONDS)
+    await change.wait_for_writers(_WRITERS_SECONDS)
     return True
 
 
@@ -60,7 +60,7 @@ async def _end_others(migrations: Migrations, ns: str) -> None:
     for spec in migrations.sharding.records.all(names.COORDINATORS):
         if spec["ns"] == ns and BLOCK.has(spec):
             await outcomes.fence(migrations, spec["_id"])
-            await open_again(migrations, spec["_id"], ns)
+            await release_section(migrations, spec["_id"], ns)
     section = migrations.sharding.sections.closed.get(ns)
     if section is not None:
         with contextlib.suppress(TimeoutError):
@@ -72,7 +72,7 @@ async def _hold(change: SectionHolder) -> None:
     """Wait for the release. If it does not arrive in time, resolve the outcome by fencing."""
     section = change.section
     assert section is not None
-    change.tell({})
+    change.respond({})
     while not section.opened.is_set():
         try:
             async with asyncio.timeout(_SILENT_SECONDS):
@@ -85,34 +85,34 @@ async def _hold(change: SectionHolder) -> None:
 
 async def _learn_end(change: SectionHolder) -> None:
     await outcomes.fence(change.context, change.document["_id"])
-    await open_again(change.context, change.document["_id"], change.ns)
+    await release_section(change.context, change.document["_id"], change.ns)
 
 
-async def _news_of(sharding: ShardingState, ns: str) -> Document:
+async def _fetch_metadata(sharding: ShardingState, ns: str) -> Document:
     """Fetch the metadata, retrying while the config servers fail over.
 
     The release is sent only once, possibly by a newly elected primary while this shard's
     connections still lead to the old one.
     """
-    left = _NEWS_ATTEMPTS
+    left = _FETCH_ATTEMPTS
     while True:
         try:
-            return await sharding.news_of(ns)
+            return await sharding.fetch_metadata(ns)
         except MongoError as error:
             left -= 1
             if not left or error.code not in RETRYABLE_CODES:
                 raise
-            await asyncio.sleep(_NEWS_PAUSE_SECONDS)
+            await asyncio.sleep(_FETCH_PAUSE_SECONDS)
 
 
-async def open_again(migrations: Migrations, identifier: Any, ns: str) -> None:
+async def release_section(migrations: Migrations, identifier: Any, ns: str) -> None:
     """Apply the config server's current metadata and leave the critical section."""
     section = migrations.sharding.sections.closed.get(ns)
     if migrations.sharding.records.find(names.COORDINATORS, identifier) is None:
         return
-    reply = await _news_of(migrations.sharding, ns)
+    reply = await _fetch_metadata(migrations.sharding, ns)
     if "." not in ns:
-        await drop_what_has_left(migrations, identifier, reply.get("database"))
+        await drop_moved_collections(migrations, identifier, reply.get("database"))
     elif "replacement" in reply:
         async with migrations.coordinators.lock(f"replacement of {reply['replacement']['to']}"):
             await replacement.carry_out(migrations, identifier, reply["replacement"])
@@ -123,12 +123,12 @@ async def open_again(migrations: Migrations, identifier: Any, ns: str) -> None:
     with engine.unit() as unit:
         if "." in ns:
             before, row = migrations.sharding.ownership(ns), reply.get("ownership")
-            migrations.sharding.note_ownership(unit, ns, row)
+            migrations.sharding.store_ownership(unit, ns, row)
             database = reply.get("database") or {}
             if row is not None and database.get("primary") == migrations.identity.shard_name:
-                migrations.sharding.note_key(unit, ns, before, row)
+                migrations.sharding.store_key_change(unit, ns, before, row)
         else:
-            migrations.sharding.note_database(unit, ns, reply.get("database"))
+            migrations.sharding.store_database(unit, ns, reply.get("database"))
         migrations.sharding.records.remove(unit, names.COORDINATORS, identifier)
         unit.commit()
     await engine.committed(engine.log_end)

@@ -24,7 +24,7 @@ from psdb_shardsvr.sharding.shard_filter import DELETED_MAX
 if TYPE_CHECKING:
     from psdb_store.records.collection import Collection
 
-_NO_READERS: Final = frozenset(
+_NON_READERS: Final = frozenset(
     {
         "_shardsvrMoveRange",
         "_shardsvrReceiveStart",
@@ -45,7 +45,7 @@ _DELETE_DOCUMENTS: Final = 128
 _IDLE_SECONDS: Final = 1.0
 _WAITING_SECONDS: Final = 0.1
 _SILENT_SECONDS: Final = 5.0
-_GIVEN_UP_SECONDS: Final = 15.0
+_ABANDON_SECONDS: Final = 15.0
 
 
 class Readers:
@@ -56,7 +56,7 @@ class Readers:
         self._cursors = cursors
         self._noted: dict[bytes, tuple[list[int] | None, list[int]]] = {}
 
-    def are_left(self, task: Document) -> bool:
+    def has_readers(self, task: Document) -> bool:
         """Return whether a reader that started before the migration may still read the range.
 
         The first call records the running operations. Once they end, the collection's open cursors
@@ -71,7 +71,7 @@ class Readers:
                     op.opid
                     for op in self._operations.running.values()
                     if op.connection is not None
-                    and op.name not in _NO_READERS
+                    and op.name not in _NON_READERS
                     and not op.name.startswith("_configsvr")
                 ],
             )
@@ -103,7 +103,7 @@ class RangeDeleter:
         first_seen: dict[bytes, float] = {}
         while True:
             waiting = False
-            self._give_up_silent()
+            self._abandon_silent()
             try:
                 for task in (
                     self._migrations.sharding.records.all(names.DELETIONS)
@@ -112,7 +112,7 @@ class RangeDeleter:
                 ):
                     waiting = True
                     if task.get("pending"):
-                        await self._look_at_pending(task, first_seen)
+                        await self._resolve_pending(task, first_seen)
                     elif await self.delete_range(task):
                         first_seen.pop(bytes(task["_id"]), None)
             except MongoError as error:
@@ -126,14 +126,14 @@ class RangeDeleter:
             except TimeoutError:
                 pass
 
-    def _give_up_silent(self) -> None:
+    def _abandon_silent(self) -> None:
         """Abandon incoming migrations whose donor has been silent for too long."""
         now = self._migrations.world.clock.monotonic()
         for identifier, known in list(self._migrations.incoming.items()):
-            if now - known.seen > _GIVEN_UP_SECONDS:
+            if now - known.seen > _ABANDON_SECONDS:
                 self._migrations.incoming.pop(identifier)
 
-    async def _look_at_pending(self, task: Document, first_seen: dict[bytes, float]) -> None:
+    async def _resolve_pending(self, task: Document, first_seen: dict[bytes, float]) -> None:
         """Resolve the outcome of an incoming migration that has been inactive for a while."""
         identifier = bytes(task["_id"])
         now = self._migrations.world.clock.monotonic()
@@ -151,7 +151,7 @@ class RangeDeleter:
             bytes(task["collectionUuid"])
         )
         if collection is not None:
-            if self._readers.are_left(task):
+            if self._readers.has_readers(task):
                 return False
             await self._announce(task)
             op = self._operations.begin(None, "rangeDeleter", collection.db)

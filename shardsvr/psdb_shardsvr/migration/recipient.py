@@ -28,18 +28,18 @@ from psdb_shardsvr.sharding.state import ShardingState
 from psdb_store.records.collection import Collection
 from psdb_store.transactions.write_intents import IntentConflictError
 
-NOT_UNDER_WAY: Final = Code.COMMAND_FAILED
+UNKNOWN_MIGRATION: Final = Code.COMMAND_FAILED
 """The error code for an unknown migration, such as one that an earlier primary was receiving."""
 _UNIT_DOCUMENTS: Final = 256
 _DELETION_SECONDS: Final = 60.0
-_LOOK_SECONDS: Final = 0.05
-_CLAIMED_SECONDS_MAX: Final = 5.0
+_POLL_SECONDS: Final = 0.05
+_INTENT_WAIT_SECONDS: Final = 5.0
 
 
 async def start(migrations: Migrations, args: Document) -> None:
     """Prepare for a migration: create the collection, its indexes and a pending range deletion."""
     ns, identifier = args["ns"], args["id"]
-    await settle_incoming(migrations, besides=bytes(identifier))
+    await resolve_incoming(migrations, besides=bytes(identifier))
     for busy, known in list(migrations.incoming.items()):
         if busy != bytes(identifier) and known.donor == args["fromShard"]:
             # A shard donates one range at a time, so it has aborted the other one or stepped down.
@@ -50,7 +50,7 @@ async def start(migrations: Migrations, args: Document) -> None:
     busy_with = next(iter(migrations.incoming), bytes(identifier))
     if migrations.donating is not None or busy_with != bytes(identifier):
         raise MongoError(
-            Code.CONFLICTING_OPERATION_IN_PROGRESS, "another migration of this shard is under way"
+            Code.CONFLICTING_OPERATION_IN_PROGRESS, "another migration is in progress on this shard"
         )
     now = migrations.world.clock.monotonic()
     migrations.incoming[bytes(identifier)] = Incoming(ns, args["fromShard"], now)
@@ -103,7 +103,7 @@ async def _wait_for_deletions(
 ) -> None:
     """Wait for overlapping range deletions to finish, since they would delete the copies."""
     key = pattern.bound_key
-    for _ in range(int(_DELETION_SECONDS / _LOOK_SECONDS)):
+    for _ in range(int(_DELETION_SECONDS / _POLL_SECONDS)):
         if not any(
             key(task["range"]["min"]) < high and low < key(task["range"]["max"])
             for task in migrations.sharding.tasks(ns)
@@ -111,7 +111,7 @@ async def _wait_for_deletions(
         ):
             return
         migrations.wake.set()
-        await asyncio.sleep(_LOOK_SECONDS)
+        await asyncio.sleep(_POLL_SECONDS)
     raise MongoError(
         Code.CHUNK_RANGE_CLEANUP_PENDING,
         f"documents of an earlier migration are still to be deleted in the range of {ns}",
@@ -149,7 +149,7 @@ async def take(migrations: Migrations, args: Document) -> None:
     """Apply a batch of current documents, removed `_id`s and retryable-write records."""
     found = migrations.incoming.get(bytes(args["id"]))
     if found is None:
-        raise _not_under_way()
+        raise _unknown_migration()
     db, _, name = found.ns.partition(".")
     found.seen = migrations.world.clock.monotonic()
     collection = migrations.storage.engine.collection(db, name)
@@ -158,7 +158,7 @@ async def take(migrations: Migrations, args: Document) -> None:
 
     def check() -> None:
         if migrations.incoming.get(bytes(args["id"])) is not found:
-            raise _not_under_way()
+            raise _unknown_migration()
 
     removed = [row["_id"] for row in args["removed"]]
     if collection.is_timeseries:
@@ -171,11 +171,11 @@ async def take(migrations: Migrations, args: Document) -> None:
         check()
         _remove_all(migrations.sharding, migrations.storage, collection, removed)
     for row in args["sessions"]:
-        note_session(migrations.storage, row)
+        store_session(migrations.storage, row)
 
 
-def _not_under_way() -> MongoError:
-    return MongoError(NOT_UNDER_WAY, "no such migration is under way")
+def _unknown_migration() -> MongoError:
+    return MongoError(UNKNOWN_MIGRATION, "no such migration is in progress")
 
 
 async def put_copies(
@@ -194,23 +194,23 @@ async def put_copies(
         await storage.engine.throttle()
         check()
         while (
-            claimed := _put_all(sharding, storage, collection, raws[at : at + _UNIT_DOCUMENTS])
+            conflict := _put_all(sharding, storage, collection, raws[at : at + _UNIT_DOCUMENTS])
         ) is not None:
-            await _end_of(claimed)
+            await _end_of(conflict)
             check()
         await asyncio.sleep(0)
 
 
-async def _end_of(claimed: IntentConflictError) -> None:
+async def _end_of(conflict: IntentConflictError) -> None:
     """Wait for a transaction that holds a write intent on the same `_id`.
 
     The wait is short because the donor may be blocking writes in its critical section.
     """
     try:
-        async with asyncio.timeout(_CLAIMED_SECONDS_MAX):
-            await claimed.holder.ended
+        async with asyncio.timeout(_INTENT_WAIT_SECONDS):
+            await conflict.holder.ended
     except TimeoutError:
-        raise claimed from None
+        raise conflict from None
 
 
 def _put_all(
@@ -235,8 +235,8 @@ def _put_all(
                 unit.insert(collection, raw, document)
             elif record.raw != raw:
                 unit.update(collection, record, raw, document)
-    except IntentConflictError as claimed:
-        return claimed
+    except IntentConflictError as conflict:
+        return conflict
     finally:
         unit.commit()
     return None
@@ -255,25 +255,25 @@ def _remove_all(
         unit.commit()
 
 
-def note_session(storage: Storage, row: Document) -> None:
+def store_session(storage: Storage, row: Document) -> None:
     """Record the donor's retryable-write results for a session, in an entry without effects."""
     engine = storage.engine
     lsid, number = SessionId.read(row["lsid"]), int(row["txnNumber"])
     known = engine.sessions.get(lsid)
     if known is not None and known.txn_number > number:
         return
-    news = {
+    results = {
         statement: run["result"]
         for run in row["statements"]
         for statement in range(run["first"], run["last"] + 1)
     }
-    if news and known is not None and known.txn_number == number:
-        for statement in known.results_about(min(news), max(news)):
-            news.pop(statement, None)
-    if not news:
+    if results and known is not None and known.txn_number == number:
+        for statement in known.results_about(min(results), max(results)):
+            results.pop(statement, None)
+    if not results:
         return
     with engine.unit("migration") as unit:
-        for identifier, result in news.items():
+        for identifier, result in results.items():
             unit.statement(identifier, result)
         unit.commit(lsid=lsid, txn_number=number)
 
@@ -284,18 +284,18 @@ async def end(migrations: Migrations, args: Document) -> None:
     if args["committed"]:
         await migrations.sharding.refresh(args["ns"])
         return
-    await make_deletion(migrations, args["id"])
+    await activate_deletion(migrations, args["id"])
 
 
-async def make_deletion(migrations: Migrations, identifier: Any) -> None:
+async def activate_deletion(migrations: Migrations, identifier: Any) -> None:
     """Activate a pending range deletion."""
     task = migrations.sharding.records.find(names.DELETIONS, identifier)
     if task is not None and task.get("pending"):
-        await migrations.sharding.records.write(put=[(names.DELETIONS, _to_be_done(task))])
+        await migrations.sharding.records.write(put=[(names.DELETIONS, _activated(task))])
     migrations.wake.set()
 
 
-async def settle_incoming(migrations: Migrations, *, besides: bytes = b"") -> None:
+async def resolve_incoming(migrations: Migrations, *, besides: bytes = b"") -> None:
     """Ask the config server whether the migrations that appear to be incoming have ended.
 
     Callers do this before rejecting a conflicting operation, so that a donor that failed to report
@@ -331,7 +331,7 @@ async def resolve(migrations: Migrations, task: Document) -> None:
     if bytes(task["_id"]) in migrations.incoming:
         return
     await outcomes.fence(migrations, task["_id"])
-    reply = await migrations.sharding.news_of(task["nss"])
+    reply = await migrations.sharding.fetch_metadata(task["nss"])
     await migrations.sharding.records.ready()
     if (
         task["nss"] in migrations.sharding.sections.closed
@@ -340,14 +340,14 @@ async def resolve(migrations: Migrations, task: Document) -> None:
         return  # ownership is changing; the range deleter tries again later
     engine = migrations.storage.engine
     with engine.unit() as unit:
-        migrations.sharding.note_ownership(unit, task["nss"], reply.get("ownership"))
+        migrations.sharding.store_ownership(unit, task["nss"], reply.get("ownership"))
         left = migrations.sharding.records.find(names.DELETIONS, task["_id"])
         if left is not None and left.get("pending"):
-            migrations.sharding.records.put(unit, names.DELETIONS, _to_be_done(left))
+            migrations.sharding.records.put(unit, names.DELETIONS, _activated(left))
         unit.commit()
     await engine.committed(engine.log_end)
     migrations.wake.set()
 
 
-def _to_be_done(task: Document) -> Document:
+def _activated(task: Document) -> Document:
     return {name: value for name, value in task.items() if name != "pending"}

@@ -22,11 +22,11 @@ if TYPE_CHECKING:
 async def carry_out(migrations: Migrations, block: Any, replacement: Document) -> None:
     """Rename the collection with this `uuid` from `from` to `to`, dropping the target."""
     source, target = replacement["from"], replacement["to"]
-    news = await migrations.sharding.news_of(target)
+    metadata = await migrations.sharding.fetch_metadata(target)
     await migrations.sharding.records.ready()
     if migrations.sharding.records.find(names.COORDINATORS, block) is None:
         return  # the critical section has ended, so the fetched metadata may be stale
-    is_primary = (news["database"] or {}).get("primary") == migrations.identity.shard_name
+    is_primary = (metadata["database"] or {}).get("primary") == migrations.identity.shard_name
     engine, uuid = migrations.storage.engine, bytes(replacement["uuid"])
     migrations.successors.pop(uuid, None)
     with engine.unit() as unit:
@@ -34,7 +34,7 @@ async def carry_out(migrations: Migrations, block: Any, replacement: Document) -
             migrations.sharding.records.put(
                 unit, names.KEYS, {"_id": target, **replacement["event"]}
             )
-        _note(migrations.sharding, unit, replacement, news["ownership"])
+        _note(migrations.sharding, unit, replacement, metadata["ownership"])
         unit.commit()
     db, _, name = target.partition(".")
     new, old = engine.catalog.by_uuid.get(uuid), engine.collection(db, name)
@@ -67,4 +67,4 @@ def _note(
         sharding.records.remove(unit, names.DELETED, ns)
     sharding.records.remove(unit, names.KEYS, source)
     if ownership is not None:
-        sharding.note_ownership(unit, target, ownership)
+        sharding.store_ownership(unit, target, ownership)

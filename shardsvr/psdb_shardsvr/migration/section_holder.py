@@ -44,10 +44,10 @@ class SectionHolder(Coordinator[Migrations]):
         self.context.storage.engine.transactions.end_named(self.ns)
         return self.section
 
-    async def writers_end(self, seconds: float) -> None:
+    async def wait_for_writers(self, seconds: float) -> None:
         """Wait for the writes that started before the critical section to finish."""
         prepared = self.context.storage.engine.state.prepared
-        await self.context.sharding.sections.writers_end(self.ns, seconds, prepared)
+        await self.context.sharding.sections.wait_for_writers(self.ns, seconds, prepared)
 
     def open_section(self) -> None:
         """Leave the critical section, if it was entered."""

@@ -11,9 +11,9 @@ class SpillFile(Spill):
 
     def __init__(self, world: World, dbpath: str) -> None:
         disk = world.disk
-        folder = f"{dbpath}/spill"
-        disk.make_dirs(folder)
-        self._path = f"{folder}/{world.random.uuid().hex()}"
+        directory = f"{dbpath}/spill"
+        disk.make_dirs(directory)
+        self._path = f"{directory}/{world.random.uuid().hex()}"
         super().__init__(disk, disk.open(self._path))
 
     async def close(self) -> None:
@@ -25,6 +25,6 @@ class SpillFile(Spill):
 def sweep(world: World, dbpath: str) -> None:
     """Delete the spill files that an earlier process left behind."""
     disk = world.disk
-    folder = f"{dbpath}/spill"
-    for name in disk.list(folder):
-        disk.remove(f"{folder}/{name}")
+    directory = f"{dbpath}/spill"
+    for name in disk.list(directory):
+        disk.remove(f"{directory}/{name}")

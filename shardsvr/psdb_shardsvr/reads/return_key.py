@@ -33,7 +33,12 @@ def key_reader(plan: Plan) -> Callable[[Document], Document]:
     if index.kind == "text" or any(isinstance(node, GeoNear) for node in used):
         return lambda document: {}  # noqa: ARG005 -- as in MongoDB
     scans = [node for node in used if isinstance(node, IndexScan)]
-    if len(indexes) != 1 or not scans or index.kind not in _TOLD or index.collation is not None:
+    if (
+        len(indexes) != 1
+        or not scans
+        or index.kind not in _SUPPORTED_KINDS
+        or index.collation is not None
+    ):
         raise MongoError(
             Code.NOT_IMPLEMENTED,
             "The find option 'returnKey' is not supported by PSDB over several indexes or over "
@@ -56,7 +61,7 @@ def key_reader(plan: Plan) -> Callable[[Document], Document]:
     return read
 
 
-_TOLD: Final = ("btree", "hashed")
+_SUPPORTED_KINDS: Final = ("btree", "hashed")
 
 
 def _value(document: Document, parts: tuple[str, ...]) -> Any:

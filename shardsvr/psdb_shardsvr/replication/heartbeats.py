@@ -111,31 +111,31 @@ class Heartbeats:
             await self.on_reply(host, view)
         return view
 
-    def take(self, view: PeerView, said: Document) -> None:
+    def take(self, view: PeerView, status: Document) -> None:
         """Update a view from the status that a member reported."""
-        view.member_id = str(said.get("memberId", ""))
-        view.life = str(said.get("life", ""))
-        view.state = int(said.get("state", 6))
-        view.applied, view.durable = said.get("applied"), said.get("durable")
-        view.applied_wall = int(said.get("appliedWall", 0))
-        view.durable_wall = int(said.get("durableWall", 0))
-        view.config_version = int(said.get("configVersion", -1))
-        view.config_term = int(said.get("configTerm", -1))
-        view.election_time = said.get("electionTime") or Timestamp(0, 0)
-        view.election_wall = int(said.get("electionWall", 0))
-        view.sync_source = str(said.get("syncSource", ""))
-        view.has_data = bool(said.get("hasData", False))
-        view.frozen = bool(said.get("frozen", False))
-        view.entry_format = int(said.get("entryFormat", log_format.NOT_TOLD))
-        view.set_name = str(said.get("set", ""))
-        view.set_id = str(said.get("setId", ""))
-        time: Any = said.get("time")
+        view.member_id = str(status.get("memberId", ""))
+        view.life = str(status.get("life", ""))
+        view.state = int(status.get("state", 6))
+        view.applied, view.durable = status.get("applied"), status.get("durable")
+        view.applied_wall = int(status.get("appliedWall", 0))
+        view.durable_wall = int(status.get("durableWall", 0))
+        view.config_version = int(status.get("configVersion", -1))
+        view.config_term = int(status.get("configTerm", -1))
+        view.election_time = status.get("electionTime") or Timestamp(0, 0)
+        view.election_wall = int(status.get("electionWall", 0))
+        view.sync_source = str(status.get("syncSource", ""))
+        view.has_data = bool(status.get("hasData", False))
+        view.frozen = bool(status.get("frozen", False))
+        view.entry_format = int(status.get("entryFormat", log_format.DEFAULT_FORMAT))
+        view.set_name = str(status.get("set", ""))
+        view.set_id = str(status.get("setId", ""))
+        time: Any = status.get("time")
         if type(time) is Timestamp:
             self._set.clock.observe(time)
-        self._note_unwilling()
+        self._report_frozen()
         log_format.upgrade(self._set)
 
-    def _note_unwilling(self) -> None:
+    def _report_frozen(self) -> None:
         """Report to the core which members are frozen and will not stand for election."""
         config, driver = self._set.config, self._set.driver
         if config is None or driver is None:
@@ -146,14 +146,14 @@ class Heartbeats:
             if row.host in self.views and self.views[row.host].frozen
         )
 
-    def received(self, said: Document) -> None:
+    def received(self, status: Document) -> None:
         """Process an incoming heartbeat request, which carries the same status as a reply."""
-        host = str(said.get("host", ""))
+        host = str(status.get("host", ""))
         config = self._set.config
         if config is not None and config.by_host(host) is not None:
             view = self.view(host)
             view.last_received = self._set.world.clock.now_ms()
-            self.take(view, said)
+            self.take(view, status)
 
 
 def describe(replica_set: ReplicaSetState) -> Document:

@@ -38,22 +38,22 @@ async def check(replica_set: ReplicaSet, config: ReplSetConfig) -> None:
         await _take_new_id(replica_set, own.host)
 
 
-async def heed(replica_set: ReplicaSet, question: Document) -> None:
+async def heed(replica_set: ReplicaSet, heartbeat: Document) -> None:
     """Take a new id if a primary's heartbeat reports that the current one is in use."""
-    if TAKEN in question:
+    if TAKEN in heartbeat:
         # The primary may time out on a slow disk, but the file and the core must get the same id.
-        await asyncio.shield(replica_set.tasks.keep(_become_another(replica_set, question)))
+        await asyncio.shield(replica_set.tasks.keep(_change_identity(replica_set, heartbeat)))
 
 
-async def _become_another(replica_set: ReplicaSet, question: Document) -> None:
-    if question.get(TAKEN) != replica_set.storage.engine.member.id:
+async def _change_identity(replica_set: ReplicaSet, heartbeat: Document) -> None:
+    if heartbeat.get(TAKEN) != replica_set.storage.engine.member.id:
         return
     driver = replica_set.driver
-    if driver is None or question.get("setId") != driver.core.group:
+    if driver is None or heartbeat.get("setId") != driver.core.group:
         return
     if driver.core.is_leader:
         driver.step_down(0, "its id is another member's")
-    await _take_new_id(replica_set, str(question.get("host")))
+    await _take_new_id(replica_set, str(heartbeat.get("host")))
     driver.core.rename(replica_set.storage.engine.member.id)
     driver.schedule()
     replica_set.transport.keep_links()
@@ -63,7 +63,7 @@ async def _become_another(replica_set: ReplicaSet, question: Document) -> None:
 async def _take_new_id(replica_set: ReplicaSet, host: str) -> None:
     replica_set.log.warning(
         7200016,
-        "This folder is a copy of another member's: it goes on as a member of its own",
+        "This data directory is a copy of another member's; taking a new member id",
         toldBy=host,
     )
     await replica_set.storage.engine.member.take_id(replica_set.world.random.uuid().hex())
@@ -92,10 +92,10 @@ async def part(replica_set: ReplicaSet, host: str) -> None:
         replica_set.heartbeats.take(view, reply)
 
 
-async def _ask(replica_set: ReplicaSet, host: str, said: Document | None = None) -> Document:
+async def _ask(replica_set: ReplicaSet, host: str, status: Document | None = None) -> Document:
     """Send a heartbeat to `host`. Return an empty document if there is no reply."""
-    question = {"_replSetHeartbeat": 1, "set": replica_set.name, **(said or {})}
+    heartbeat = {"_replSetHeartbeat": 1, "set": replica_set.name, **(status or {})}
     try:
-        return await replica_set.transport.peers.request(host, question, _ASK_SECONDS)
+        return await replica_set.transport.peers.request(host, heartbeat, _ASK_SECONDS)
     except MongoError:
         return {}

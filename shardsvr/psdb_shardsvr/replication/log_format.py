@@ -17,7 +17,7 @@ from psdb_store.log.segments import FORMAT, entry_format
 if TYPE_CHECKING:
     from psdb_shardsvr.replication.peer_view import PeerView
 
-NOT_TOLD: Final = 1
+DEFAULT_FORMAT: Final = 1
 """The format assumed for a member that advertises none, because it predates format 2."""
 
 
@@ -31,7 +31,7 @@ def _read_by(replica_set: ReplicaSetState, row: MemberConfig) -> int:
         return FORMAT
     view = replica_set.peer_views.get(row.host)
     if view is None or not view.healthy or view.member_id != row.member_id:
-        return NOT_TOLD
+        return DEFAULT_FORMAT
     return view.entry_format
 
 
@@ -44,9 +44,7 @@ def upgrade(replica_set: ReplicaSetState) -> None:
     if newest > engine.writer.entry_format:
         engine.writer.entry_format = newest
         replica_set.log.info(
-            7200015,
-            "All members read a newer format of the log, which is written from now on",
-            format=newest,
+            7200015, "Upgrading the log entry format, which all members now support", format=newest
         )
 
 
@@ -73,7 +71,9 @@ def can_join(replica_set: ReplicaSetState, host: str, view: PeerView) -> bool:
     except MongoError as error:
         if not view.is_too_old:
             view.is_too_old = True
-            replica_set.log.warning(7200016, "A member cannot take part", error=error.message)
+            replica_set.log.warning(
+                7200016, "A member cannot join the replica set", error=error.message
+            )
         return False
     view.is_too_old = False
     return True

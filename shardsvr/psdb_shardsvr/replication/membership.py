@@ -173,7 +173,7 @@ async def reconfigure(replica_set: ReplicaSet, document: Document) -> None:
 async def _one_change(replica_set: ReplicaSet, new: ReplSetConfig) -> None:
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(_OWN_CHANGE_SECONDS):
-            while replica_set.changes_itself:
+            while replica_set.is_auto_reconfig:
                 await replica_set.waiters.progress()
     if replica_set.change_in_progress:
         raise MongoError(
@@ -313,14 +313,14 @@ async def _check_quorum(replica_set: ReplicaSet, new: ReplSetConfig) -> None:
     have no leader until those voters returned.
     """
     own_id = replica_set.storage.engine.member.id
-    asked = [row for row in new.voters if row.member_id != own_id]
-    views = await asyncio.gather(*(replica_set.heartbeats.ask(row.host) for row in asked))
+    others = [row for row in new.voters if row.member_id != own_id]
+    views = await asyncio.gather(*(replica_set.heartbeats.ask(row.host) for row in others))
     reached, missing = [row.host for row in new.voters if row.member_id == own_id], []
-    for row, view in zip(asked, views, strict=True):
+    for row, view in zip(others, views, strict=True):
         if view.healthy and view.member_id == row.member_id:
             reached.append(row.host)
         else:
-            reason = view.error or "it is another member than before"
+            reason = view.error or "its member id has changed"
             missing.append(f"{row.host} failed with {reason}")
     if len(reached) < new.majority:
         raise MongoError(
@@ -371,15 +371,15 @@ async def _replace_row(replica_set: ReplicaSet, config: ReplSetConfig, new: Memb
     changed = msgspec.structs.replace(
         config, version=config.version + 1, term=replica_set.term, members=rows
     )
-    replica_set.change_in_progress = replica_set.changes_itself = True
+    replica_set.change_in_progress = replica_set.is_auto_reconfig = True
     try:
         await replica_set.change(changed)
     except MongoError as error:
         replica_set.log.info(
-            7200002, "A change of the configuration has to wait", host=new.host, error=str(error)
+            7200002, "Automatic reconfiguration postponed", host=new.host, error=str(error)
         )
     finally:
-        replica_set.change_in_progress = replica_set.changes_itself = False
+        replica_set.change_in_progress = replica_set.is_auto_reconfig = False
 
 
 def _invalid(message: str) -> MongoError:

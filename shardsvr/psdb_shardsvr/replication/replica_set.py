@@ -208,8 +208,8 @@ class ReplicaSet(ReplicaSetState):
         try:
             await self.server.on_step_up()
         except MongoError as error:
-            self.log.error(7200001, "Cannot take up office", error=str(error))
-            driver.step_down(20, "cannot take up office")
+            self.log.error(7200001, "Failed to step up as primary", error=str(error))
+            driver.step_down(20, "failed to step up as primary")
             return
         self._promotion = None
         if not driver.is_serving:

@@ -51,7 +51,7 @@ async def execute(replica_set: ReplicaSet, request: Request, concern: Document, 
     )  # checked now, since entries appended later are not awaited
     failure = await settle(replica_set, concern, term, limit)
     if failure is None and not has_proof and _is_final(request.command.name):
-        failure = await _confirm_office(replica_set, concern, limit)
+        failure = await _confirm_leadership(replica_set, concern, limit)
     if failed is not None:
         raise failed if failure is None else _with_both(failed, failure)
     return with_failure(answer(request, reply, concern), failure)
@@ -62,7 +62,7 @@ def _is_final(name: str) -> bool:
     return name in ENDING or (name.startswith("_") and name not in _MAY_BE_STALE)
 
 
-async def _confirm_office(
+async def _confirm_leadership(
     replica_set: ReplicaSet, concern: Document, limit: WriteTimeout | None
 ) -> Document | None:
     from psdb_shardsvr.replication import write_concern as concerns
@@ -130,7 +130,7 @@ def _with_both(error: MongoError, failure: Document) -> MongoError:
 _NOT_PASSED_ON: Final = frozenset({"$clusterTime", "$db", "$readPreference"})
 
 
-async def on_the_primary(replica_set: ReplicaSet, request: Request) -> Document:
+async def forward_to_primary(replica_set: ReplicaSet, request: Request) -> Document:
     """Forward a writing aggregation (`$out`, `$merge`) from a secondary to the primary.
 
     The whole pipeline runs there, so its input is as current as its target.

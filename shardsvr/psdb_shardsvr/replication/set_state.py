@@ -43,7 +43,7 @@ class ReplicaSetState(ReplicationRole):
         is_primary: The member accepts writes.
         is_removed: The primary reported that this member is no longer in the configuration.
         change_in_progress: The configuration is being changed.
-        changes_itself: That change is automatic: it promotes a learner or admits a new directory.
+        is_auto_reconfig: That change is automatic: it promotes a learner or admits a new directory.
         installing: A snapshot is being installed.
         election_time: The cluster time of this member's last election win.
         election_wall: The wall time of that election, in milliseconds.
@@ -71,7 +71,7 @@ class ReplicaSetState(ReplicationRole):
         self.election_time = Timestamp(0, 0)
         self.election_wall = 0
         self.change_in_progress = False
-        self.changes_itself = False
+        self.is_auto_reconfig = False
 
     @property
     def own(self) -> MemberConfig | None:

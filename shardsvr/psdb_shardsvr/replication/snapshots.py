@@ -126,7 +126,7 @@ class Snapshots:
         driver = self._set.driver
         assert driver is not None
         if not driver.core.is_leader or driver.core.term != term:
-            raise MongoError(Code.NOT_WRITABLE_PRIMARY, "office was lost")
+            raise MongoError(Code.NOT_WRITABLE_PRIMARY, "leadership was lost")
 
     async def _piece(self, host: str, number: int, file: int, offset: int, data: bytes) -> None:
         driver = self._set.driver
@@ -177,9 +177,9 @@ class Snapshots:
         try:
             await incoming.write(file, offset, data)
         except OSError as error:
-            raise await self._given_up(incoming, error) from error
+            raise await self._abandon(incoming, error) from error
 
-    async def _given_up(self, incoming: snapshot.Incoming, error: OSError) -> MongoError:
+    async def _abandon(self, incoming: snapshot.Incoming, error: OSError) -> MongoError:
         """Free the disk space after a failed write, and return the error for the sender."""
         if self._incoming is incoming:
             self._incoming, self._incoming_id = None, ("", 0)
@@ -209,19 +209,21 @@ class Snapshots:
         try:
             await incoming.finish()
         except OSError as error:
-            raise await self._given_up(incoming, error) from error
+            raise await self._abandon(incoming, error) from error
         message = from_fields(fields, incoming)
         driver = self._set.driver
         if driver is None or not isinstance(message, InstallSnapshot):
-            raise MongoError(Code.BAD_VALUE, "not a snapshot's end")
+            raise MongoError(Code.BAD_VALUE, "invalid final message of a snapshot")
         if message.index != incoming.position.index:
-            raise MongoError(Code.BAD_VALUE, "the snapshot is of another index than its message")
+            raise MongoError(
+                Code.BAD_VALUE, "the snapshot's index differs from that in its message"
+            )
         driver.step(message)
         await driver.settled()
         if driver.engine.commit_index < message.index:
             with contextlib.suppress(OSError):
                 await incoming.abandon()
-            raise MongoError(Code.OPERATION_FAILED, "the snapshot was not wanted")
+            raise MongoError(Code.OPERATION_FAILED, "the snapshot was rejected")
 
     async def install(self, message: InstallSnapshot) -> Engine:
         """Replace the store with a verified snapshot, at the core's request."""

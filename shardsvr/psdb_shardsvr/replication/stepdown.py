@@ -39,7 +39,7 @@ async def step_down(
         raise MongoError(Code.NOT_WRITABLE_PRIMARY, "not primary so can't step down")
     term = driver.core.term
     ticks = round(seconds / TICK_SECONDS)
-    given = await _give_away(replica_set, term, catch_up_seconds)
+    given = await _transfer_within(replica_set, term, catch_up_seconds)
     if driver.core.term == term and driver.core.is_leader:
         if not given and not force:
             raise MongoError(
@@ -54,7 +54,7 @@ async def step_down(
     replica_set.heartbeats.ask_now()
 
 
-async def _give_away(replica_set: ReplicaSet, term: int, seconds: float) -> bool:
+async def _transfer_within(replica_set: ReplicaSet, term: int, seconds: float) -> bool:
     """Try to transfer leadership within `seconds`. Return whether this member lost it."""
     driver = replica_set.driver
     assert driver is not None
@@ -80,10 +80,10 @@ async def before_shutdown(replica_set: ReplicaSet, seconds: int, *, force: bool)
     if driver is None or not replica_set.is_primary or len(driver.core.config.voters) == 1:
         return
     await step_down(replica_set, STOPPED_SECONDS, seconds, force=force, why=STOPPING)
-    await _succeeded(replica_set)
+    await _wait_for_successor(replica_set)
 
 
-async def _succeeded(replica_set: ReplicaSet) -> None:
+async def _wait_for_successor(replica_set: ReplicaSet) -> None:
     """Wait briefly until the next leader is known, as long as any peer is reachable.
 
     The successor may need this member's vote to win its election.
@@ -109,6 +109,6 @@ async def before_stop(replica_set: ReplicaSet, seconds: float) -> None:
     except TimeoutError:
         pass
     if not _leads(driver, term):
-        await _succeeded(replica_set)
+        await _wait_for_successor(replica_set)
         return
     driver.step_down(round(STOPPED_SECONDS / TICK_SECONDS), STOPPING)

@@ -66,7 +66,7 @@ class Transport:
             message = from_fields(body["m"], lines)
             time = body.get("time")
         except (KeyError, TypeError, ValueError, AssertionError) as error:
-            raise MongoError(Code.FAILED_TO_PARSE, f"not a message of a member: {error}") from None
+            raise MongoError(Code.FAILED_TO_PARSE, f"malformed Raft message: {error}") from None
         replica_set = self._set
         if (
             body.get("set") != replica_set.name

@@ -45,7 +45,7 @@ class ReplicationWaiters:
 
         A primary appends a no-op to reach that time. A secondary asks its primary to do so.
         """
-        asked = 0.0
+        last_request = 0.0
         while True:
             engine = self._set.storage.engine  # installing a snapshot replaces the engine
             reached = engine.state.last_time >= after
@@ -56,8 +56,8 @@ class ReplicationWaiters:
                 return
             now = self._set.world.clock.monotonic()
             leader = self._set.leader
-            if not reached and leader is not None and now - asked > 1.0:
-                asked = now
+            if not reached and leader is not None and now - last_request > 1.0:
+                last_request = now
                 self._ask_for_time(leader.host, after)
             try:
                 async with asyncio.timeout(0.5):

@@ -22,7 +22,7 @@ def with_failure(reply: Reply, failure: Document | None) -> Reply:
     return reply
 
 
-_NOT_TOLD: Final[dict[str, Document]] = {
+_UNACKNOWLEDGED: Final[dict[str, Document]] = {
     "delete": {"n": 0},
     "insert": {"n": 0},
     "update": {"n": 0, "nModified": 0},
@@ -32,11 +32,11 @@ _NOT_TOLD: Final[dict[str, Document]] = {
 def answer(request: Request, reply: Reply, concern: Document) -> Reply:
     """Return a write's reply, omitting the counts and errors for `w: 0`."""
     name = request.command.name
-    if concern.get("w") != 0 or name not in _NOT_TOLD:
+    if concern.get("w") != 0 or name not in _UNACKNOWLEDGED:
         return reply
     if request.message.routed is not None or request.generic.routed is not None:
         return reply  # the router needs the real result
-    return dict(_NOT_TOLD[name])
+    return dict(_UNACKNOWLEDGED[name])
 
 
 def failure(code: Code, message: str, concern: Document) -> Document:

@@ -12,7 +12,7 @@ from bson.binary import Binary
 
 from psdb_base.values import Document
 from psdb_shardsvr.coordination.coordinator import GivenUpError
-from psdb_shardsvr.migration.context import Migrations, Successor
+from psdb_shardsvr.migration.context import Migrations, ReshardingTarget
 from psdb_shardsvr.migration.copies import Copies
 from psdb_shardsvr.migration.recipient import make_collection
 
@@ -48,10 +48,10 @@ async def begin(migrations: Migrations, args: Document) -> None:
         made = await make_collection(
             migrations.storage, migrations.catalog, ns, identifier, args["options"], args["indexes"]
         )
-        migrations.successors[bytes(identifier)] = Successor(made)
+        migrations.successors[bytes(identifier)] = ReshardingTarget(made)
 
 
-def _successor(migrations: Migrations, args: Document) -> Successor:
+def _successor(migrations: Migrations, args: Document) -> ReshardingTarget:
     found = migrations.successors.get(bytes(args["id"]))
     if found is None:
         raise GivenUpError

@@ -18,7 +18,7 @@ from psdb_store.engine import Engine
 from psdb_wire.connectors import is_same_set
 from psdb_world.log import Logger
 
-_LOOK_SECONDS: Final = 1.0
+_POLL_SECONDS: Final = 1.0
 
 
 async def follow(
@@ -30,7 +30,7 @@ async def follow(
 ) -> None:
     """Persist each membership change of the config server replica set, until canceled."""
     while True:
-        await asyncio.sleep(_LOOK_SECONDS)
+        await asyncio.sleep(_POLL_SECONDS)
         if not role.is_primary or identity.shard_name is None or identity.config_host is None:
             continue
         try:
@@ -39,7 +39,7 @@ async def follow(
                 _write(storage.engine, log, host)
         except MongoError as error:
             log.warning(
-                7200014, "The config servers' hosts could not be written down", error=str(error)
+                7200014, "Failed to store the config server connection string", error=str(error)
             )
 
 

@@ -1,7 +1,7 @@
 """Critical sections, which block reads and writes of a collection or database during a change.
 
 A section is "closed" while it blocks requests. Versioned requests wait before they start. The
-holder waits for multi-document writes that were already running (`writers_end`).
+holder waits for multi-document writes that were already running (`wait_for_writers`).
 """
 
 from __future__ import annotations
@@ -78,7 +78,9 @@ class CriticalSections:
             except TimeoutError:
                 request.op.check()
 
-    async def writers_end(self, ns: str, seconds: float, prepared: PreparedTransactions) -> None:
+    async def wait_for_writers(
+        self, ns: str, seconds: float, prepared: PreparedTransactions
+    ) -> None:
         """Wait for the multi-document writes and prepared transactions on a namespace to end.
 
         Otherwise they could commit after the data has been handed over. Raises LockBusy (46) on
@@ -96,7 +98,7 @@ class CriticalSections:
             ) from None
 
     async def multi_write(self, ns: str, work: Callable[[], Awaitable[T]]) -> T:
-        """Run a multi-document write, registered so that `writers_end` waits for it."""
+        """Run a multi-document write, registered so that `wait_for_writers` waits for it."""
         self.multi_writes[ns] = self.multi_writes.get(ns, 0) + 1
         try:
             return await work()

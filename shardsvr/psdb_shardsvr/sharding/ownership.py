@@ -30,19 +30,19 @@ class Ownership:
         self.pattern = KeyPattern(row["key"])
         self.ranges = self.pattern.ranges(row["ranges"])
 
-    def updated(self, news: Document) -> Document:
+    def updated(self, refresh: Document) -> Document:
         """Return the document that results from applying an incremental refresh (`changed`)."""
         key = self.pattern.bound_key
         bounds: dict[bytes, Document] = {}
-        gone: list[Range] = []
-        come: list[Range] = []
-        for part in (*self.row["ranges"], *news["changed"]):
+        lost: list[Range] = []
+        gained: list[Range] = []
+        for part in (*self.row["ranges"], *refresh["changed"]):
             low, high = key(part["min"]), key(part["max"])
             bounds[low], bounds[high] = part["min"], part["max"]
             if "owned" in part:
-                (come if part["owned"] else gone).append((low, high))
-        ranges = Ranges((*self.ranges.minus(Ranges(gone)).pairs, *come))
-        row = {name: value for name, value in news.items() if name != "changed"}
+                (gained if part["owned"] else lost).append((low, high))
+        ranges = Ranges((*self.ranges.minus(Ranges(lost)).pairs, *gained))
+        row = {name: value for name, value in refresh.items() if name != "changed"}
         return {
             **row,
             "ranges": [{"min": bounds[low], "max": bounds[high]} for low, high in ranges.pairs],

@@ -77,7 +77,7 @@ class ShardFilter:
         self._deleted = state.records.get(names.DELETED, ownership.ns)
 
     @property
-    def lets_all_through(self) -> bool:
+    def hides_nothing(self) -> bool:
         """Whether there is currently nothing to hide."""
         return self._rows is None and self._state.is_clean(self.ownership, in_past=self._in_past)
 
@@ -96,14 +96,14 @@ class ShardFilter:
         ):
             raise MongoError(
                 Code.QUERY_PLAN_KILLED,
-                f"a range of {self.ownership.ns} that moved away while this was read is deleted",
+                f"a range of {self.ownership.ns} migrated and was deleted during this read",
             )
         self._deleted = deleted
 
     def matches(self, document: Document) -> bool:
         if self._check is not None:
             self._check()
-        if self.lets_all_through:
+        if self.hides_nothing:
             return True
         return self._own.contains(self.ownership.pattern.key(document)) and all(
             ranges.contains(pattern.key(document)) for pattern, ranges in self._former
@@ -113,7 +113,7 @@ class ShardFilter:
         """Return the visible documents, in order."""
         if self._check is not None and documents:
             self._check()
-        if self.lets_all_through:
+        if self.hides_nothing:
             return documents
         for pattern, ranges in self._former:
             documents = [one for one in documents if ranges.contains(pattern.key(one))]

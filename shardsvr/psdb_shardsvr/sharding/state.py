@@ -114,7 +114,7 @@ class ShardingState:
         and is removed in the same log entry.
         """
         before = self.records.get(names.COLLECTIONS, ns)
-        reply = await self.news_of(ns)
+        reply = await self.fetch_metadata(ns)
         await self.records.ready()
         if ns in self.sections.closed:
             return  # the section's holder is about to fetch and log the outcome
@@ -122,13 +122,13 @@ class ShardingState:
             return  # a concurrent refresh may have stored newer metadata
         engine = self._storage.engine
         with engine.unit() as unit:
-            self.note_ownership(unit, ns, reply.get("ownership"))
+            self.store_ownership(unit, ns, reply.get("ownership"))
             if ns.partition(".")[0] not in self.sections.closed:
-                self.note_database(unit, ns.partition(".")[0], reply.get("database"))
+                self.store_database(unit, ns.partition(".")[0], reply.get("database"))
             unit.commit()
         await engine.committed(engine.log_end)
 
-    async def news_of(self, ns: str) -> Document:
+    async def fetch_metadata(self, ns: str) -> Document:
         """Fetch this shard's metadata from the config server, incrementally if possible.
 
         Returns:
@@ -148,7 +148,7 @@ class ShardingState:
             reply["ownership"] = own.updated(row)
         return reply
 
-    def note_ownership(self, unit: WriteUnit, ns: str, row: Document | None) -> None:
+    def store_ownership(self, unit: WriteUnit, ns: str, row: Document | None) -> None:
         """Write fetched ownership in a write unit, unless the stored ownership is newer."""
         known = self.ownership(ns)
         if row is None:
@@ -165,26 +165,28 @@ class ShardingState:
             if task.get("pending") and new.ranges.covers(low, high):
                 self.records.remove(unit, names.DELETIONS, task["_id"])
 
-    def note_key(self, unit: WriteUnit, ns: str, before: Ownership | None, row: Document) -> None:
+    def store_key_change(
+        self, unit: WriteUnit, ns: str, before: Ownership | None, row: Document
+    ) -> None:
         """Record a shard key change, from which change streams derive an event.
 
         Only the database's primary shard does this, so that the event appears once.
         """
-        told: Document = {
+        event: Document = {
             "_id": ns,
             "uuid": row["uuid"],
             "at": row["timestamp"],
             "shardKey": row["key"],
         }
         if before is None or before.row["uuid"] != row["uuid"]:
-            told |= {"unique": row["unique"], "presplitHashedZones": False, "capped": False}
+            event |= {"unique": row["unique"], "presplitHashedZones": False, "capped": False}
         elif list(before.row["key"].items()) != list(row["key"].items()):
-            told["oldShardKey"] = before.row["key"]
+            event["oldShardKey"] = before.row["key"]
         else:
             return
-        self.records.put(unit, names.KEYS, told)
+        self.records.put(unit, names.KEYS, event)
 
-    def note_database(self, unit: WriteUnit, db: str, row: Document | None) -> None:
+    def store_database(self, unit: WriteUnit, db: str, row: Document | None) -> None:
         """Write fetched database metadata in a write unit."""
         if row is None or row["primary"] != self._identity.shard_name:
             if self.database(db) is not None:

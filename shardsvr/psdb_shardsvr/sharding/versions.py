@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from psdb_store.records.record import Record
 
 _REFRESHES_MAX: Final = 2
-_APPLY_LOOKS: Final = 20
+_APPLY_POLLS: Final = 20
 _APPLY_SECONDS: Final = 0.025
 _ADMITTED_MAX: Final = 10_000
 
@@ -126,7 +126,7 @@ class ShardVersionCheck:
             problem = self.mismatch(ns, routed)
             if problem is None:
                 return
-            if refreshes == _REFRESHES_MAX or not self._may_know_less(ns, routed):
+            if refreshes == _REFRESHES_MAX or not self._may_be_stale(ns, routed):
                 raise problem
             refreshes += 1
             if not self._role.is_primary:
@@ -139,7 +139,7 @@ class ShardVersionCheck:
     async def _wait_to_apply(self, ns: str) -> None:
         """Give a secondary that is behind the requested version a moment to apply it."""
         before = self._state.records.get(names.COLLECTIONS, ns)
-        for _ in range(_APPLY_LOOKS):
+        for _ in range(_APPLY_POLLS):
             await asyncio.sleep(_APPLY_SECONDS)
             if self._state.records.get(names.COLLECTIONS, ns) is not before:
                 return
@@ -182,7 +182,7 @@ class ShardVersionCheck:
             },
         )
 
-    def _may_know_less(self, ns: str, routed: Routed) -> bool:
+    def _may_be_stale(self, ns: str, routed: Routed) -> bool:
         """Return whether the shard's metadata may be older than the request's."""
         own = self._state.ownership(ns)
         if routed.shard is not None and own is not None and routed.shard.is_sharded:
@@ -215,7 +215,7 @@ class ShardVersionCheck:
             return True
         return self.scope(request, request.target).shows_all
 
-    def check_past(self, collection: Collection, at: int) -> None:
+    def check_snapshot_time(self, collection: Collection, at: int) -> None:
         """Raise SnapshotUnavailable (246) if a snapshot predates the last ownership change.
 
         Migrated documents carry the time at which they were copied, so the snapshot would miss

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 WINDOW: Final = "minSnapshotHistoryWindowInSeconds"
 
 
-class PastRead:
+class SnapshotRead:
     """The reference-counted snapshot that a read and its cursor use.
 
     Attributes:
@@ -136,9 +136,11 @@ class SnapshotReads:
                 Code.NOT_A_REPLICA_SET,
                 "node needs to be a replica set member to use readConcern: snapshot",
             )
-        asked = request.generic.read_concern.get("atClusterTime")
+        requested = request.generic.read_concern.get("atClusterTime")
         self._history.note_read()
-        read = PastRead(self._storage.engine, asked or self._storage.engine.versions.committed_time)
+        read = SnapshotRead(
+            self._storage.engine, requested or self._storage.engine.versions.committed_time
+        )
         request.op.snapshot = read
         try:
             await decided(self._storage.engine, request, read.view.at)

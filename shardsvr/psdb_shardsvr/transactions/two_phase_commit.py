@@ -204,7 +204,7 @@ class TwoPhaseCommit(Coordinator[CommitCoordinators]):
             command["commitTimestamp"] = time
         await self._with_all(lambda row: self._ask(row, command), lambda: self._commit_here(time))
         await self.settled()
-        self.tell({})
+        self.respond({})
         # Align to a common deadline, so that concurrent commits remove their documents in one sync.
         await asyncio.sleep(-self.service.world.clock.monotonic() % _PAUSE_SECONDS)
 

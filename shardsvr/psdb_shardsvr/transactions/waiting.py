@@ -23,9 +23,9 @@ _FOREIGN: Final = frozenset(
 """Stages that may read other collections."""
 
 
-async def ended(op: Operation, claimed: IntentConflictError) -> None:
+async def ended(op: Operation, conflict: IntentConflictError) -> None:
     """Wait for the holder of a write intent to end. The caller must then reread its records."""
-    await _wait(op, claimed.holder.ended)
+    await _wait(op, conflict.holder.ended)
 
 
 async def decided(engine: Engine, request: Request, at: int) -> None:
@@ -38,12 +38,12 @@ async def decided(engine: Engine, request: Request, at: int) -> None:
     if not len(prepared):
         return
     name = _concerned(engine, request)
-    while (one := prepared.undecided(name, at)) is not None:
-        await _wait(request.op, one.ended)
+    while (pending := prepared.undecided(name, at)) is not None:
+        await _wait(request.op, pending.ended)
 
 
-async def take_turn(
-    engine: Engine, turns: SessionCheckout, request: Request, lsid: SessionId
+async def check_out_session(
+    engine: Engine, checkout: SessionCheckout, request: Request, lsid: SessionId
 ) -> None:
     """Check out a session, first waiting for any other prepared transaction of that session.
 
@@ -52,12 +52,12 @@ async def take_turn(
     prepared, number = engine.state.prepared, request.generic.txn_number
     while True:
         with waiting():
-            await turns.take(lsid)
-        one = prepared.of_session(lsid) if len(prepared) else None
-        if one is None or one.number == number:
+            await checkout.take(lsid)
+        pending = prepared.of_session(lsid) if len(prepared) else None
+        if pending is None or pending.number == number:
             return
-        turns.release(lsid)
-        await _wait(request.op, one.ended)
+        checkout.release(lsid)
+        await _wait(request.op, pending.ended)
 
 
 async def _wait(op: Operation, latch: Awaitable[None]) -> None:

@@ -19,16 +19,16 @@ def _delete_some(
 ) -> tuple[int, IntentConflictError | None]:
     """Delete records in one unit. Return the count, and the intent conflict that stopped it."""
     with writer.unit() as unit:
-        done, claimed = 0, None
+        done, conflict = 0, None
         for record in records:
             try:
                 unit.delete(collection, record)
             except IntentConflictError as error:
-                claimed = error
+                conflict = error
                 break
             done += 1
         writer.commit(unit)
-    return done, claimed
+    return done, conflict
 
 
 class DeleteExecutor:
@@ -96,8 +96,8 @@ class DeleteExecutor:
                         result: Document = {"n": 1, "before": image} if keep_image else {"n": 1}
                         writer.record(unit, index, result)
                     writer.commit(unit)
-            except IntentConflictError as claimed:
-                await ended(request.op, claimed)
+            except IntentConflictError as conflict:
+                await ended(request.op, conflict)
             else:
                 return 1, image
 
@@ -113,11 +113,11 @@ class DeleteExecutor:
         while True:
             batch = await self._selector.latest_matches(request, collection, selection, execution)
             while batch:
-                done, claimed = _delete_some(collection, batch, writer)
+                done, conflict = _delete_some(collection, batch, writer)
                 deleted += done
-                if claimed is None:
+                if conflict is None:
                     break
-                await ended(request.op, claimed)
+                await ended(request.op, conflict)
                 if await self._selector.writable(request, collection.name) is not collection:
                     return deleted
                 batch = still_matching(collection, execution, batch[done:])

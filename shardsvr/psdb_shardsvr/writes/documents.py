@@ -66,7 +66,7 @@ def _dollar_name(value: Any) -> str | None:
     return None
 
 
-def as_it_is(raw: bytes) -> tuple[Document, bytes] | None:
+def try_plain_document(raw: bytes) -> tuple[Document, bytes] | None:
     """Return a small document and its JSON, if `prepare_insert` would leave it alone."""
     if raw[4:9] not in _PLAIN_IDS:
         return None
@@ -79,7 +79,7 @@ def as_it_is(raw: bytes) -> tuple[Document, bytes] | None:
     return document, line
 
 
-def as_they_are(
+def try_plain_documents(
     raws: list[bytes], decoded: list[Document] | None = None
 ) -> tuple[list[Document], list[bytes]] | None:
     """Return documents and their JSON, if `prepare_insert` would leave all of them alone."""

@@ -28,7 +28,7 @@ from psdb_store.records.collection import Collection
 from psdb_store.transactions.write_intents import IntentConflictError
 from psdb_store.write_unit import WriteUnit
 
-_OF_EACH: Final = frozenset(
+_PER_DOCUMENT_ERRORS: Final = frozenset(
     {int(Code.COLLECTION_UUID_MISMATCH), int(Code.COMMAND_NOT_SUPPORTED_ON_VIEW)}
 )
 """Collection-level errors that MongoDB reports as a write error for each document."""
@@ -71,7 +71,7 @@ class InsertRun:
         self.done = 0
         self.count = 0
         self.errors: list[tuple[int, MongoError]] = []
-        self._claimed: IntentConflictError | None = None
+        self._conflict: IntentConflictError | None = None
         self._decoded: list[Document] | None = None
 
     async def run(self, raws: list[bytes], decoded: list[Document] | None = None) -> None:
@@ -86,14 +86,14 @@ class InsertRun:
                 collection = await executor.collections.for_write(request.op, request.db, self.name)
                 executor.collections.check_uuid(request.op, request.db, self.name, uuid)
             except MongoError as error:
-                if error.code not in _OF_EACH:
+                if error.code not in _PER_DOCUMENT_ERRORS:
                     raise
                 self._refuse(error, len(raws))
                 return
             self.done, stopped = self._unit(collection, raws, self.done)
-            if self._claimed is not None:
-                claimed, self._claimed = self._claimed, None
-                await ended(request.op, claimed)
+            if self._conflict is not None:
+                conflict, self._conflict = self._conflict, None
+                await ended(request.op, conflict)
             if stopped or self.done == len(raws):
                 return
             await request.op.checkpoint(units.DOCUMENTS_MAX)
@@ -118,7 +118,7 @@ class InsertRun:
         scope.check()
         owned = scope.ownership
         with writer.unit() as unit:
-            if env is None and self._at_once(unit, collection, raws[position:end], owned):
+            if env is None and self._bulk_insert(unit, collection, raws[position:end], owned):
                 position = end
             while position < end and size < units.BYTES_MAX:
                 raw = raws[position]
@@ -137,8 +137,8 @@ class InsertRun:
                         unit.insert(collection, raw, document)
                         writer.record(unit, self.first + position, {"n": 1})
                         self.count += 1
-                except IntentConflictError as claimed:
-                    self._claimed = claimed
+                except IntentConflictError as conflict:
+                    self._conflict = conflict
                     break
                 except MongoError as error:
                     if error.code in INTERRUPTION_CODES:
@@ -151,7 +151,7 @@ class InsertRun:
             writer.commit(unit)
         return position, stop
 
-    def _at_once(
+    def _bulk_insert(
         self, unit: Unit, collection: Collection, raws: list[bytes], owned: Ownership | None
     ) -> bool:
         """Bulk-insert documents. Return False, changing nothing, if any needs individual checks."""
@@ -161,7 +161,7 @@ class InsertRun:
         if len(raws) == 1 or sum(map(len, raws)) > units.BYTES_MAX:
             return False
         decoded = self._decoded and self._decoded[self.done : self.done + len(raws)]
-        found = documents.as_they_are(raws, decoded)
+        found = documents.try_plain_documents(raws, decoded)
         try:
             if found is None or not (owned is None or all(map(owned.owns, found[0]))):
                 return False

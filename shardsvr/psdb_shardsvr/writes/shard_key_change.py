@@ -19,7 +19,9 @@ LEAVING: Final = "leaving"
 """The reply field that holds the documents that the router must insert on other shards."""
 
 
-def takes_away(scope: Scope, old: Document, new: Document, *, multi: bool, writer: Writer) -> bool:
+def moves_to_other_shard(
+    scope: Scope, old: Document, new: Document, *, multi: bool, writer: Writer
+) -> bool:
     """Return whether an update moves a document to another shard.
 
     Raises:

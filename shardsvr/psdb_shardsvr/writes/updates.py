@@ -18,7 +18,7 @@ from psdb_shardsvr.transactions.waiting import ended
 from psdb_shardsvr.writes import documents, shard_key_change, units
 from psdb_shardsvr.writes.selections import DocumentSelector, Selection, matching, still_matching
 from psdb_shardsvr.writes.update_outcomes import Outcomes
-from psdb_shardsvr.writes.upsert_retry import ATTEMPTS_MAX, worth_retrying
+from psdb_shardsvr.writes.upsert_retry import ATTEMPTS_MAX, should_retry
 from psdb_shardsvr.writes.validation import Validators
 from psdb_shardsvr.writes.writer import Unit, Writer
 from psdb_store.records.collection import Collection, Record
@@ -104,13 +104,13 @@ class _Updater:
         record = await self._selector.first_match(request, collection, self.selection)
         while record is not None and outcomes.lacks(record):
             await outcomes.prepare(request.op, [record])
-            if not await self._is_there(request):
+            if not await self._wait_writable(request):
                 return None
             if self._collections.state_of(request.op, collection).get(record.rid) is not record:
                 record = await self._selector.first_match(request, collection, self.selection)
         return record
 
-    async def _is_there(self, request: Request) -> bool:
+    async def _wait_writable(self, request: Request) -> bool:
         """Wait until the collection may be written; tell whether it is still the same."""
         if self._selector.still_writable(request, self.collection):
             return True
@@ -144,10 +144,10 @@ class _Updater:
             seen.update(record.rid for record in batch)
             while batch:
                 ready, batch = await self._prepared(request, execution, batch)
-                done, claimed = self._write(ready)
-                if claimed is not None:
-                    await ended(request.op, claimed)
-                    if not await self._is_there(request):
+                done, conflict = self._write(ready)
+                if conflict is not None:
+                    await ended(request.op, conflict)
+                    if not await self._wait_writable(request):
                         return
                     batch = still_matching(self.collection, execution, ready[done:] + batch)
             await request.op.checkpoint(units.DOCUMENTS_MAX)
@@ -163,7 +163,7 @@ class _Updater:
         if not any(map(outcomes.lacks, records)):
             return records, []
         await outcomes.prepare(request.op, records)
-        if not await self._is_there(request):
+        if not await self._wait_writable(request):
             return [], []
         state = self._collections.state_of(request.op, self.collection)
         ready, again = [], []
@@ -208,7 +208,7 @@ class _Updater:
         if raw == record.raw and self.update.kind == "operators":
             self.result.modified += 1  # such as `$inc` of NaN; there is nothing to write
             return old, old
-        leaves = shard_key_change.takes_away(
+        leaves = shard_key_change.moves_to_other_shard(
             selection.scope, old, new, multi=self.multi, writer=self.writer
         )
         if self.validate:
@@ -325,11 +325,11 @@ class UpdateExecutor:
                     validate=validate,
                     keep_images=keep_images,
                 )
-            except IntentConflictError as claimed:
+            except IntentConflictError as conflict:
                 attempts += 1
-                await ended(request.op, claimed)
+                await ended(request.op, conflict)
             except MongoError as error:
-                if not attempts or not worth_retrying(
+                if not attempts or not should_retry(
                     selection.filter.tree, selection.context.collation, error
                 ):
                     raise

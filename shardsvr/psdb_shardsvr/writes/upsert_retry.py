@@ -19,7 +19,7 @@ ATTEMPTS_MAX: Final = 100
 """The number of attempts after which the duplicate key error is reported."""
 
 
-def worth_retrying(tree: Node, collation: Any, error: MongoError) -> bool:
+def should_retry(tree: Node, collation: Any, error: MongoError) -> bool:
     """Return whether a failed upsert should be retried.
 
     `tree` is the parsed filter, and `collation` the compiled collation or None.

@@ -17,7 +17,7 @@ from psdb.launch.cluster import LocalCluster
 from psdb_base import bson_codec
 from psdb_router.servers.shards import LocalShard
 from psdb_router.writes.statements import Write
-from psdb_shardsvr.migration.recipient import note_session
+from psdb_shardsvr.migration.recipient import store_session
 from psdb_store.records import sessions
 from psdb_store.records.record import Record
 from psdb_world.real import real_world
@@ -171,7 +171,7 @@ def test_a_recipient_looks_only_at_the_results_that_it_is_brought(monkeypatch):
         monkeypatch.setattr(sessions, "unpack_runs", unpack_runs)
         for n in [*range(size), 7]:
             done = {"first": n, "last": n, "result": {"n": n}}
-            note_session(storage, {"lsid": lsid, "txnNumber": 1, "statements": [done]})
+            store_session(storage, {"lsid": lsid, "txnNumber": 1, "statements": [done]})
         monkeypatch.undo()
         return engine.log_end - start, list(results_of(engine).values())
 

@@ -30,9 +30,9 @@ def test_a_deletion_waits_for_those_only_who_may_show_documents() -> None:
     cursors: Any = SimpleNamespace(open={})
     readers = Readers(operations, cursors)
     task = {"_id": b"t" * 16, "nss": "db.c"}
-    assert readers.are_left(task)
+    assert readers.has_readers(task)
     del running[3]
-    assert not readers.are_left(task)
+    assert not readers.has_readers(task)
 
 
 def test_tasks_are_read_again_when_one_changes_in_place_or_is_undone() -> None:

@@ -597,9 +597,9 @@ FAULTS: tuple[Fault, ...] = (
             ),
             (
                 "psdb_shardsvr.replication.consensus.storage_queue",
-                "        self._driver.engine.raft_log.receive(lines[order.skip :])\n",
+                "        self._driver.engine.raft_log.receive(lines[operation.skip :])\n",
                 (
-                    "        self._driver.engine.raft_log.receive(lines[order.skip :])\n"
+                    "        self._driver.engine.raft_log.receive(lines[operation.skip :])\n"
                     "        self._driver._on_durable()\n"
                 ),
             ),

@@ -29,8 +29,8 @@ FAULTS: tuple[Fault, ...] = (
         "a view does not wait for what is prepared before it",
         "sim.test_interleavings:test_a_view_waits_for_what_is_prepared_before_it",
         "psdb_shardsvr.transactions.waiting",
-        "    while (one := prepared.undecided(name, at)) is not None:\n",
-        "    while (one := prepared.undecided(name, 0)) is not None:\n",
+        "    while (pending := prepared.undecided(name, at)) is not None:\n",
+        "    while (pending := prepared.undecided(name, 0)) is not None:\n",
     ),
     _left_out(
         "a commit's entry may come before the time it tells",

@@ -22,7 +22,7 @@ STEPS = {
         "write block",
         "settle",
         "fsync lock",
-        "turn",
+        "session checkout",
         "run",
     ],
     "drop": ["authorize", "history", *READ, "write block", "settle", "fsync lock", "run"],

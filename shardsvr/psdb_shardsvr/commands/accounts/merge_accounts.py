@@ -1,4 +1,4 @@
-"""`_mergeAuthzCollections`: how `mongorestore` brings back the users and roles of a dump."""
+"""`_mergeAuthzCollections`, which `mongorestore` uses to restore a dump's users and roles."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _KINDS: Final = (("tempUsersCollection", USERS, "user"), ("tempRolesCollection",
 
 
 async def merge(request: Request[Member]) -> Reply:
-    """Add those that are missing; with `drop`, put them in the place of those that are there."""
+    """Add the missing users and roles. With `drop`, replace the existing ones instead."""
     args, store = request.args, request.node.accounts
     given = {
         kind: _read(request, args[field], word) for field, kind, word in _KINDS if args.get(field)
@@ -42,24 +42,24 @@ async def merge(request: Request[Member]) -> Reply:
 
 
 def _read(request: Request[Member], ns: str, word: str) -> dict[str, Document]:
-    """Return the users or roles of a collection that belong to the chosen database, by `_id`."""
+    """Return the users or roles in a temporary collection for the chosen database, by `_id`."""
     db, _, name = ns.partition(".")
     if db != "admin":
-        raise MongoError(Code.BAD_VALUE, f"{ns} is no collection of the admin database")
+        raise MongoError(Code.BAD_VALUE, f"{ns} is not a collection of the admin database")
     collection = request.node.collections.latest(request.op, db, name)
     found = {}
     for record in [] if collection is None else collection.scan(None, collection.count):
         one = record.document()
-        whose = Name(*(CHECKS["string"](one.get(field), field) for field in ("db", word)))
+        account = Name(*(CHECKS["string"](one.get(field), field) for field in ("db", word)))
         for role in CHECKS["array"](one.get("roles"), "roles"):
-            read_name(CHECKS["object"](role, "roles"), "role", whose.db)
+            read_name(CHECKS["object"](role, "roles"), "role", account.db)
         if word == "user":
             CHECKS["object"](one.get("credentials"), "credentials")
         else:
             read_privileges(CHECKS["array"](one.get("privileges"), "privileges"))
         check_restrictions(one.get("authenticationRestrictions"))
-        if request.args["db"] in ("", whose.db):
-            found[whose.identifier] = {**one, "_id": whose.identifier}
+        if request.args["db"] in ("", account.db):
+            found[account.identifier] = {**one, "_id": account.identifier}
     return found
 
 

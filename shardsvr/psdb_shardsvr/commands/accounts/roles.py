@@ -1,4 +1,4 @@
-"""The commands about roles that people make: `createRole` and its kin."""
+"""Role management commands: `createRole`, `updateRole`, `rolesInfo` and related commands."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from psdb_shardsvr.member import Member
 
 
 def _check_reach(role: Name, privileges: Privileges, roles: list[Name]) -> None:
-    """Raise 49 where a role of one database would give something of another."""
+    """Raise InvalidRoleModification (49) if a non-admin role would reach another database."""
     if role.db == "admin":
         return
     if any(db != role.db for db, _name in privileges):
@@ -41,8 +41,8 @@ def _check_reach(role: Name, privileges: Privileges, roles: list[Name]) -> None:
         )
 
 
-def _check_circle(store: AccountStore, role: Name, roles: list[Name]) -> None:
-    """Raise 49 where a role would come to have itself."""
+def _check_cycle(store: AccountStore, role: Name, roles: list[Name]) -> None:
+    """Raise InvalidRoleModification (49) if a role would inherit from itself."""
     if role in roles:
         raise MongoError(Code.INVALID_ROLE_MODIFICATION, f"Cannot grant role {role} to itself.")
     if role in effective_roles(roles, store.role).roles:
@@ -53,7 +53,7 @@ def _check_circle(store: AccountStore, role: Name, roles: list[Name]) -> None:
 
 
 def _existing(store: AccountStore, role: Name, *, update: bool = False) -> Document:
-    """Return the document of a role that may be changed."""
+    """Return the document of a user-defined role. Raises if it is missing or built in."""
     if builtin_role(*role) is not None:
         if update:
             raise MongoError(Code.ROLE_NOT_FOUND, f"Role {role} not found")
@@ -65,7 +65,6 @@ def _existing(store: AccountStore, role: Name, *, update: bool = False) -> Docum
 
 
 async def create_role(request: Request[Member]) -> Reply:
-    """Make a role."""
     args, store, role = request.args, store_of(request), Name(request.db, request.target)
     if not role.name:
         raise MongoError(Code.BAD_VALUE, "Role name must be non-empty")
@@ -97,7 +96,7 @@ async def create_role(request: Request[Member]) -> Reply:
 
 
 async def update_role(request: Request[Member]) -> Reply:
-    """Change a role; what is not named stays as it is."""
+    """Replace the given fields of a role, leaving the others unchanged."""
     args, store, role = request.args, store_of(request), Name(request.db, request.target)
     if not {"privileges", "roles", "authenticationRestrictions"} & set(args):
         raise MongoError(Code.BAD_VALUE, "Must specify at least one field to update in updateRole")
@@ -110,7 +109,7 @@ async def update_role(request: Request[Member]) -> Reply:
     if "roles" in args:
         roles = read_roles(request, args["roles"], store)
         _check_reach(role, {}, roles)
-        _check_circle(store, role, roles)
+        _check_cycle(store, role, roles)
         document["roles"] = role_documents(roles)
     if "authenticationRestrictions" in args:
         document["authenticationRestrictions"] = check_restrictions(
@@ -122,7 +121,7 @@ async def update_role(request: Request[Member]) -> Reply:
 
 
 async def change_roles(request: Request[Member]) -> Reply:
-    """Grant roles to a role, or take them back."""
+    """Grant roles to a role, or revoke them."""
     store, role, kind = store_of(request), Name(request.db, request.target), request.command.name
     if not request.args["roles"]:
         raise MongoError(Code.BAD_VALUE, f'{kind} command requires a non-empty "roles" array')
@@ -132,7 +131,7 @@ async def change_roles(request: Request[Member]) -> Reply:
     kept = [one for one in names_in(document) if one not in changed]
     if kind == "grantRolesToRole":
         _check_reach(role, {}, changed)
-        _check_circle(store, role, changed)
+        _check_cycle(store, role, changed)
         kept += changed
     document["roles"] = role_documents(kept)
     with store.unit() as unit:
@@ -141,7 +140,7 @@ async def change_roles(request: Request[Member]) -> Reply:
 
 
 async def change_privileges(request: Request[Member]) -> Reply:
-    """Grant privileges to a role, or take them back."""
+    """Grant privileges to a role, or revoke them."""
     store, role, kind = store_of(request), Name(request.db, request.target), request.command.name
     if not request.args["privileges"]:
         raise MongoError(Code.BAD_VALUE, f'{kind} command requires a non-empty "privileges" array')
@@ -162,7 +161,7 @@ async def change_privileges(request: Request[Member]) -> Reply:
 
 
 async def drop_role(request: Request[Member]) -> Reply:
-    """Remove a role, from those who have it as well."""
+    """Drop a role and revoke it from all users and roles."""
     store, role = store_of(request), Name(request.db, request.target)
     _existing(store, role)
     await _remove(store, [role])
@@ -170,7 +169,7 @@ async def drop_role(request: Request[Member]) -> Reply:
 
 
 async def drop_all_roles(request: Request[Member]) -> Reply:
-    """Remove the roles of a database that people have made."""
+    """Drop all user-defined roles of a database."""
     store = store_of(request)
     gone = [Name(one["db"], one["role"]) for one in store.all(ROLES, request.db)]
     await _remove(store, gone)
@@ -178,7 +177,7 @@ async def drop_all_roles(request: Request[Member]) -> Reply:
 
 
 async def _remove(store: AccountStore, gone: list[Name]) -> None:
-    """Remove roles in one piece with all mentions of them."""
+    """Atomically remove roles and all references to them."""
     collections = {kind: await store.ready(kind) for kind in (USERS, ROLES)}
     with store.unit() as unit:
         for kind, collection in collections.items():
@@ -191,11 +190,11 @@ async def _remove(store: AccountStore, gone: list[Name]) -> None:
             unit.remove(collections[ROLES], role.identifier)
 
 
-# -- telling of roles --------------------------------------------------------------------------
+# -- rolesInfo ---------------------------------------------------------------------------------
 
 
 async def roles_info(request: Request[Member]) -> Reply:
-    """Tell of roles: one, several, all of a database."""
+    """Describe the named roles, or all roles of a database."""
     args, store = request.args, store_of(request)
     names = requested_names(request.target, "role", request.db)
     shows = args.get("showPrivileges")

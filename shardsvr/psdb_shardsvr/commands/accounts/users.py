@@ -1,4 +1,4 @@
-"""The commands about users: `createUser` and its kin."""
+"""User management commands: `createUser`, `updateUser`, `usersInfo` and related commands."""
 
 from __future__ import annotations
 
@@ -34,12 +34,11 @@ _NOT_EXTERNAL: Final = (
 
 
 def store_of(request: Request[Member]) -> AccountStore:
-    """Return the member's users and roles."""
     return request.node.accounts
 
 
 def read_roles(request: Request[Member], rows: list[Any], store: AccountStore) -> list[Name]:
-    """Read the roles that a command grants; 31 for one that there is not."""
+    """Parse the roles that a command grants. Raises RoleNotFound (31) for an unknown one."""
     names = [read_name(row, "role", request.db) for row in rows]
     for name in names:
         if builtin_role(*name) is None and store.role(name) is None:
@@ -63,7 +62,7 @@ def _mechanisms(args: Document) -> list[str]:
 
 
 def _credentials(node: Node, name: Name, args: Document) -> Document:
-    """Return what is stored of a new password, for each mechanism that the user may use."""
+    """Return the credentials to store for a new password, by mechanism."""
     password = args["pwd"]
     if not password:
         if scram.SHA_256 in _mechanisms(args):
@@ -91,7 +90,6 @@ def _is_server_subject(node: Node, name: str) -> bool:
 
 
 async def create_user(request: Request[Member]) -> Reply:
-    """Make a user."""
     args, store = request.args, store_of(request)
     name = Name(request.db, request.target)
     if not name.name:
@@ -135,7 +133,7 @@ async def create_user(request: Request[Member]) -> Reply:
 
 
 async def update_user(request: Request[Member]) -> Reply:
-    """Change a user; what is not named stays as it is."""
+    """Replace the given fields of a user, leaving the others unchanged."""
     args, store = request.args, store_of(request)
     name = Name(request.db, request.target)
     given = {"pwd", "roles", "customData", "authenticationRestrictions", "mechanisms"} & set(args)
@@ -165,7 +163,7 @@ async def update_user(request: Request[Member]) -> Reply:
 
 
 def _keep_only(store: AccountStore, name: Name, mechanisms: list[str]) -> Document:
-    """Return a user's credentials for some of the mechanisms that there are credentials for."""
+    """Return a user's credentials, restricted to a subset of their current mechanisms."""
     stored = _existing(store, name, f"User {name} not found")["credentials"]
     if not set(mechanisms) <= set(stored):
         raise MongoError(
@@ -182,7 +180,6 @@ def _existing(store: AccountStore, name: Name, message: str) -> Document:
 
 
 async def drop_user(request: Request[Member]) -> Reply:
-    """Remove a user."""
     store, name = store_of(request), Name(request.db, request.target)
     collection = await store.ready(USERS)
     _existing(store, name, f"User '{name}' not found")
@@ -192,7 +189,6 @@ async def drop_user(request: Request[Member]) -> Reply:
 
 
 async def drop_all_users(request: Request[Member]) -> Reply:
-    """Remove the users of a database."""
     store = store_of(request)
     collection = await store.ready(USERS)
     gone = store.all(USERS, request.db)
@@ -203,7 +199,7 @@ async def drop_all_users(request: Request[Member]) -> Reply:
 
 
 async def change_roles(request: Request[Member]) -> Reply:
-    """Grant roles to a user, or take them back."""
+    """Grant roles to a user, or revoke them."""
     store, name = store_of(request), Name(request.db, request.target)
     kind = request.command.name
     if not request.args["roles"]:
@@ -218,11 +214,11 @@ async def change_roles(request: Request[Member]) -> Reply:
     return {}
 
 
-# -- telling of users --------------------------------------------------------------------------
+# -- usersInfo ---------------------------------------------------------------------------------
 
 
 async def users_info(request: Request[Member]) -> Reply:
-    """Tell of users: one, several, all of a database, all."""
+    """Describe the named users, the users of a database, or all users."""
     args, store, target = request.args, store_of(request), request.target
     details = args.get("showPrivileges") or args.get("showAuthenticationRestrictions")
     names = requested_names(target, "user", request.db)
@@ -267,29 +263,29 @@ async def _shown(store: AccountStore, document: Document, args: Document) -> Doc
 
 
 COMMANDS = (
-    Command("createUser", create_user, writes=True, write_concern=True, help="Make a user."),
+    Command("createUser", create_user, writes=True, write_concern=True, help="Create a user."),
     Command(
         "dropAllUsersFromDatabase",
         drop_all_users,
         writes=True,
         write_concern=True,
-        help="Remove the users of a database.",
+        help="Drop all users of a database.",
     ),
-    Command("dropUser", drop_user, writes=True, write_concern=True, help="Remove a user."),
+    Command("dropUser", drop_user, writes=True, write_concern=True, help="Drop a user."),
     Command(
         "grantRolesToUser",
         change_roles,
         writes=True,
         write_concern=True,
-        help="Let a user do more.",
+        help="Grant roles to a user.",
     ),
     Command(
         "revokeRolesFromUser",
         change_roles,
         writes=True,
         write_concern=True,
-        help="Let a user do less.",
+        help="Revoke roles from a user.",
     ),
-    Command("updateUser", update_user, writes=True, write_concern=True, help="Change a user."),
-    Command("usersInfo", users_info, read_concern=True, help="Tell of users."),
+    Command("updateUser", update_user, writes=True, write_concern=True, help="Update a user."),
+    Command("usersInfo", users_info, read_concern=True, help="Describe users."),
 )

@@ -1,4 +1,4 @@
-"""The `replSet…` commands, and those by which members talk to each other (names with `_`)."""
+"""The `replSet*` commands, and the internal `_replSet*` commands that members send each other."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ DEFAULT_STEP_DOWN_SECONDS: Final = 60
 
 
 def replica_set_of(request: Request[Member]) -> ReplicaSet:
-    """Return the member's replication side; 76 on a standalone."""
+    """Return the member's replica set. Raises NoReplicationEnabled (76) on a standalone."""
     replica_set = request.node.replica_set
     if replica_set is None:
         raise MongoError(Code.NO_REPLICATION_ENABLED, "not running with --replSet")
@@ -29,7 +29,7 @@ def replica_set_of(request: Request[Member]) -> ReplicaSet:
 
 
 def initiated(request: Request[Member]) -> ReplicaSet:
-    """Return the replication side of a member that has a configuration; 94 without one."""
+    """Return the member's replica set. Raises NotYetInitialized (94) if it is unconfigured."""
     replica_set = replica_set_of(request)
     if replica_set.config is None:
         raise MongoError(
@@ -44,7 +44,7 @@ def initiated(request: Request[Member]) -> ReplicaSet:
 
 
 async def raft(request: Request[Member]) -> Reply:
-    """Take in a message of the consensus core."""
+    """Process a Raft message."""
     _take(request, request.body)
     return {}
 
@@ -54,7 +54,7 @@ def _take(request: Request[Member], body: Document) -> None:
 
 
 async def part(request: Request[Member]) -> Reply:
-    """Take in a part of a message that is too large for one frame."""
+    """Process one fragment of a Raft message that is too large for a single frame."""
     args = request.args
     whole = parts_of(request.connection).take(
         args["_replSetPart"], args["offset"], args["total"], bytes(args["data"])
@@ -65,7 +65,7 @@ async def part(request: Request[Member]) -> Reply:
 
 
 async def advance(request: Request[Member]) -> Reply:
-    """Move the log to a cluster time that another member was asked for."""
+    """Advance the log to a cluster time that a read on a secondary is waiting for."""
     replica_set = replica_set_of(request)
     member = request.node
     if not replica_set.is_primary:
@@ -77,7 +77,7 @@ async def advance(request: Request[Member]) -> Reply:
 
 
 async def snapshot_piece(request: Request[Member]) -> Reply:
-    """Take in a piece of a snapshot."""
+    """Store one piece of an incoming snapshot."""
     args = request.args
     await replica_set_of(request).snapshots.take(
         args["from"], args["_replSetSnapshot"], args["file"], args["offset"], bytes(args["data"])
@@ -86,7 +86,7 @@ async def snapshot_piece(request: Request[Member]) -> Reply:
 
 
 async def snapshot_end(request: Request[Member]) -> Reply:
-    """Check and install the snapshot that has come."""
+    """Verify and install a completely received snapshot."""
     args = request.args
     await replica_set_of(request).snapshots.end(
         args["from"], args["_replSetSnapshotEnd"], args["m"]
@@ -95,13 +95,13 @@ async def snapshot_end(request: Request[Member]) -> Reply:
 
 
 async def heartbeat(request: Request[Member]) -> Reply:
-    """Tell another member how this one is, and hear how that one is."""
+    """Record the sender's status and reply with this member's."""
     replica_set = replica_set_of(request)
     await identity.heed(replica_set, request.body)
     replica_set.heartbeats.received(request.body)
     reply: Document = describe(replica_set)
-    config, asker = replica_set.config, str(request.body.get("memberId", ""))
-    if replica_set.is_primary and config is not None and config.by_member_id(asker) is None:
+    config, sender = replica_set.config, str(request.body.get("memberId", ""))
+    if replica_set.is_primary and config is not None and config.by_member_id(sender) is None:
         reply["removed"] = True
     return reply
 
@@ -110,7 +110,6 @@ async def heartbeat(request: Request[Member]) -> Reply:
 
 
 async def initiate(request: Request[Member]) -> Reply:
-    """Found the replica set."""
     document = request.target if type(request.target) is dict else None
     await membership.initiate(replica_set_of(request), document)
     return {}
@@ -127,7 +126,6 @@ async def get_config(request: Request[Member]) -> Reply:
 
 
 async def reconfigure(request: Request[Member]) -> Reply:
-    """Change the configuration."""
     replica_set = initiated(request)
     if request.args.get("force"):
         raise MongoError(
@@ -153,7 +151,7 @@ async def get_status(request: Request[Member]) -> Reply:
 
 
 async def step_down(request: Request[Member]) -> Reply:
-    """Hand leadership over and stay a secondary for some time."""
+    """Transfer leadership and remain a secondary for the given number of seconds."""
     replica_set = initiated(request)
     seconds = _seconds(request.target, "replSetStepDown", DEFAULT_STEP_DOWN_SECONDS)
     force = request.args.get("force", False)
@@ -167,7 +165,7 @@ async def step_down(request: Request[Member]) -> Reply:
 
 
 async def freeze(request: Request[Member]) -> Reply:
-    """Keep this member from standing for election for some time."""
+    """Prevent this member from standing for election for the given number of seconds."""
     replica_set = initiated(request)
     seconds = _seconds(request.target, "replSetFreeze", 0)
     driver = replica_set.driver
@@ -196,7 +194,7 @@ def _seconds(value: Any, name: str, default: int) -> int:
 
 
 async def resize_oplog(request: Request[Member]) -> Reply:
-    """Change how much of the log is kept."""
+    """Change the log's retention size and period."""
     replica_set_of(request)
     member = request.node
     size = request.args.get("size")
@@ -227,7 +225,7 @@ COMMANDS = (
         target="timestamp",
         admin_only=True,
         quiet=True,
-        help="Internal: move the log to a cluster time.",
+        help="Internal: advance the log to a cluster time.",
     ),
     Command(
         "_replSetHeartbeat",
@@ -235,7 +233,7 @@ COMMANDS = (
         admin_only=True,
         strict=False,
         quiet=True,
-        help="Internal: how a member is.",
+        help="Internal: exchange member status.",
     ),
     Command(
         "_replSetPart",
@@ -248,7 +246,7 @@ COMMANDS = (
         target="int",
         admin_only=True,
         quiet=True,
-        help="Internal: a part of a message that is too large for one frame.",
+        help="Internal: deliver a fragment of a large Raft message.",
     ),
     Command(
         "_replSetRaft",
@@ -256,7 +254,7 @@ COMMANDS = (
         admin_only=True,
         strict=False,
         quiet=True,
-        help="Internal: a message of the consensus core.",
+        help="Internal: deliver a Raft message.",
     ),
     Command(
         "_replSetSnapshot",
@@ -270,7 +268,7 @@ COMMANDS = (
         target="int",
         admin_only=True,
         quiet=True,
-        help="Internal: a piece of a snapshot.",
+        help="Internal: deliver a piece of a snapshot.",
     ),
     Command(
         "_replSetSnapshotEnd",
@@ -279,19 +277,19 @@ COMMANDS = (
         target="int",
         admin_only=True,
         quiet=True,
-        help="Internal: a snapshot has been sent.",
+        help="Internal: verify and install a transferred snapshot.",
     ),
     Command(
         "replSetAbortPrimaryCatchUp",
-        _refusal("replSetAbortPrimaryCatchUp", "a new primary has nothing to catch up"),
+        _refusal("replSetAbortPrimaryCatchUp", "a new primary has no catch-up phase"),
         admin_only=True,
-        help="Refused: a new primary has nothing to catch up.",
+        help="Not supported: a new primary has no catch-up phase.",
     ),
     Command(
         "replSetFreeze",
         freeze,
         admin_only=True,
-        help="Keep this member from standing for election for some seconds.",
+        help="Prevent this member from standing for election for a number of seconds.",
     ),
     Command(
         "replSetGetConfig",
@@ -307,12 +305,12 @@ COMMANDS = (
         admin_only=True,
         help="Describe the replica set as this member sees it.",
     ),
-    Command("replSetInitiate", initiate, admin_only=True, help="Found a replica set."),
+    Command("replSetInitiate", initiate, admin_only=True, help="Initiate a replica set."),
     Command(
         "replSetMaintenance",
-        _refusal("replSetMaintenance", "hide the member by replSetReconfig instead"),
+        _refusal("replSetMaintenance", "hide the member with replSetReconfig instead"),
         admin_only=True,
-        help="Refused: hide the member by replSetReconfig instead.",
+        help="Not supported: hide the member with replSetReconfig instead.",
     ),
     Command(
         "replSetReconfig",
@@ -333,12 +331,12 @@ COMMANDS = (
         step_down,
         (Field("force", "safe bool"), Field("secondaryCatchUpPeriodSecs", "count")),
         admin_only=True,
-        help="Hand office over and stay a secondary for some seconds.",
+        help="Step down and remain a secondary for a number of seconds.",
     ),
     Command(
         "replSetSyncFrom",
         _refusal("replSetSyncFrom", "every member replicates from the primary"),
         admin_only=True,
-        help="Refused: every member replicates from the primary.",
+        help="Not supported: every member replicates from the primary.",
     ),
 )

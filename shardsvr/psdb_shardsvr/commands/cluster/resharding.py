@@ -1,4 +1,4 @@
-"""What the config servers and routers ask of shards for a resharding, and before one."""
+"""Internal commands that a shard runs for resharding and for sampling a new shard key."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from psdb_shardsvr.commands.cluster.sharding import internal
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.migration.context import Migrations
 from psdb_shardsvr.migration.donor import session_parts
-from psdb_shardsvr.migration.recipient import note_session
+from psdb_shardsvr.migration.recipient import store_session
 from psdb_shardsvr.resharding import donor, recipient
 from psdb_store.records.collection import Collection
 
@@ -32,7 +32,7 @@ def _collection(request: Request[Member]) -> Collection:
 
 
 async def sample_keys(request: Request[Member]) -> Reply:
-    """Return the values of a key in a share of the next documents, and where these have ended."""
+    """Return the key values of a random sample of the next documents, and the scan position."""
     member, args, collection = request.node, request.args, _collection(request)
     pattern, own = KeyPattern(args["key"]), member.sharding.ownership(collection.ns)
     values: list[Document] = []
@@ -50,13 +50,13 @@ async def sample_keys(request: Request[Member]) -> Reply:
 
 
 async def read(request: Request[Member]) -> Reply:
-    """Return the next documents for a collection's new owners."""
+    """Return the next batch of documents for the recipients."""
     args, engine = request.args, request.node.engine
     return await donor.read(engine, _collection(request), args["plan"], args.get("position"))
 
 
 async def give_sessions(request: Request[Member]) -> Reply:
-    """Tell other shards what sessions have done: a write that is retried there was done here."""
+    """Send the retryable-write records to other shards, which will receive the retries."""
     member = request.node
     parts = list(await session_parts(member.storage))
     for host in request.args["toHosts"]:
@@ -67,12 +67,12 @@ async def give_sessions(request: Request[Member]) -> Reply:
 
 async def _take_sessions(migrations: Migrations, args: Document) -> None:
     for row in args["sessions"]:
-        note_session(migrations.storage, row)
+        store_session(migrations.storage, row)
 
 
 def _step(step: Callable[[Migrations, Document], Coroutine[Any, Any, None]]) -> Handler:
     async def run(request: Request[Member]) -> Reply:
-        # Carried through: who sends it again must not find it half done.
+        # Run to completion even if the sender disconnects, so that a retry finds no partial step.
         member = request.node
         await member.catalog.change(step(member.migrations, request.args))
         return {}
@@ -89,31 +89,31 @@ COMMANDS = (
         "_shardsvrGiveSessions",
         give_sessions,
         _required(toHosts="array"),
-        "tell other shards of retryable writes",
+        "send retryable-write records to other shards",
     ),
     internal(
         "_shardsvrReshardBegin",
         _step(recipient.begin),
         _required(id="uuid", ns="string", options="object", indexes="objects"),
-        "make a collection's successor",
+        "create the temporary collection for resharding",
     ),
     internal(
         "_shardsvrReshardDiscard",
         _step(recipient.discard),
         _required(id="uuid", ns="string"),
-        "drop a collection's successor",
+        "drop the temporary collection for resharding",
     ),
     internal(
         "_shardsvrReshardFinish",
         _step(recipient.finish),
         _required(id="uuid"),
-        "all documents have come",
+        "finish cloning for resharding",
     ),
     internal(
         "_shardsvrReshardRead",
         read,
         (*_required(ns="string", uuid="uuid", plan="object"), Field("position", "object")),
-        "documents for their new owners",
+        "read a batch of documents for resharding",
     ),
     internal(
         "_shardsvrReshardTake",
@@ -126,18 +126,18 @@ COMMANDS = (
             origins="array",
             documents="any",
         ),
-        "take a donor's documents",
+        "apply a batch of documents for resharding",
     ),
     internal(
         "_shardsvrSampleKeys",
         sample_keys,
         _required(ns="string", uuid="uuid", key="object", rate="number", after="int"),
-        "values of a key in some documents",
+        "sample the values of a shard key",
     ),
     internal(
         "_shardsvrTakeSessions",
         _step(_take_sessions),
         _required(sessions="objects"),
-        "retryable writes of another shard",
+        "store another shard's retryable-write records",
     ),
 )

@@ -1,4 +1,4 @@
-"""The shard's own name: kept in `admin.system.version`, told by the router that added it."""
+"""Internal commands for adding and removing a shard, which set and clear its identity."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from psdb_world.hybrid_clock import number_of
 
 
 async def set_identity(request: Request[Member]) -> Reply:
-    """Note which shard of which cluster this member belongs to; a second name is refused."""
+    """Store the shard's name and config servers. An existing name cannot be changed."""
     member = request.node
     name, config = request.args["shardName"], request.args.get("configsvrConnectionString")
     if member.identity.shard_name is not None and member.identity.shard_name != name:
@@ -38,7 +38,7 @@ async def set_identity(request: Request[Member]) -> Reply:
 
 
 async def may_leave(request: Request[Member]) -> Reply:
-    """Tell whether no migration or change of the catalog is still to be brought to an end."""
+    """Report whether no migration, resharding or DDL operation is unfinished on this shard."""
     state = request.node.sharding
     busy = (
         request.node.migrations.donating is not None
@@ -50,9 +50,9 @@ async def may_leave(request: Request[Member]) -> Reply:
 
 
 async def clear_identity(request: Request[Member]) -> Reply:
-    """Forget the cluster this member was a shard of, with its parts of sharded collections.
+    """Remove the shard identity, the sharding metadata and the sharded collections.
 
-    All ranges have moved away: what is left of them is to be deleted.
+    All ranges have migrated away, so these collections contain only orphans.
     """
     member = request.node
     for row in member.sharding.records.all(documents.COLLECTIONS):
@@ -74,9 +74,9 @@ async def clear_identity(request: Request[Member]) -> Reply:
 
 
 async def last_event(request: Request[Member]) -> Reply:
-    """Return the token of the latest event that change streams have from here.
+    """Return the resume token of this shard's latest change event.
 
-    Where the log has none any more, that of a time before which there may have been some.
+    If the log was truncated and has no event left, return the high-water mark of its oldest entry.
     """
     engine = request.node.engine
     first = engine.journal.first_index
@@ -98,21 +98,21 @@ COMMANDS = (
         "_shardsvrLastEvent",
         last_event,
         admin_only=True,
-        help="Internal: up to where change streams lack the events of a shard that has left.",
+        help="Internal: return the resume token of this shard's last change event.",
     ),
     Command(
         "_shardsvrClearIdentity",
         clear_identity,
         admin_only=True,
         writes=True,
-        help="Internal: the shard has left its cluster.",
+        help="Internal: remove the shard identity and the sharding metadata.",
     ),
     Command(
         "_shardsvrMayLeave",
         may_leave,
         admin_only=True,
         writes=True,
-        help="Internal: whether all that moved has come to its end.",
+        help="Internal: report whether all migrations have finished.",
     ),
     Command(
         "_shardsvrSetIdentity",
@@ -120,6 +120,6 @@ COMMANDS = (
         (Field("shardName", "string", required=True), Field("configsvrConnectionString", "string")),
         admin_only=True,
         writes=True,
-        help="Internal: the shard's name and cluster.",
+        help="Internal: set the shard's name and config servers.",
     ),
 )

@@ -1,4 +1,4 @@
-"""Commands of a shard about sharding: those of the config server, of other shards, of people."""
+"""A shard's sharding commands, sent by config servers, other shards and administrators."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from psdb_store.records.collection import Collection
 
 
 async def move_range(request: Request[Member]) -> Reply:
-    """Move a range to another shard; one that is under way already is joined."""
+    """Migrate a range to another shard, or join the running migration of the same range."""
     state, args = request.node.sharding, request.args
     document: Document = {
         "_id": args["id"],
@@ -43,7 +43,7 @@ async def move_range(request: Request[Member]) -> Reply:
         "toShard": args["toShard"],
         "toHost": args["toHost"],
     } | {key: args[key] for key in ("bytesMax", "forceJumbo") if key in args}
-    await recipient.settle_incoming(request.node.migrations)
+    await recipient.resolve_incoming(request.node.migrations)
     running = request.node.migrations.donating
     if running is None:
         if request.node.migrations.incoming or any(
@@ -68,66 +68,66 @@ def _busy() -> MongoError:
 
 
 async def receive_start(request: Request[Member]) -> Reply:
-    """Begin to take a range from another shard."""
+    """Start receiving a range from another shard."""
     await recipient.start(request.node.migrations, request.args)
     return {}
 
 
 async def receive_batch(request: Request[Member]) -> Reply:
-    """Take documents of a range."""
+    """Apply a batch of an incoming migration."""
     await recipient.take(request.node.migrations, request.args)
     return {}
 
 
 async def receive_end(request: Request[Member]) -> Reply:
-    """Learn how a migration to here ended."""
+    """Apply the outcome of an incoming migration."""
     await recipient.end(request.node.migrations, request.args)
     return {}
 
 
 async def block(request: Request[Member]) -> Reply:
-    """Close the section of a collection or database for a change of the catalog."""
+    """Enter the critical section of a collection or database for a DDL operation."""
     args = request.args
     await participant_block.close(request.node.migrations, args["id"], args["ns"])
     return {}
 
 
 async def unblock(request: Request[Member]) -> Reply:
-    """Take over the outcome of a change of the catalog, and open the section."""
+    """Apply the outcome of a DDL operation and leave the critical section."""
     args, member = request.args, request.node
     await member.catalog.change(
-        participant_block.open_again(member.migrations, args["id"], args["ns"])
+        participant_block.release_section(member.migrations, args["id"], args["ns"])
     )
     return {}
 
 
 async def clone_database(request: Request[Member]) -> Reply:
-    """Copy the collections of a database that are not sharded to its new primary shard."""
+    """Copy a database's unsharded collections to its new primary shard."""
     args = request.args
     await database_donor.clone_database(request.node.migrations, request.op, args)
     return {}
 
 
 async def arrive(request: Request[Member]) -> Reply:
-    """Get ready for a database that moves here, or be done with it."""
+    """Begin, end or abort the transfer of a database that is moving to this shard."""
     args = request.args
     if args["step"] == "begin":
         await database_recipient.expect_database(request.node.migrations, args)
     elif args["step"] == "end":
-        database_recipient.expect_no_more(request.node.migrations, args)
+        database_recipient.end_transfer(request.node.migrations, args)
     else:
-        await database_recipient.forget_copies(request.node.migrations, args)
+        await database_recipient.discard_copies(request.node.migrations, args)
     return {}
 
 
 async def take_copies(request: Request[Member]) -> Reply:
-    """Take documents of a collection that moves here as a whole."""
+    """Apply a batch of documents of an incoming database."""
     await database_recipient.take(request.node.migrations, request.args)
     return {}
 
 
 async def refresh(request: Request[Member]) -> Reply:
-    """Take over from the config server what is owned here of a collection."""
+    """Refresh the metadata of some collections from the config server."""
     state = request.node.sharding
     for ns in request.args["namespaces"]:
         await state.refresh(ns)
@@ -135,7 +135,7 @@ async def refresh(request: Request[Member]) -> Reply:
 
 
 async def make_part(request: Request[Member]) -> Reply:
-    """Make a part of a sharded collection here."""
+    """Create the local part of a sharded collection, or a collection of an incoming database."""
     args = request.args
     if "id" in args:
         await database_recipient.make_copy(request.node.migrations, args)
@@ -152,14 +152,14 @@ async def make_part(request: Request[Member]) -> Reply:
 
 
 async def drop_part(request: Request[Member]) -> Reply:
-    """Drop a part of a collection, and what was owned of it."""
+    """Drop the local part of a collection and its sharding metadata."""
     member, ns = request.node, request.args["ns"]
     db, name = split_namespace(ns)
     state = member.sharding
     collection = member.engine.collection(db, name)
     uuid = request.args.get("uuid")
     if collection is not None and (uuid is None or bytes(collection.uuid) == bytes(uuid)):
-        # Of all parts' drops change streams show one, that on the primary shard.
+        # Change streams show the drop only once, from the primary shard.
         by = "" if await state.is_primary_shard(db) else "migration"
         await member.catalog.change(member.engine.drop_collection(collection, by))
         await member.cursors.fail(ns, dropped(collection))
@@ -175,7 +175,7 @@ async def drop_part(request: Request[Member]) -> Reply:
 
 
 async def drop_database_part(request: Request[Member]) -> Reply:
-    """Drop what is here of a database, and its version, while its drop is going on."""
+    """Drop the local part of a database and its version, unless that drop has already ended."""
     member, db = request.node, request.args["database"]
     state, found = member.sharding, member.engine.collections(db)
     reply = await request.node.peers.config.command(
@@ -189,7 +189,7 @@ async def drop_database_part(request: Request[Member]) -> Reply:
     )
     if reply.get("outcome") is not None:
         raise MongoError(
-            Code.CONFLICTING_OPERATION_IN_PROGRESS, f"this drop of database {db} is over"
+            Code.CONFLICTING_OPERATION_IN_PROGRESS, f"this drop of database {db} has already ended"
         )
     section = state.sections.closed.get(db) or Section()
     section.busy += 1
@@ -206,7 +206,7 @@ async def drop_database_part(request: Request[Member]) -> Reply:
 
 
 async def pass_time(request: Request[Member]) -> Reply:
-    """See that the log's end is behind a time, for change streams that wait for this shard."""
+    """Advance the log past a cluster time, for change streams that are waiting on this shard."""
     engine, time = request.node.engine, request.args["time"]
     engine.clock.observe(time)
     if engine.state.last_time <= time:
@@ -215,8 +215,8 @@ async def pass_time(request: Request[Member]) -> Reply:
 
 
 async def describe_part(request: Request[Member]) -> Reply:
-    """Tell of a collection what sharding it needs: options, indexes, size."""
-    if request.args.get("settled"):  # changes of the catalog that have begun are waited for
+    """Return the options, indexes and size of a collection, as needed to shard it."""
+    if request.args.get("settled"):  # wait for running catalog changes
         async with request.node.engine.catalog_lock:
             pass
     collection = _collection(request, required=False)
@@ -251,7 +251,7 @@ def _range(args: Document) -> tuple[KeyPattern, bytes, bytes]:
 
 
 async def range_size(request: Request[Member]) -> Reply:
-    """Return bytes and number of the documents of a range."""
+    """Return a range's size in bytes and its document count."""
     collection = _collection(request, required=False)
     if collection is None:
         return {"size": Int64(0), "count": Int64(0)}
@@ -262,7 +262,7 @@ async def range_size(request: Request[Member]) -> Reply:
 
 
 async def auto_split(request: Request[Member]) -> Reply:
-    """Return bounds that cut a range into parts of at most so many bytes."""
+    """Return split points that divide a range into chunks of at most `bytesMax`."""
     collection = _collection(request, required=False)
     if collection is None:
         return {"splitKeys": []}
@@ -280,7 +280,7 @@ async def auto_split(request: Request[Member]) -> Reply:
 
 
 async def median(request: Request[Member]) -> Reply:
-    """Return the bound in the middle of a range's documents, None when it cannot be cut."""
+    """Return the median split point of a range, or None if it cannot be split."""
     collection = _collection(request)
     assert collection is not None
     pattern, low, high = _range(request.args)
@@ -300,7 +300,7 @@ async def median(request: Request[Member]) -> Reply:
 
 
 async def split_vector(request: Request[Member]) -> Reply:
-    """`splitVector`: propose bounds for chunks of a collection."""
+    """Propose split points for a collection."""
     args = request.args
     db, name = split_namespace(str(request.target))
     collection = request.node.collections.latest(request.op, db, name)
@@ -331,7 +331,7 @@ async def split_vector(request: Request[Member]) -> Reply:
 
 
 async def wait_for_deletions(request: Request[Member], ns: str) -> None:
-    """Wait until no document that is not owned is left of a collection."""
+    """Wait until all active range deletions of a collection have finished."""
     state = request.node.sharding
     while any(not task.get("pending") for task in state.tasks(ns)):
         request.node.migrations.wake.set()
@@ -340,14 +340,13 @@ async def wait_for_deletions(request: Request[Member], ns: str) -> None:
 
 
 async def cleanup_orphaned(request: Request[Member]) -> Reply:
-    """Wait until the range deletions of a collection are done."""
     split_namespace(str(request.target))
     await wait_for_deletions(request, str(request.target))
     return {}
 
 
 async def get_shard_version(request: Request[Member]) -> Reply:
-    """Tell what this shard knows of a collection's version."""
+    """Report this shard's version of a collection."""
     ns = str(request.target)
     split_namespace(ns)
     own = request.node.sharding.ownership(ns)
@@ -362,7 +361,7 @@ async def get_shard_version(request: Request[Member]) -> Reply:
 
 
 async def sharding_state(request: Request[Member]) -> Reply:
-    """Tell whether this member is a shard, and of what."""
+    """Report the shard identity and the versions of the sharded collections."""
     member = request.node
     if member.identity.shard_name is None:
         return {"enabled": False}
@@ -378,7 +377,7 @@ async def sharding_state(request: Request[Member]) -> Reply:
 
 
 async def orphans(request: Request[Member]) -> Reply:
-    """Count, per collection, documents owned and not, with their bytes."""
+    """Report the counts and sizes of owned and orphaned documents, per collection."""
     member = request.node
     rows: list[Document] = []
     for row in member.sharding.records.all(names.COLLECTIONS):
@@ -411,9 +410,9 @@ async def orphans(request: Request[Member]) -> Reply:
 
 
 async def find_for_write(request: Request[Member]) -> Reply:
-    """Find the one document that a write without the shard key is to hit, here.
+    """Find the local document that a write without a shard key would target.
 
-    Of a statement that was executed here already the session's record is told instead.
+    If the statement has already been executed on this shard, report that instead.
     """
     args, name = request.args, str(request.target)
     routed = request.message.routed or request.generic.routed
@@ -450,7 +449,7 @@ _BOUNDS: Final = (
 
 
 def internal(name: str, run: Any, fields: tuple[Field, ...], text: str) -> Command:
-    """Make the row of a command that other servers send to a shard's primary."""
+    """Declare an internal command that other servers send to a shard's primary."""
     return Command(
         name, run, fields, target="any", admin_only=True, writes=True, help=f"Internal: {text}."
     )
@@ -461,7 +460,7 @@ COMMANDS = (
         "_shardsvrAutoSplit",
         auto_split,
         (_NS, *_BOUNDS, Field("bytesMax", "int", required=True), Field("limit", "int")),
-        "bounds that cut a range",
+        "compute split points for a range",
     ),
     internal(
         "_shardsvrArrive",
@@ -472,9 +471,9 @@ COMMANDS = (
             Field("step", "string", required=True),
             Field("sharded", "array"),
         ),
-        "a database moves here",
+        "begin or end the transfer of a database to this shard",
     ),
-    internal("_shardsvrBlock", block, (_ID, _NS), "close a section"),
+    internal("_shardsvrBlock", block, (_ID, _NS), "enter a critical section"),
     internal(
         "_shardsvrCloneDatabase",
         clone_database,
@@ -490,16 +489,19 @@ COMMANDS = (
         "_shardsvrDescribePart",
         describe_part,
         (_NS, Field("settled", "bool")),
-        "what a collection looks like",
+        "describe the local part of a collection",
     ),
     internal(
         "_shardsvrDropDatabasePart",
         drop_database_part,
         (_ID, Field("database", "string", required=True)),
-        "drop what is here of a database",
+        "drop the local part of a database",
     ),
     internal(
-        "_shardsvrDropPart", drop_part, (_NS, Field("uuid", "uuid")), "drop a collection's part"
+        "_shardsvrDropPart",
+        drop_part,
+        (_NS, Field("uuid", "uuid")),
+        "drop the local part of a collection",
     ),
     Command(
         "_shardsvrFindForWrite",
@@ -513,7 +515,7 @@ COMMANDS = (
         ),
         writes=True,
         retryable=True,
-        help="Internal: the document that a write is to hit.",
+        help="Internal: find the target of a write without a shard key.",
     ),
     internal(
         "_shardsvrMakePart",
@@ -525,9 +527,9 @@ COMMANDS = (
             Field("indexes", "objects", required=True),
             Field("id", "uuid"),
         ),
-        "make a collection's part",
+        "create the local part of a collection",
     ),
-    internal("_shardsvrMedian", median, (_NS, *_BOUNDS), "the middle of a range"),
+    internal("_shardsvrMedian", median, (_NS, *_BOUNDS), "find the median key of a range"),
     internal(
         "_shardsvrMoveRange",
         move_range,
@@ -545,18 +547,18 @@ COMMANDS = (
         ),
         "move a range to another shard",
     ),
-    internal("_shardsvrOrphans", orphans, (), "documents owned and not"),
+    internal("_shardsvrOrphans", orphans, (), "count owned and orphaned documents"),
     internal(
         "_shardsvrPassTime",
         pass_time,
         (Field("time", "timestamp", required=True),),
-        "let the log pass a time",
+        "advance the log past a cluster time",
     ),
     internal(
         "_shardsvrRangeSize",
         range_size,
         (_NS, *_BOUNDS, Field("enough", "int")),
-        "bytes of a range",
+        "measure the size of a range",
     ),
     internal(
         "_shardsvrReceiveBatch",
@@ -568,13 +570,13 @@ COMMANDS = (
             Field("sessions", "objects", required=True),
             Field("origins", "array"),
         ),
-        "take documents of a range",
+        "apply a batch of a chunk migration",
     ),
     internal(
         "_shardsvrReceiveEnd",
         receive_end,
         (_ID, _NS, Field("committed", "bool", required=True)),
-        "how a migration ended",
+        "apply the outcome of a chunk migration",
     ),
     internal(
         "_shardsvrReceiveStart",
@@ -591,21 +593,21 @@ COMMANDS = (
             Field("epoch", "any", required=True),
             Field("timestamp", "timestamp", required=True),
         ),
-        "begin to take a range",
+        "start receiving a chunk migration",
     ),
     internal(
         "_shardsvrRefresh",
         refresh,
         (Field("namespaces", "array", required=True),),
-        "ask the config server what is owned",
+        "refresh metadata from the config server",
     ),
     internal(
         "_shardsvrTakeCopies",
         take_copies,
         (_ID, _NS, Field("documents", "any"), Field("sessions", "objects")),
-        "take documents of a collection",
+        "apply a batch of a database transfer",
     ),
-    internal("_shardsvrUnblock", unblock, (_ID, _NS), "open a section"),
+    internal("_shardsvrUnblock", unblock, (_ID, _NS), "leave a critical section"),
     Command(
         "cleanupOrphaned",
         cleanup_orphaned,
@@ -614,7 +616,7 @@ COMMANDS = (
         admin_only=True,
         writes=True,
         write_concern=True,
-        help="Wait until documents of other shards are deleted here.",
+        help="Wait until a collection's orphaned documents are deleted.",
     ),
     Command(
         "getShardVersion",
@@ -622,9 +624,14 @@ COMMANDS = (
         (Field("fullMetadata", "bool"),),
         target="string",
         admin_only=True,
-        help="The shard's version of a collection.",
+        help="Return the shard's version of a collection.",
     ),
-    Command("shardingState", sharding_state, admin_only=True, help="Of what this is a shard."),
+    Command(
+        "shardingState",
+        sharding_state,
+        admin_only=True,
+        help="Report the shard's identity and collection versions.",
+    ),
     Command(
         "splitVector",
         split_vector,
@@ -639,6 +646,6 @@ COMMANDS = (
             Field("force", "bool"),
         ),
         target="string",
-        help="Propose bounds for chunks.",
+        help="Propose split points for a collection.",
     ),
 )

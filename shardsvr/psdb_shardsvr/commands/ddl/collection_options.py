@@ -1,4 +1,4 @@
-"""The options of `create`: which there are, what goes together, what is kept of them."""
+"""Validation and normalization of the collection options of `create` and `collMod`."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from psdb_store.records.collection import Collection
 _INTERNAL: Final = ("admin", "config", "local")
 _NOT_ON_VIEWS: Final = ("expireAfterSeconds", "idIndex", "timeseries")
 _OF_VIEWS: Final = ("autoIndexId", "collation", "pipeline", "viewOn")
-"""What is kept of the options of a view; others mean nothing there."""
+"""The options that are stored for a view. The others have no meaning there."""
 _NOT_ON_TIME_SERIES: Final = (
     "autoIndexId",
     "capped",
@@ -54,11 +54,9 @@ _KEPT: Final = (
 
 
 def checked_options(request: Request[Member]) -> Document:
-    """Return what the catalog keeps of the options of `create`.
+    """Return the options of a `create` command as the catalog stores them.
 
-    Raises:
-        MongoError: 72, 2, 14 and others for options that do not exist or do not go together.
-
+    Raises MongoError, usually InvalidOptions (72), for invalid or conflicting options.
     """
     args = request.args
     if "encryptedFields" in args:
@@ -74,7 +72,7 @@ def checked_options(request: Request[Member]) -> Document:
     if "clusteredIndex" in args:
         _check_not_sized(args)
     if args.get("clusteredIndex") and "idIndex" in args:
-        specifications.check(args["idIndex"])  # what is no index is told first
+        specifications.check(args["idIndex"])  # report an invalid spec first
         raise MongoError(
             Code.INVALID_OPTIONS,
             "The 'clusteredIndex' option is not supported with the 'idIndex' option",
@@ -119,14 +117,14 @@ def _now_ms(request: Request[Member]) -> int:
 
 
 def notes(args: Document) -> Document:
-    """Return what the answer of `create` tells beside its success."""
+    """Return the deprecation note for the reply of `create`, if any."""
     return {"note": _AUTO_INDEX_NOTE} if "autoIndexId" in args else {}
 
 
 def check_id_index(spec: Document, collation: Document | None) -> None:
-    """Check `idIndex`: it may say no more than what the `_id_` index is anyway.
+    """Validate `idIndex`, which must describe the standard `_id_` index.
 
-    Raises MongoError 9, 14, 67 and 197 for what is no index, 2 for another one.
+    Raises BadValue (2) if it is a valid specification of a different index.
     """
     if "background" in spec:
         raise MongoError(
@@ -147,7 +145,7 @@ def check_id_index(spec: Document, collation: Document | None) -> None:
 
 
 def other_clustered_index() -> MongoError:
-    """Return the error for an index that says `clustered` and is not the collection's own."""
+    """Return the error for a `clustered` index that is not the collection's clustered index."""
     return MongoError(
         6243700,
         "Cannot create index with option 'clustered' that does not match an existing clustered "
@@ -156,7 +154,7 @@ def other_clustered_index() -> MongoError:
 
 
 def _meaningful(options: Document) -> Document:
-    """Leave out what says no more than its absence does."""
+    """Omit options whose values are equivalent to their absence."""
     return {
         name: value
         for name, value in options.items()
@@ -169,7 +167,7 @@ _EMPTY_MEANS_NONE: Final = ("indexOptionDefaults", "storageEngine", "validator")
 
 
 def same_options(existing: Document, options: Document) -> bool:
-    """Tell whether a collection that is there is what `create` asks for."""
+    """Return whether an existing collection has the options that `create` requests."""
     return _meaningful(existing) == _meaningful(options)
 
 
@@ -193,7 +191,7 @@ def _check_together(args: Document) -> None:
 
 
 def _refuse_given(args: Document, names: tuple[str, ...], message: str) -> None:
-    """Raise 72 for the first option that is there; drivers write `capped: false` for nothing."""
+    """Raise InvalidOptions (72) if any of `names` is given. `capped: false` does not count."""
     for name in names:
         if name in args and (name != "capped" or args[name]):
             raise MongoError(Code.INVALID_OPTIONS, message.format(name))
@@ -220,7 +218,7 @@ def check_validator(request: Request[Member]) -> None:
             Code.INVALID_OPTIONS,
             f"Document validators not allowed on system collection {request.db}.{request.target}",
         )
-    # With scripts first, so that `$where` is refused for where it stands and not for itself.
+    # Compile with scripts first, so that `$where` gets the error for a disallowed context.
     compile_plain(args["validator"], request.node.contexts.context(scripts=True))
     try:
         # Validators run without scripts, randomness or a clock.
@@ -235,7 +233,7 @@ _NOT_CLUSTERED: Final = (("size", 6049200), ("max", 6049204))
 
 
 def _check_not_sized(args: Document) -> None:
-    """Refuse the limits of a capped collection beside `clusteredIndex`, whatever that says."""
+    """Reject `size` and `max` together with `clusteredIndex`, even if that is false."""
     for name, code in _NOT_CLUSTERED:
         if name in args:
             raise MongoError(
@@ -246,7 +244,7 @@ def _check_not_sized(args: Document) -> None:
 
 
 def clustered_index(args: Document) -> Document:
-    """Return the `clusteredIndex` of `create` as listIndexes shows it, without the mark."""
+    """Return the `clusteredIndex` option as `listIndexes` shows it, without `clustered`."""
     spec: Any = args["clusteredIndex"]
     if spec is True:
         raise MongoError(
@@ -279,7 +277,7 @@ def clustered_index(args: Document) -> Document:
 
 
 def images_wanted(request: Request[Member]) -> bool:
-    """Return whether `changeStreamPreAndPostImages` is switched on."""
+    """Return whether `changeStreamPreAndPostImages` is enabled."""
     wanted: bool = request.args.get("changeStreamPreAndPostImages", {}).get("enabled", False)
     if wanted and request.db in _INTERNAL:
         raise MongoError(
@@ -312,7 +310,7 @@ _NOT_CHANGED_ON_TIME_SERIES: Final = (
 
 
 def check_change(request: Request[Member], collection: Collection) -> None:
-    """Raise for options of `collMod` that the kind of the collection has not."""
+    """Reject `collMod` options that do not apply to this kind of collection."""
     args = request.args
     if args.get("viewOn") == "":
         raise MongoError(Code.BAD_VALUE, "'viewOn' cannot be empty")
@@ -349,11 +347,11 @@ ASKED: Final = (
     "cappedSize",
     "cappedMax",
 )
-"""The fields of `collMod` that are about the collection, in the order of MongoDB's oplog."""
+"""The collection-level fields of `collMod`, in the order of MongoDB's oplog."""
 
 
 def changed_options(request: Request[Member], collection: Collection) -> Document:
-    """Return a collection's whole options after a `collMod`; the same when nothing changes."""
+    """Return a collection's complete options after a `collMod`."""
     args = request.args
     options = dict(resized_options(collection.options, args) or collection.options)
     if "validator" in args:

@@ -1,4 +1,4 @@
-"""`create` and `createIndexes` within a transaction, which makes collections for itself."""
+"""`create` and `createIndexes` in a transaction, whose new collections are private until commit."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_server.dispatch.command import Request
 from psdb_server.sessions.transactions import not_supported
-from psdb_shardsvr.catalog.collections import made_inside
+from psdb_shardsvr.catalog.collections import private_collection
 from psdb_shardsvr.commands.targets import find_collection, name_of
 from psdb_shardsvr.member import Member
 from psdb_store.indexes import specifications
@@ -17,7 +17,7 @@ _KINDS = {"timeseries": "time-series collection", "viewOn": "view"}
 
 
 def create(request: Request[Member], options: Document) -> Document:
-    """Make a collection, which others see after the commit."""
+    """Create a collection that becomes visible when the transaction commits."""
     for name, kind in _KINDS.items():
         if name in options:
             raise not_supported(f"Cannot create a {kind} in a multi-document transaction.")
@@ -32,13 +32,13 @@ def create(request: Request[Member], options: Document) -> Document:
 
 
 def create_indexes(request: Request[Member], specs: list[Document]) -> Document:
-    """Make indexes of a collection that the transaction has made, and not filled yet."""
+    """Create indexes on an empty collection that the transaction itself created."""
     transaction: Transaction | None = request.op.snapshot
     assert transaction is not None
     collection = find_collection(request)
     is_new = collection is None
     if collection is None:
-        collection = made_inside(request.op, request.db, name_of(request))
+        collection = private_collection(request.op, request.db, name_of(request))
     before = len(collection.indexes)
     checked = [specifications.check(spec, collection.options.get("collation")) for spec in specs]
     missing = [spec for spec in checked if not _has(collection, spec)]

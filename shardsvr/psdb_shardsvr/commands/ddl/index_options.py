@@ -1,8 +1,8 @@
-"""`collMod` of an index: hidden, expiry, and the two steps to a unique index.
+"""`collMod` for indexes: hiding, TTL, and the two-step conversion to a unique index.
 
-`prepareUnique` makes an index refuse new duplicates while old ones may stay. `unique` looks for
-those that are left, and makes the index unique when there are none: no new one can appear
-between the look and the change.
+`prepareUnique` makes an index reject new duplicates while tolerating existing ones. `unique` then
+scans for remaining duplicates and converts the index if there are none. The first step guarantees
+that no duplicate appears between the scan and the conversion.
 """
 
 from __future__ import annotations
@@ -30,12 +30,11 @@ _VIOLATION_BYTES_MAX: Final = 8 * 1024 * 1024
 async def modify_index(
     request: Request[Member], collection: Collection, change: Document
 ) -> Document:
-    """Change the options of an index; return the reply's fields.
+    """Change the options of an index, and return the fields for the reply.
 
     Raises:
-        MongoError: 27 without the index, 72 for what may not be changed so, 359 for a unique
-            index over duplicates, with `violations`.
-
+        MongoError: IndexNotFound (27), InvalidOptions (72), or CannotConvertIndexToUnique (359)
+            with the duplicates in `violations`.
     """
     member = request.node
     _check_which(change)
@@ -57,12 +56,12 @@ async def modify_index(
         await _look_for_duplicates(request, collection, index)
     if request.args.get("dryRun"):
         return {}
-    reply, changes = _told(index, wanted)
+    reply, changes = _reply_and_changes(index, wanted)
     if changes:
         await member.catalog.change(
             member.engine.set_index_options(collection, index.name, changes), request.op
         )
-    else:  # as in MongoDB, where somebody has asked for what is so already, the log says so
+    else:  # like MongoDB, log an entry even though nothing changes
         await member.catalog.change(
             member.engine.set_options(collection, collection.options, {}), request.op
         )
@@ -73,8 +72,8 @@ def _refused(message: str) -> MongoError:
     return MongoError(Code.INVALID_OPTIONS, message)
 
 
-def _told(index: Index, wanted: Document) -> tuple[Document, Document]:
-    """Return the reply's fields and what changes: nothing that is so already."""
+def _reply_and_changes(index: Index, wanted: Document) -> tuple[Document, Document]:
+    """Return the reply's fields and the option changes to apply."""
     reply: Document = {}
     changes: Document = {}
     if "expireAfterSeconds" in wanted:
@@ -129,7 +128,7 @@ def _find(collection: Collection, change: Document) -> Index:
 
 
 def _check_unique(index: Index, wanted: Document) -> None:
-    """Raise 2 and 72 for changes to and from a unique index that may not be, or not together."""
+    """Reject invalid or conflicting changes to an index's uniqueness."""
     if "unique" in wanted and "forceNonUnique" in wanted:
         raise _refused(
             "collMod does not support 'unique' and 'forceNonUnique' options at the same time"
@@ -166,7 +165,7 @@ def _check_expiry(index: Index, changes: Document) -> None:
 async def _look_for_duplicates(
     request: Request[Member], collection: Collection, index: Index
 ) -> None:
-    """Raise 359 when documents share a key of an index that is to be unique."""
+    """Raise CannotConvertIndexToUnique (359) if any documents share a key."""
     violations = await _violations(request, collection, index)
     if violations:
         raise MongoError(
@@ -180,7 +179,7 @@ async def _look_for_duplicates(
 async def _violations(
     request: Request[Member], collection: Collection, index: Index
 ) -> list[Document]:
-    """Return the ids of documents that share a key, a group for each key."""
+    """Return the `_id`s of documents that share a key, grouped by key."""
     groups: list[Document] = []
     size = 0
     held: list[int] = []

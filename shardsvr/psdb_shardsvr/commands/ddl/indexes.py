@@ -1,4 +1,4 @@
-"""`createIndexes`, `dropIndexes`, `listIndexes`."""
+"""The index commands `createIndexes`, `dropIndexes` and `listIndexes`."""
 
 from __future__ import annotations
 
@@ -27,9 +27,9 @@ from psdb_store.records.collection import Collection, Index
 
 
 def _check_inherited(collection: Collection, specs: list[Document]) -> None:
-    """Refuse to take the collection's collation over for kinds of indexes that have none.
+    """Reject 2d and text indexes that would inherit the collection's collation.
 
-    Such an index is made with `{locale: "simple"}`, as MongoDB's manual says.
+    As MongoDB's manual says, they must be created with `{locale: "simple"}`.
     """
     inherited = collection.options.get("collation", {})
     if inherited.get("locale", "simple") == "simple":
@@ -56,7 +56,7 @@ async def create_indexes(request: Request[Member]) -> Reply:
     if request.args.get("commitQuorum") is not None:
         check_quorum(member, request.args["commitQuorum"])
     ignore_unknown = request.args.get("ignoreUnknownIndexOptions", False)
-    for spec in specs:  # before there is a collection
+    for spec in specs:  # validate before the collection is created
         checked = specifications.check(spec, ignore_unknown=ignore_unknown)
         if request.generic.api_strict and specifications.index_kind(checked["key"]) == "text":
             raise MongoError(
@@ -75,14 +75,14 @@ async def create_indexes(request: Request[Member]) -> Reply:
         try:
             return await _create_in(request, collection, existed=existed)
         except MongoError as error:
-            # What was dropped or renamed before there was anything to build on is made anew.
+            # If the collection was dropped or renamed before the build had work, start over.
             gone = collection.dropped or collection.name != name
             if not gone or (error.code != Code.NAMESPACE_NOT_FOUND and collection.next_rid > 1):
                 raise
 
 
 def _check_clustered(collection: Collection | None, specs: list[Document]) -> None:
-    """Refuse an index that says `clustered`: a collection is so from its beginning, or never."""
+    """Reject a new `clustered` index: a collection can be clustered only at its creation."""
     if not any(spec.get("clustered") for spec in specs):
         return
     if collection is None:
@@ -124,7 +124,7 @@ async def _create_in(request: Request[Member], collection: Collection, *, existe
         for index in made:  # a command builds all of its indexes or none
             await member.catalog.change(member.engine.rollback_index(collection, index))
         raise
-    hidden = int(collection.is_clustered)  # the clustered one is no index beside the documents
+    hidden = int(collection.is_clustered)  # the clustered index is not counted
     reply: Document = {
         "numIndexesBefore": len(known) - hidden,
         "numIndexesAfter": len(collection.indexes) - hidden,
@@ -142,7 +142,7 @@ _QUORUM_MAX: Final = 50
 
 
 def check_quorum(member: Member, quorum: Any) -> None:
-    """Check `commitQuorum`: no more members than the set has may be asked for."""
+    """Validate `commitQuorum`, which may not exceed the number of voting members."""
     config = None if member.replica_set is None else member.replica_set.config
     voters = 1 if config is None else sum(one.votes for one in config.members)
     if type(quorum) is str:
@@ -170,9 +170,9 @@ def check_quorum(member: Member, quorum: Any) -> None:
 
 
 def _check_together(collection: Collection, checked: list[Document]) -> None:
-    """Check the specifications against the indexes there are, and each other, before any is built.
+    """Check for conflicts with existing indexes and within the command, before any build.
 
-    What is there already, or stands twice in the command, is left for the builds to find.
+    Exact duplicates are not conflicts, and are skipped later.
     """
     present = [index.spec for index in collection.indexes.values()]
     for spec in checked:
@@ -181,7 +181,7 @@ def _check_together(collection: Collection, checked: list[Document]) -> None:
 
 
 def _progress(request: Request[Member], number: int, count: int) -> Callable[[int, int], None]:
-    """Show a build in `currentOp`, and let it be killed and timed out."""
+    """Return a callback that reports a build in `currentOp` and checks for interruption."""
 
     def note(done: int, total: int) -> None:
         percent = 100 * done // max(total, 1)
@@ -222,7 +222,7 @@ async def drop_indexes(request: Request[Member]) -> Reply:
         if name == "_id_":
             raise MongoError(Code.INVALID_OPTIONS, "cannot drop _id index")
     for name in names:
-        # The end of a build may have taken others of its command along.
+        # Aborting one build may have rolled back other indexes of the same command.
         if name in collection.indexes or name in collection.building:
             try:
                 await member.catalog.change(member.engine.drop_index(collection, name), request.op)
@@ -241,7 +241,7 @@ def _is_clustered_index(collection: Collection, target: Any) -> bool:
 
 
 def _known(collection: Collection) -> list[Index]:
-    """Return a collection's indexes, those that are being built as well."""
+    """Return a collection's indexes, including those being built."""
     return [*collection.indexes.values(), *collection.building.values()]
 
 
@@ -294,7 +294,7 @@ async def list_indexes(request: Request[Member]) -> Reply:
     collection = existing_collection(request)
     rows = [describe_index(index) for index in collection.indexes.values()]
     if collection.name == PROFILE:
-        rows = []  # as in MongoDB, whose profiles have no `_id`
+        rows = []  # MongoDB's profile collection has no `_id` index
     if collection.is_clustered:
         rows[0] = {**collection.options["clusteredIndex"], "clustered": True}
     if request.args.get("includeIndexBuildInfo"):
@@ -318,7 +318,7 @@ def describe_index(index: Index) -> Document:
 
 
 async def rollback_indexes(request: Request[Member]) -> Reply:
-    """Drop what was built here for a command that failed on another shard."""
+    """Drop the indexes that were built for a command that failed on another shard."""
     member, collection = request.node, find_collection(request)
     if collection is not None:
         for index in [collection.indexes.get(name) for name in request.args["indexes"]]:
@@ -349,7 +349,7 @@ COMMANDS = (
         drop_indexes,
         writes=True,
         write_concern=True,
-        help="The old name of dropIndexes.",
+        help="Drop indexes (alias of dropIndexes).",
     ),
     Command(
         "dropIndexes",

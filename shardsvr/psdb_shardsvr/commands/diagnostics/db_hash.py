@@ -1,9 +1,8 @@
-"""`dbHash`: a digest of every collection's documents at one commit point.
+"""`dbHash`, which hashes the documents of a database's collections at one commit point.
 
-Members with equal data have equal digests: documents go in by `_id`, those of a capped
-collection in natural order, and both are the same on all of them, while record numbers of
-other collections need not be compared. The digest is MD5 as in MongoDB; it proves nothing
-against malice (manual: "dbHash").
+Members with equal data produce equal hashes, because documents are hashed in `_id` order, or in
+natural order if the collection is capped. As in MongoDB the hash is MD5, so it detects divergence
+but not tampering (manual: "dbHash").
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ from psdb_store.records.collection import Collection
 from psdb_store.records.read_view import ReadView
 
 _OF_ONE_MEMBER: Final = (PROFILE,)
-"""Collections that each member has for itself; they are no part of the replicated data."""
+"""Collections that MongoDB does not replicate, and therefore does not hash."""
 
 
 def _new_digest() -> Any:
@@ -31,7 +30,7 @@ def _new_digest() -> Any:
 
 
 async def _digest_of(op: Operation, view: ReadView, c: Collection) -> str:
-    """Digest a collection's documents as the view sees them."""
+    """Hash a collection's documents as of a read view."""
     found: list[tuple[bytes, bytes]] = []
     after: int | None = None
     while records := view.scan(c, after, YIELD_DOCUMENTS):
@@ -58,7 +57,7 @@ def _first(pair: tuple[bytes, bytes]) -> bytes:
 
 
 def _chosen(request: Request[Member]) -> list[Collection]:
-    """Return the collections to digest, in order of name."""
+    """Return the collections to hash, sorted by name."""
     given = request.args.get("collections")
     wanted = given if type(given) is list else []
     if any(type(name) is not str for name in wanted):
@@ -71,7 +70,7 @@ def _chosen(request: Request[Member]) -> list[Collection]:
 
 
 async def db_hash(request: Request[Member]) -> Reply:
-    """Digest a database's collections, or those that `collections` names."""
+    """Hash all collections of a database, or those named in `collections`."""
     if request.target == "":
         raise MongoError(Code.INVALID_NAMESPACE, "Cannot pass empty string for 'dbHash' field")
     member = request.node
@@ -100,6 +99,6 @@ COMMANDS = (
         (Field("collections"),),
         strict=False,
         read_concern=True,
-        help="Digest a database's collections.",
+        help="Hash a database's collections.",
     ),
 )

@@ -1,4 +1,4 @@
-"""Looking into a member: `filemd5`, `lockInfo`, `validateDBMetadata`, index builds' quorum."""
+"""The commands `filemd5`, `lockInfo`, `validateDBMetadata` and `setIndexCommitQuorum`."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ from psdb_shardsvr.planning import Query, plan_query
 from psdb_store.records.collection import Collection
 
 _API_V1_MISSING: Final = ("geoHaystack", "text")
-"""Index kinds that Stable API version 1 has not."""
+"""Index types that are not part of Stable API version 1."""
 _NOT_IN_DATABASES: Final = frozenset(' /\\"')
 _QUORUM_MAX: Final = 50
 
 
 async def file_md5(request: Request[Member]) -> Reply:
-    """Digest a GridFS file: the data of its chunks in order."""
+    """Return the MD5 hash of a GridFS file's chunks, in order."""
     if request.args.get("partialOk") or "md5state" in request.args:
         raise MongoError(
             Code.NOT_IMPLEMENTED, "filemd5 with partialOk is not supported by PSDB yet"
@@ -64,7 +64,7 @@ async def file_md5(request: Request[Member]) -> Reply:
 
 
 def _data(chunk: Document, number: int) -> bytes:
-    """Return a chunk's bytes; an error when it is not the one that comes next."""
+    """Return a chunk's data. Raises if the chunk is out of sequence."""
     found = chunk.get("n")
     if not is_number(found) or found != number:
         raise MongoError(
@@ -77,7 +77,7 @@ def _data(chunk: Document, number: int) -> bytes:
 
 
 async def lock_info(request: Request[Member]) -> Reply:
-    """Tell of the one lock there is: that of `fsync`, and who waits for it."""
+    """Report the fsync lock, which is the only lock shown, and the operations waiting for it."""
     member = request.node
     if not member.fsync_lock.locks:
         return {"lockInfo": []}
@@ -116,13 +116,13 @@ _API_PARAMETERS: Final = FieldSet(
 
 
 def _check_names(db: str | None, collection: str | None) -> None:
-    """Refuse names that no database and no collection can have."""
+    """Reject invalid database and collection names."""
     if db == "":
         raise MongoError(28539, "need a valid database name")
     if db is not None and "." not in db and not _NOT_IN_DATABASES.isdisjoint(db):
         raise MongoError(13280, f"invalid db name: {db}")
     if db is not None:
-        check_database_name(db.replace("$", "_"))  # none has it, and asking does no harm
+        check_database_name(db.replace("$", "_"))  # `$` is allowed in a lookup
     if collection is not None:
         check_collection_name(db or "admin", collection)
         if collection.startswith("."):
@@ -130,7 +130,7 @@ def _check_names(db: str | None, collection: str | None) -> None:
 
 
 async def validate_db_metadata(request: Request[Member]) -> Reply:
-    """Tell which views, validators and indexes a client of the Stable API could not use."""
+    """Report the views, validators and indexes that the Stable API does not allow."""
     parameters = _API_PARAMETERS.parse(request.args["apiParameters"])
     for name in ("strict", "deprecationErrors"):
         if type(parameters.get(name, False)) is not bool:
@@ -208,7 +208,7 @@ def _check_quorum_type(quorum: Any) -> None:
 
 
 async def set_index_commit_quorum(request: Request[Member]) -> Reply:
-    """Check a quorum for indexes under construction; a build does not wait for one."""
+    """Validate a commit quorum for running index builds. Builds never wait for a quorum."""
     collection = existing_collection(request)
     names = request.args["indexNames"]
     if not names:
@@ -236,8 +236,10 @@ async def set_index_commit_quorum(request: Request[Member]) -> Reply:
 
 
 COMMANDS = (
-    Command("filemd5", file_md5, help="Digest a GridFS file."),
-    Command("lockInfo", lock_info, admin_only=True, help="Locks and who waits for them."),
+    Command("filemd5", file_md5, help="Return the MD5 hash of a GridFS file."),
+    Command(
+        "lockInfo", lock_info, admin_only=True, help="Report held locks and waiting operations."
+    ),
     Command(
         "setIndexCommitQuorum", set_index_commit_quorum, help="Change the quorum of an index build."
     ),
@@ -245,6 +247,6 @@ COMMANDS = (
         "validateDBMetadata",
         validate_db_metadata,
         METADATA,
-        help="Tell what the Stable API could not use.",
+        help="Check stored metadata for compatibility with the Stable API.",
     ),
 )

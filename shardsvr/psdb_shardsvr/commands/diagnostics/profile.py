@@ -1,4 +1,4 @@
-"""`profile`, `top`: what operations do, and how much each collection is used."""
+"""The `profile` and `top` commands."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from psdb_shardsvr.planning.filter_text import filter_document
 
 
 async def profile(request: Request[Member]) -> Reply:
-    """Set a database's profiling level (-1: only tell it); return what was set before."""
+    """Set a database's profiling level, unless it is -1, and return the previous settings."""
     member, args = request.node, request.args
     level: int = CHECKS["int"](request.target, "profile.profile")
     was = member.profiler.level(request.db)
@@ -43,7 +43,7 @@ async def profile(request: Request[Member]) -> Reply:
 
 
 def _filter(request: Request[Member], spec: Any, was: Level) -> Level:
-    """Return the filter to be: a new one, none after "unset", else the one there was."""
+    """Return the settings with the given filter: replaced, removed by "unset", or unchanged."""
     if spec is MISSING:
         return Level(was.level, was.filter_spec, was.filter)
     if spec == "unset":
@@ -57,7 +57,7 @@ def _filter(request: Request[Member], spec: Any, was: Level) -> Level:
 
 
 async def top(request: Request[Member]) -> Reply:
-    """Return how often and how long each collection was used, in microseconds."""
+    """Return the operation counts and times of each collection, in microseconds."""
     member = request.node
     totals: Document = {"note": "all times in microseconds"}
     for collection in sorted(member.engine.catalog.all(), key=lambda one: one.ns):
@@ -74,5 +74,11 @@ COMMANDS = (
         fields=(Field("slowms", "int"), Field("sampleRate", "number"), Field("filter", "any")),
         help="Set a database's profiling level.",
     ),
-    Command("top", top, strict=False, admin_only=True, help="How much each collection is used."),
+    Command(
+        "top",
+        top,
+        strict=False,
+        admin_only=True,
+        help="Report usage statistics for each collection.",
+    ),
 )

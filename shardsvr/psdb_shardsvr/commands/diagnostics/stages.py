@@ -141,18 +141,18 @@ def _cluster_catalog(
 ) -> Batch:
     engine = member.engine
     unsharded: Document = {"tracked": False, "shards": []}
-    asked = {name: value for name, value in unsharded.items() if spec.get(name)}
+    requested = {name: value for name, value in unsharded.items() if spec.get(name)}
     rows = []
     for db in sorted(engine.databases()) if database == "admin" else [database]:
         for collection in member.collections.of_database(op, db):
             row = describe_collection(collection, name_only=False)
             del row["name"]
-            rows.append({"ns": collection.ns, "db": db, **row, "sharded": False, **asked})
+            rows.append({"ns": collection.ns, "db": db, **row, "sharded": False, **requested})
     return rows
 
 
 def _query_stats(_member: Member, _op: Operation, _spec: Any, db: str, _name: str | None) -> Batch:
-    """Return nothing, as MongoDB does whose `internalQueryStatsRateLimit` is 0, the default."""
+    """Return no documents, like MongoDB with its default `internalQueryStatsRateLimit` of 0."""
     if db != "admin":
         raise MongoError(
             Code.INVALID_NAMESPACE,
@@ -169,7 +169,7 @@ def _query_settings(
 
 
 def _none_yet(_member: Member, _op: Operation, _spec: Any, _db: str, _name: str | None) -> Batch:
-    """Return nothing: no command of PSDB makes what the stage would show."""
+    """Return no documents, because no PSDB command produces the data that this stage lists."""
     return []
 
 

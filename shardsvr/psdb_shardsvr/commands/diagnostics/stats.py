@@ -1,4 +1,4 @@
-"""Sizes: `collStats`, `dbStats`, `dataSize`, and the storage part of `$collStats`."""
+"""Size statistics: `collStats`, `dbStats`, `dataSize` and `storageStats` in `$collStats`."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from psdb_store.records.collection import Collection
 
 
 def as_number(value: int) -> Any:
-    """Return an int while 32 bits are enough, else a long."""
+    """Return a BSON int if the value fits in 32 bits, or else a long."""
     return value if -(2**31) <= value < 2**31 else Int64(value)
 
 
@@ -31,11 +31,11 @@ def _scaled(value: int, scale: int) -> Any:
 
 
 def free_bytes(collection: Collection) -> int:
-    """Estimate the bytes of a data file whose lines no longer count; compaction frees them."""
+    """Estimate the bytes of obsolete lines in a data file, which compaction would free."""
     data = collection.data
     if data is None or not data.lines:
         return 0
-    # What was written since the last checkpoint is not in the file yet.
+    # Records written since the last checkpoint are not in the file yet.
     saved = max(0, collection.count - len(collection.dirty))
     return max(0, data.size - data.size * saved // data.lines)
 
@@ -74,7 +74,7 @@ def storage_stats(collection: Collection | None, scale: int) -> Document:
         stats["max"] = collection.options.get("max", 0)
         stats["maxSize"] = _scaled(collection.options["size"], scale)
     if collection.is_timeseries:
-        # A measurement is a record of its own, and so its own bucket.
+        # Each measurement is its own record, so it counts as one bucket.
         stats["timeseries"] = {
             "bucketsNs": f"{collection.db}.{BUCKETS}{collection.name}",
             "bucketCount": collection.count,
@@ -166,7 +166,7 @@ async def data_size(request: Request[Member]) -> Reply:
 
 
 def _measured(request: Request[Member]) -> Collection | None:
-    """Return the collection that `dataSize` names as `database.collection`, None without one."""
+    """Return the collection that `dataSize` names as `database.collection`, or None."""
     db, _, name = request.target.partition(".")
     if not db or not name:
         raise MongoError(Code.INVALID_NAMESPACE, f"Namespace {db} is not a valid collection name")
@@ -182,7 +182,7 @@ def _measured(request: Request[Member]) -> Collection | None:
 
 
 async def _size_up_to(request: Request[Member], collection: Collection) -> tuple[int, int, bool]:
-    """Add up documents until there are more than `maxSize` bytes or `maxObjects` of them."""
+    """Sum document sizes until `maxSize` or `maxObjects` is exceeded."""
     size_most, count_most = (request.args.get(name) or None for name in ("maxSize", "maxObjects"))
     size = count = 0
     after: int | None = None
@@ -209,7 +209,19 @@ async def _size_of_range(request: Request[Member], collection: Collection) -> tu
 
 
 COMMANDS = (
-    Command("collStats", coll_stats, secondary_ok=False, help="Sizes of a collection."),
-    Command("dataSize", data_size, secondary_ok=False, help="Size of a collection's documents."),
-    Command("dbStats", db_stats, secondary_ok=False, help="Sizes of a database."),
+    Command(
+        "collStats",
+        coll_stats,
+        secondary_ok=False,
+        help="Report storage statistics for a collection.",
+    ),
+    Command(
+        "dataSize",
+        data_size,
+        secondary_ok=False,
+        help="Report the size of a collection's documents.",
+    ),
+    Command(
+        "dbStats", db_stats, secondary_ok=False, help="Report storage statistics for a database."
+    ),
 )

@@ -1,7 +1,7 @@
-"""What `psdb backup` asks of a running member: its files as of one checkpoint, piece by piece.
+"""The server side of `psdb backup`, which streams the files of one checkpoint in pieces.
 
-Nothing is locked: the checkpoint's files stay as they are until the backup ends, or nobody asked
-for a piece of it for ten minutes.
+Writes are not blocked. The checkpoint's files are pinned until the backup ends or has been idle for
+ten minutes.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ PIECE_BYTES: Final = 8 * 1024 * 1024
 
 
 async def begin(request: Request[Member]) -> Reply:
-    """Make a checkpoint and keep its files."""
+    """Write a checkpoint and pin its files."""
     member = request.node
     await member.engine.checkpoint()
     pinned = await snapshot.pin(member.engine)
@@ -34,7 +34,7 @@ async def begin(request: Request[Member]) -> Reply:
 
 
 async def read(request: Request[Member]) -> Reply:
-    """Return a piece of one of the files; an empty one is the end."""
+    """Return a piece of a file. An empty piece marks the end of the file."""
     member = request.node
     pinned = member.backups.use(request.target, member.world.clock.monotonic())
     files, number, offset = pinned.files, request.args["file"], request.args["offset"]
@@ -44,7 +44,7 @@ async def read(request: Request[Member]) -> Reply:
 
 
 async def end(request: Request[Member]) -> Reply:
-    """Let the files go."""
+    """Unpin the backup's files."""
     request.node.backups.end(request.target)
     return {}
 
@@ -58,6 +58,6 @@ COMMANDS = (
         (Field("file", "count", required=True), Field("offset", "count", required=True)),
         target="int",
         admin_only=True,
-        help="Internal: a piece of a backup.",
+        help="Internal: read a piece of a backup.",
     ),
 )

@@ -1,4 +1,4 @@
-"""`fsync`: write everything to the data files, and keep writes out (`lock`) to copy them."""
+"""`fsync` and `fsyncUnlock`, which flush the data files and optionally block writes."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from psdb_shardsvr.member import Member
 
 
 async def fsync(request: Request[Member]) -> Reply:
-    """Make a checkpoint. What was acknowledged is durable already, in the journal."""
+    """Write a checkpoint. Acknowledged writes are already durable in the journal."""
     member = request.node
     if not request.args.get("lock"):
         await member.engine.checkpoint()
@@ -26,7 +26,7 @@ async def fsync(request: Request[Member]) -> Reply:
 
 
 async def fsync_unlock(request: Request[Member]) -> Reply:
-    """Take back one lock; writes go on after the last."""
+    """Release one lock. Writes resume after the last is released."""
     locks = request.node.fsync_lock.unlock()
     return {"info": "fsyncUnlock completed", "lockCount": Int64(locks)}
 
@@ -37,13 +37,13 @@ COMMANDS = (
         fsync,
         FSYNC_FIELDS,
         admin_only=True,
-        help="Write everything to the data files; with lock, keep writes out.",
+        help="Flush all data to the data files and optionally block writes.",
     ),
     Command(
         "fsyncUnlock",
         fsync_unlock,
         strict=False,
         admin_only=True,
-        help="Let writes in again after fsync.",
+        help="Release a lock taken by fsync.",
     ),
 )

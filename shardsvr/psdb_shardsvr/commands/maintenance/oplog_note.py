@@ -1,6 +1,6 @@
-"""`appendOplogNote`: an entry that changes no user's data, and lets the log's time go on.
+"""`appendOplogNote`, which advances the log's cluster time without changing user data.
 
-The latest note is kept as a document; the oplog shows its writing as an operation `n`.
+The latest note is stored as a document, and the oplog shows that write as a no-op (`n`).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Making collections and their files anew: `compact`, `reIndex`, `convertToCapped`."""
+"""Commands that rewrite a collection: `compact`, `reIndex` and the conversions to capped."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from psdb_store.records.collection import Collection
 
 
 async def compact(request: Request[Member]) -> Reply:
-    """Write a collection's data file anew without what no longer counts."""
+    """Rewrite a collection's data file without its obsolete lines."""
     member = request.node
     if request.db in ("admin", "config", "local") and request.target.startswith("system."):
         raise MongoError(Code.ILLEGAL_OPERATION, "can't compact a system namespace")
@@ -44,7 +44,7 @@ async def compact(request: Request[Member]) -> Reply:
 
 
 async def re_index(request: Request[Member]) -> Reply:
-    """Build all indexes of a collection anew from its documents."""
+    """Rebuild all indexes of a collection from its documents."""
     if request.node.replica_set is not None:
         raise MongoError(
             Code.ILLEGAL_OPERATION, "reIndex is only allowed on a standalone mongod instance."
@@ -60,9 +60,9 @@ async def re_index(request: Request[Member]) -> Reply:
 
 
 def rebuild_indexes(collection: Collection) -> None:
-    """Fill every ready index from the documents, in one turn: no write comes in between.
+    """Refill every ready index from the documents, without yielding to writes.
 
-    The `_id_` index is the collection's table of ids, and its tree follows from that.
+    The `_id_` index is rebuilt from the collection's id table.
     """
     for index in collection.secondary:
         if index.ready:
@@ -72,8 +72,8 @@ def rebuild_indexes(collection: Collection) -> None:
         id_index.fill([key + rid.to_bytes(8, "big") for key, rid in collection.ids.items()])
 
 
-async def _closed(request: Request[Member], name: str) -> tuple[Collection, Latch]:
-    """Return a collection that writers wait for until the latch is opened."""
+async def _block_writes(request: Request[Member], name: str) -> tuple[Collection, Latch]:
+    """Block writes to a collection, and return it with the latch that releases them."""
     db = request.db
     collection = await request.node.collections.ready(request.op, db, name, Access.METADATA)
     if collection is None:
@@ -87,14 +87,14 @@ async def _closed(request: Request[Member], name: str) -> tuple[Collection, Latc
     return collection, latch
 
 
-def _opened(collection: Collection, latch: Latch) -> None:
+def _unblock_writes(collection: Collection, latch: Latch) -> None:
     if collection.busy is latch:
         collection.busy = None
     latch.open()
 
 
 async def _copy(request: Request[Member], source: Collection, target: Collection) -> None:
-    """Insert a collection's documents, as they stand, into a capped one; the oldest may go."""
+    """Copy a collection's documents into a capped collection, which may evict the oldest."""
     engine = request.node.engine
     after: int | None = None
     while records := source.scan(after, YIELD_DOCUMENTS):
@@ -108,7 +108,7 @@ async def _copy(request: Request[Member], source: Collection, target: Collection
 
 
 def _capped(request: Request[Member]) -> Document:
-    """Return the options of the capped collection to be made; 72 without a size."""
+    """Return the new capped collection's options. Raises InvalidOptions (72) without a size."""
     size: Any = request.args.get("size")
     if not is_number(size) or clamp_to_long(size) < 1:
         raise MongoError(Code.INVALID_OPTIONS, "Capped collection size must be greater than zero")
@@ -121,7 +121,7 @@ _SIZE: Final = within(1, CAPPED_BYTES_MAX)
 async def _fill_capped(
     request: Request[Member], source: Collection, name: str, options: Document
 ) -> Collection:
-    """Make a capped collection of a source's documents; nothing is left when that fails."""
+    """Create a capped copy of a collection, dropping it again on failure."""
     member = request.node
     if "collation" in source.options:
         options["collation"] = source.options["collation"]
@@ -135,7 +135,7 @@ async def _fill_capped(
 
 
 async def convert_to_capped(request: Request[Member]) -> Reply:
-    """Put a capped copy in a collection's place; indexes other than `_id_` are not kept."""
+    """Replace a collection with a capped copy. Only the `_id_` index is kept."""
     member = request.node
     name = check_collection_name(request.db, request.target)
     options = _capped(request)
@@ -143,9 +143,9 @@ async def convert_to_capped(request: Request[Member]) -> Reply:
         name.startswith("system.")
         or member.collections.latest(request.op, request.db, name) is not None
     ):
-        # MongoDB copies into a collection of such a name, which may be none.
+        # MongoDB copies into a temporary collection with this name, which may be invalid.
         check_new_collection_name(request.db, f"tmpXXXXX.convertToCapped.{name}")
-    source, latch = await _closed(request, name)
+    source, latch = await _block_writes(request, name)
     try:
         made = await _fill_capped(
             request, source, f"tmp.convertToCapped.{member.world.random.uuid().hex()}", options
@@ -154,7 +154,7 @@ async def convert_to_capped(request: Request[Member]) -> Reply:
             member.engine.rename_collection(made, request.db, name, drop_target=True)
         )
     finally:
-        _opened(source, latch)
+        _unblock_writes(source, latch)
     await member.cursors.fail(source.ns, dropped(source))
     return {}
 
@@ -177,11 +177,11 @@ async def clone_as_capped(request: Request[Member]) -> Reply:
             f"cloneCollectionAsCapped failed - destination collection {request.db}.{target} "
             f"already exists. source collection: {request.db}.{name}",
         )
-    source, latch = await _closed(request, name)
+    source, latch = await _block_writes(request, name)
     try:
         await _fill_capped(request, source, target, options)
     finally:
-        _opened(source, latch)
+        _unblock_writes(source, latch)
     reply: Document = {}
     return reply
 
@@ -201,20 +201,20 @@ COMMANDS = (
         compact,
         (Field("dryRun", "bool"), Field("force", "bool"), Field("freeSpaceTargetMB", "count")),
         target="collection",
-        help="Write a collection's data file anew.",
+        help="Rewrite a collection's data file to reclaim space.",
     ),
     Command(
         "convertToCapped",
         convert_to_capped,
         writes=True,
         write_concern=True,
-        help="Make a collection capped.",
+        help="Convert a collection to a capped collection.",
     ),
     Command(
         "reIndex",
         re_index,
         target="collection",
         writes=True,
-        help="Build a collection's indexes anew.",
+        help="Rebuild a collection's indexes.",
     ),
 )

@@ -1,7 +1,7 @@
-"""`validate`: whether a collection's records, indexes and validator agree.
+"""`validate`, which checks a collection's records against its indexes and its validator.
 
-Writers are not held up: every record and every index entry is judged within one turn of the
-loop, against the state of that moment, so what changes in between disturbs nothing.
+Writes are not blocked. Each record and each index entry is checked against the current state
+without yielding, so concurrent changes cause no false errors.
 """
 
 from __future__ import annotations
@@ -24,16 +24,16 @@ from psdb_store.records.collection import Collection, Index
 from psdb_store.records.record import Record
 
 _ERRORS_MAX: Final = 20
-"""Errors of one kind that are told in full."""
+"""The maximum number of errors of one kind that are reported individually."""
 
 
-_APART: Final = (
+_INCOMPATIBLE: Final = (
     ("background", "full"),
     ("background", "enforceFastCount"),
     ("background", "repair"),
     ("checkBSONConformance", "repair"),
 )
-"""Options that do not go together."""
+"""Pairs of mutually exclusive options."""
 
 
 def _check_options(request: Request[Member]) -> None:
@@ -46,7 +46,7 @@ def _check_options(request: Request[Member]) -> None:
             "Running the validate command with { metadata: true } is not supported with any "
             "other options",
         )
-    for one, other in _APART:
+    for one, other in _INCOMPATIBLE:
         if args.get(one) and args.get(other):
             raise MongoError(
                 Code.INVALID_OPTIONS,
@@ -56,7 +56,7 @@ def _check_options(request: Request[Member]) -> None:
 
 
 def conforms(raw: bytes) -> bool:
-    """Tell whether a document keeps BSON's finer rules: unique names, arrays numbered from 0."""
+    """Return whether a document has unique field names and array keys numbered from 0."""
     pending = [(raw, False)]
     while pending:
         document, is_array = pending.pop()
@@ -75,7 +75,7 @@ _ARRAY: Final = 0x04
 
 
 class Validation:
-    """One run over a collection."""
+    """One validation of a collection."""
 
     def __init__(self, request: Request[Member], collection: Collection) -> None:
         self._op = request.op
@@ -87,14 +87,14 @@ class Validation:
         self._keys = dict.fromkeys(self.indexes, 0)
         self.extra: list[Document] = []
         self.missing: list[Document] = []
-        self.records = self.unreadable = self.unfit = self.nonconformant = 0
+        self.records = self.unreadable = self.noncompliant = self.nonconformant = 0
         self.damage: list[str] = []
-        self.looked = self.repaired = False
+        self.scanned = self.repaired = False
         self._conformance = bool(request.args.get("checkBSONConformance"))
 
     async def run(self) -> None:
-        """Look at every record, then at every entry."""
-        self.looked = True
+        """Check every record against the indexes, then every index entry against the records."""
+        self.scanned = True
         collection = self.collection
         began = self._member.engine.log_end
         after: int | None = None
@@ -102,7 +102,7 @@ class Validation:
             after = batch[-1].rid
             for record in batch:
                 self._record(record)
-            await self._turn(len(batch))
+            await self._checkpoint(len(batch))
         for name, index in self.indexes.items():
             if name == "_id_":
                 if index.entry_count != collection.count:
@@ -117,22 +117,22 @@ class Validation:
                 last = entries[-1]
                 for key, rid in entries:
                     self._entry(index, key, rid)
-                await self._turn(len(entries))
+                await self._checkpoint(len(entries))
 
     async def check_files(self) -> None:
-        """Read the collection's file and the journal again: checksums, digest, hash chain."""
+        """Verify the checksums, digest and hash chain of the data file and the journal."""
         try:
             await verify_files(self._member.engine, self.collection)
         except MongoError as error:
             self.damage.append(error.message)
 
     def repair(self) -> None:
-        """Build the indexes anew where one is wrong."""
+        """Rebuild the indexes if any of them has an error."""
         if any(self.problems.values()):
             rebuild_indexes(self.collection)
             self.repaired = True
 
-    async def _turn(self, count: int) -> None:
+    async def _checkpoint(self, count: int) -> None:
         await self._op.checkpoint(count)
         if self.collection.dropped:
             raise MongoError(
@@ -153,7 +153,7 @@ class Validation:
             self.nonconformant += 1
         validator = self._member.validators.filter_of(self.collection)
         if validator is not None and not validator.matches(document, self._env):
-            self.unfit += 1
+            self.noncompliant += 1
         for name, index in self.indexes.items():
             if not self._live(name):
                 continue
@@ -171,11 +171,11 @@ class Validation:
             self.problems[index.name].append("a key belongs to no document")
             self.extra.append({"indexName": index.name, "recordId": Int64(rid)})
 
-    def _figures(self) -> Document:
-        """Count what was looked at; a number is an int while that is enough."""
+    def _counts(self) -> Document:
+        """Return the reply's counts and per-index details."""
         return {
             "nInvalidDocuments": as_number(self.unreadable),
-            "nNonCompliantDocuments": as_number(self.unfit + self.nonconformant),
+            "nNonCompliantDocuments": as_number(self.noncompliant + self.nonconformant),
             "nrecords": as_number(self.records),
             "nIndexes": len(self.indexes),
             "keysPerIndex": {
@@ -188,7 +188,6 @@ class Validation:
         }
 
     def reply(self) -> Document:
-        """Return what was found."""
         collection = self.collection
         errors = [
             f"index {name}: {problem}"
@@ -199,7 +198,7 @@ class Validation:
         if self.unreadable:
             errors.append(f"{self.unreadable} documents are not valid BSON")
         warnings = []
-        if self.unfit:
+        if self.noncompliant:
             warnings.append(
                 "Detected one or more documents not compliant with the collection's schema. "
                 "Check logs for log id 5363500."
@@ -210,11 +209,11 @@ class Validation:
                 "specifications. For more info, see logs with log id 6825900"
             )
         if self.repaired:
-            warnings.append("The indexes were built anew.")
+            warnings.append("The indexes were rebuilt.")
         return {
             "ns": collection.ns,
             "uuid": collection.uuid,
-            **(self._figures() if self.looked else {"nIndexes": len(collection.indexes)}),
+            **(self._counts() if self.scanned else {"nIndexes": len(collection.indexes)}),
             "valid": not errors or (self.repaired and not self.damage and not self.unreadable),
             "repaired": self.repaired,
             "warnings": warnings,

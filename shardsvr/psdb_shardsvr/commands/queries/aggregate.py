@@ -1,4 +1,4 @@
-"""`aggregate`."""
+"""The `aggregate` command."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ async def aggregate(request: Request[Member]) -> Reply:
 
 
 _LOCAL_STAGES: Final = ("$currentOp", "$listLocalSessions", "$planCacheStats")
-"""Stages that tell of the server itself: no read concern but `local` has a meaning there."""
+"""Stages that report server state, and so support only the read concern `local`."""
 
 
 def _check_local(request: Request[Member]) -> None:
@@ -74,18 +74,21 @@ def _check_local(request: Request[Member]) -> None:
 
 
 async def _write(request: Request[Member], run: Callable[[], Coroutine[Any, Any, Reply]]) -> Reply:
-    """Run a pipeline that writes, on the primary wherever it was sent."""
+    """Run a pipeline with an output stage, forwarding it to the primary if necessary."""
     member = request.node
     replica_set = member.replica_set
     if replica_set is not None and not replica_set.is_primary:
-        return await replicated_writes.on_the_primary(replica_set, request)
+        return await replicated_writes.forward_to_primary(replica_set, request)
     return await member.write_layers.write_through(request, run)
 
 
 async def first_batch(
     request: Request[Member], source: PipelineSource, ns: str, size: int, *, writes: bool
 ) -> RawReply:
-    """Fetch the first batch; register a cursor when more is left. A pipeline that writes runs."""
+    """Return the first batch, and register a cursor if more remains.
+
+    A pipeline with an output stage runs even if the batch size is 0.
+    """
     cursor = Cursor(0, ns, source, request.generic.lsid)
     batch = await cursor.batch(request.op, size) if size or writes else []
     request.op.returned = len(batch)

@@ -1,4 +1,4 @@
-"""Opening a change stream, and what its replies say besides the events."""
+"""Opening a change stream, and building its replies and errors."""
 
 from __future__ import annotations
 
@@ -20,17 +20,13 @@ if TYPE_CHECKING:
     from psdb_shardsvr.member import Member
 
 _IN_EXECUTOR: Final = (int(Code.CHANGE_STREAM_FATAL_ERROR), int(Code.NO_MATCHING_DOCUMENT))
-"""Errors that an event makes, whose messages say where it was met."""
+"""Errors caused by an event, to whose messages MongoDB adds the executor context."""
 
 
 async def open_stream(request: Request[Member], name: str | None, size: int) -> RawReply:
-    """Open a change stream and return its first events.
+    """Open a change stream and return its first batch of up to `size` events.
 
-    Args:
-        request: The aggregate.
-        name: The collection, None for a stream of a database or the cluster.
-        size: How many events are wanted now.
-
+    `name` is the collection, or None for a stream on a database or the cluster.
     """
     member = request.node
     op, args = request.op, request.args
@@ -65,7 +61,7 @@ async def open_stream(request: Request[Member], name: str | None, size: int) -> 
 
 
 def _check_place(member: Member, request: Request[Member], name: str | None) -> None:
-    """Refuse a stream where there is none: of a view, and of a server on its own."""
+    """Reject a change stream on a view or on a standalone server."""
     routed = request.message.routed or request.generic.routed or request.args.get("fromRouter")
     if member.replica_set is None and member.identity.config_host is None and not routed:
         raise MongoError(40573, "The $changeStream stage is only supported on replica sets")
@@ -77,7 +73,7 @@ def _check_place(member: Member, request: Request[Member], name: str | None) -> 
 async def stream_reply(
     node: Node, cursor: Cursor, batch: list[bytes], batch_name: bytes
 ) -> RawReply:
-    """Answer with events of a stream, and close it after its last."""
+    """Reply with a batch of events, and close the cursor if the stream has ended."""
     source = cursor.source
     token = resume_position(source, cursor.pending, batch)
     cursor_id = cursor.id
@@ -92,5 +88,5 @@ async def stream_reply(
 
 
 def stream_error(error: MongoError, where: str) -> MongoError:
-    """Return the error of a stream with the label that tells whether it may go on."""
+    """Return a stream's error with the label that says whether it is resumable."""
     return with_stream_label(error.with_context(where) if error.code in _IN_EXECUTOR else error)

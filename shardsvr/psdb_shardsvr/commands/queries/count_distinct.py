@@ -1,4 +1,4 @@
-"""`count` and `distinct`."""
+"""The `count` and `distinct` commands."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def query_plan(request: Request[Member], collection: Collection) -> Plan:
         refuse_near(args.get("query"))
     chosen = scope.guarded(compile_filter(args.get("query", {}), context))
     env = member.contexts.env(op=request.op)
-    # As in MongoDB these commands know no cluster time, and `distinct` no time at all.
+    # As in MongoDB, `$$CLUSTER_TIME` is unavailable here, and so is `$$NOW` in `distinct`.
     env.pop("CLUSTER_TIME", None)
     if request.command.name == "distinct":
         del env["NOW"]
@@ -57,11 +57,11 @@ async def count(request: Request[Member]) -> Reply:
     """Count the documents a query matches, within skip and limit."""
     args = request.args
     measurements = buckets.behind(request.node.collections, request)
-    if measurements is not None:  # a guess, as for all who ask for no filter: as if each were full
+    if measurements is not None:  # an estimate, which assumes that every bucket is full
         total = request.node.collections.state_of(request.op, measurements).count
         return {"n": -(-total // buckets.COUNT_MAX)}
     collection = find_collection(request)
-    natural_direction(args.get("hint"))  # a bad one is refused where nothing is planned, too
+    natural_direction(args.get("hint"))  # reject an invalid hint even if no plan is made
     limit, skip = count_limit(args), args.get("skip", 0)
     if collection is None:
         compile_filter(args.get("query", {}), request.node.contexts.context(scripts=True))
@@ -82,7 +82,7 @@ async def count(request: Request[Member]) -> Reply:
 
 
 def is_whole(request: Request[Member]) -> bool:
-    """Tell whether a count is of all documents, whose number is known."""
+    """Return whether a count covers all documents, so that the stored count can be used."""
     args = request.args
     scope = request.node.versions.scope(request, request.target)
     return not args.get("query") and args.get("hint", {}) == {} and scope.shows_all
@@ -131,7 +131,7 @@ async def distinct(request: Request[Member]) -> Reply:
 
 
 def _of_view(view: Collection, reply: Document) -> Reply:
-    """Answer as MongoDB does for a view: the type of `ok` is another. The oplog is none."""
+    """Return the reply, with `ok` as an integer for a view, as MongoDB does."""
     if not view.is_view:
         return reply
     return RawReply(document_elements({**reply, "ok": 1}), has_ok=True)
@@ -148,9 +148,9 @@ async def _distinct_on_view(request: Request[Member], view: Collection) -> list[
 
 
 def _collect(found: dict[bytes, Any], documents: Any, key: str, collation: Any) -> None:
-    """Add the values at `key` of documents, arrays unwound one level.
+    """Add the documents' values at `key`, unwinding arrays by one level.
 
-    What a document has several of is added in the order of values, collation aside.
+    Multiple values of one document are added in sorted order, ignoring the collation.
     """
     parts = paths.split(key)
     for document in documents:
@@ -175,6 +175,6 @@ COMMANDS = (
         distinct,
         read_concern=True,
         secondary_ok=False,
-        help="Distinct values of a field.",
+        help="Return the distinct values of a field.",
     ),
 )

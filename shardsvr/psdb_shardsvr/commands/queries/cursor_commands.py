@@ -1,4 +1,4 @@
-"""`getMore` and `killCursors`."""
+"""The `getMore` and `killCursors` commands."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ async def get_more(request: Request[Member]) -> Reply:
                 request.connection, request.op.ns, has_time_limit=cursor.seconds_left is not None
             )
         batch = await _next_batch(request, cursor)
-        request.op.check()  # what is told now was not killed meanwhile
+        request.op.check()  # do not return results if the operation was killed meanwhile
     except MongoError as error:
         await node.cursors.end(cursor)
         if streams:
@@ -68,7 +68,7 @@ async def get_more(request: Request[Member]) -> Reply:
 
 
 async def _next_batch(request: Request[Member], cursor: Cursor) -> list[bytes]:
-    """Fetch a batch; an awaiting cursor at its end waits for something to come."""
+    """Fetch a batch. An `awaitData` cursor at its end waits for new documents."""
     op, size = request.op, request.args.get("batchSize", 0)
     if not cursor.await_data:
         if cursor.seconds_left is not None:
@@ -76,7 +76,7 @@ async def _next_batch(request: Request[Member], cursor: Cursor) -> list[bytes]:
         batch = await cursor.batch(op, size)
         cursor.seconds_left = op.remaining_seconds()
         return batch
-    op.deadline = None  # the time limit of this getMore is how long to wait, not how long to work
+    op.deadline = None  # here `maxTimeMS` limits the wait, not the work
     left = request.generic.max_time_ms or AWAIT_MS_DEFAULT
     end = op.elapsed_ms() + left
     source = cast("AwaitSource", cursor.source)

@@ -1,4 +1,4 @@
-"""`explain`: what a command would do, in MongoDB's stage names."""
+"""The `explain` command, which reports query plans using MongoDB's stage names."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ async def _explain_plan(
 
 
 async def _execution(request: Request[Member], plan: Any, verbosity: str) -> Any:
-    """Run a plan to its end for the verbosities that show statistics."""
+    """Run a plan to completion if the verbosity includes execution statistics."""
     if verbosity == "queryPlanner":
         return None
     execution = plan.open()
@@ -87,7 +87,7 @@ async def _execution(request: Request[Member], plan: Any, verbosity: str) -> Any
 
 
 def _finish(request: Request[Member], document: Document) -> Document:
-    """Add what every explain reply ends with."""
+    """Add the fields that all explain replies share."""
     node = request.node
     statistics = document.get("executionStats")
     if statistics is not None:
@@ -97,9 +97,9 @@ def _finish(request: Request[Member], document: Document) -> Document:
     }
     sort_memory = request.node.parameters[find.SORT_MEMORY]
     if request.command.name in KINDS:
-        asked = {request.command.name: request.target, **request.args}
+        shape_command = {request.command.name: request.target, **request.args}
         whole = request.args.get(WHOLE_SHAPE)
-        document["queryShapeHash"] = whole or hash_of(shape_of_command(asked, request.db))
+        document["queryShapeHash"] = whole or hash_of(shape_of_command(shape_command, request.db))
     return {
         "explainVersion": "1",
         **document,
@@ -143,7 +143,7 @@ def _plan_find(request: Request[Member], collection: Collection) -> Any:
 
 
 class _CountPlan:
-    """A plan of a count, explained within its skip and limit."""
+    """The plan of a `count`, which applies skip and limit to its statistics."""
 
     def __init__(self, plan: Any, args: Document) -> None:
         self._plan = plan
@@ -151,11 +151,10 @@ class _CountPlan:
         self._limit = count_limit(args)
 
     def open(self) -> Any:
-        """Begin to run it."""
         return self._plan.open()
 
     def explain(self, verbosity: str, execution: Any) -> Document:
-        """Describe it; the number it finds is no row that it returns."""
+        """Explain the plan. A count returns no documents, so `nReturned` is 0."""
         document: Document = self._plan.explain(verbosity, execution)
         statistics = document.get("executionStats")
         if statistics is not None:
@@ -175,7 +174,7 @@ def _plan_count(request: Request[Member], collection: Collection) -> _CountPlan:
 
 
 async def explain_aggregate(request: Request[Member], args: Document, verbosity: str) -> Document:
-    """Explain a pipeline: the planner's part, then the stages as they run."""
+    """Explain a pipeline: the query plan, followed by the remaining stages."""
     from psdb_query.stages.output import MergeStage
     from psdb_shardsvr.commands.queries.aggregation import Aggregation
     from psdb_shardsvr.pipelines.source_planning import plan_source
@@ -210,7 +209,7 @@ async def explain_aggregate(request: Request[Member], args: Document, verbosity:
 
 
 _SHARED: Final = ("collation", "hint", "let")
-"""Options that a find has as well."""
+"""The `aggregate` options that also apply to a `find`."""
 
 
 _PLANNERS: Final[dict[str, Callable[[Request[Member], Collection], Any]]] = {
@@ -225,6 +224,10 @@ _PLANNERS: Final[dict[str, Callable[[Request[Member], Collection], Any]]] = {
 
 COMMANDS = (
     Command(
-        "explain", explain, api_v1=True, secondary_ok=False, help="Tell what a command would do."
+        "explain",
+        explain,
+        api_v1=True,
+        secondary_ok=False,
+        help="Return the query plan of a command.",
     ),
 )

@@ -1,4 +1,4 @@
-"""Pipelines that say no more than a find can: `explain` shows them as one plan, as MongoDB does."""
+"""Conversion of a simple pipeline to a `find`, which `explain` shows as one plan like MongoDB."""
 
 from __future__ import annotations
 
@@ -10,12 +10,10 @@ LIMIT_MAX: Final = 2**63 - 1
 
 
 def as_find(stages: list[Document]) -> Document | None:
-    """Return the find that does what all of a pipeline does; None where there is none.
+    """Return the arguments of the `find` that is equivalent to a pipeline, or None.
 
-    Args:
-        stages: The optimized pipeline, serialized: at most a `$match`, a `$sort`, a `$skip`, a
-            `$limit` and an inclusion of fields, in this order.
-
+    `stages` is the optimized, serialized pipeline. It qualifies if it has at most a `$match`, a
+    `$sort`, a `$skip`, a `$limit` and an inclusion projection, in this order.
     """
     left = [next(iter(stage.items())) for stage in stages]
     args: Document = {}
@@ -26,7 +24,7 @@ def as_find(stages: list[Document]) -> Document | None:
     if left and left[0][0] == "$skip" and args.get("limit", left[0][1] + 1) > left[0][1]:
         args["skip"] = left.pop(0)[1]
         if "limit" in args:
-            args["limit"] -= args["skip"]  # a find skips before it counts
+            args["limit"] -= args["skip"]  # a find applies the skip before the limit
     if left and left[0][0] == "$limit":
         args["limit"] = min(left.pop(0)[1], args.get("limit", LIMIT_MAX))
     if left and left[0][0] == "$project" and _includes(left[0][1]):
@@ -35,7 +33,7 @@ def as_find(stages: list[Document]) -> Document | None:
 
 
 def _add_sort(args: Document, spec: Document) -> bool:
-    """Take a `$sort` over; False for one by what only a pipeline computes."""
+    """Add a `$sort` to the arguments. Return False if it sorts by metadata."""
     pattern = spec.get("sortKey", spec)
     if type(pattern) is not dict or dict in map(type, pattern.values()):
         return False
@@ -46,7 +44,7 @@ def _add_sort(args: Document, spec: Document) -> bool:
 
 
 def _includes(spec: dict[str, Any]) -> bool:
-    """Tell whether a `$project` names fields to keep and does nothing else."""
+    """Return whether a `$project` only includes fields."""
     kept = [value for name, value in spec.items() if name != "_id"]
     return (
         bool(kept)

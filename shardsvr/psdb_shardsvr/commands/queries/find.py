@@ -1,4 +1,4 @@
-"""`find`: plan, project, return the first batch and leave a cursor for the rest."""
+"""The `find` command: planning, projection, the first batch and the cursor."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ SORT_MEMORY: Final = "internalQueryMaxBlockingSortMemoryUsageBytes"
 
 
 class FindSource:
-    """A cursor's source over a plan's execution."""
+    """A cursor source over the execution of a query plan."""
 
     def __init__(
         self,
@@ -56,7 +56,7 @@ class FindSource:
         self.exhausted = False
 
     async def fetch(self, op: Operation, count: int) -> list[bytes]:
-        """Return up to `count` documents, fewer when they are many bytes."""
+        """Return up to `count` documents, or fewer if they reach the size limit of a batch."""
         wanted = count or YIELD_DOCUMENTS
         result: list[bytes] = []
         size = 0
@@ -76,7 +76,7 @@ class FindSource:
         return result
 
     async def _next(self, op: Operation, count: int) -> list[Any]:
-        """Return the next records; a sort that is too large for memory goes on with the disk."""
+        """Return the next records, switching to an external sort if memory overflows."""
         execution = self._execution
         if execution is self._spilled:
             records: list[Any] = await execution.next_records(op, count)
@@ -90,7 +90,7 @@ class FindSource:
             return await self._next(op, count)
 
     def _project_some(self, records: list[Any], result: list[bytes]) -> int:
-        """Project records until they are many bytes; hold the rest back; return the bytes."""
+        """Project records up to a size limit, buffer the rest, and return the projected bytes."""
         size = 0
         for index, record in enumerate(records):
             raw = self._project(record)
@@ -112,14 +112,13 @@ class FindSource:
         return bson_codec.encode(document)
 
     async def close(self) -> None:
-        """Give up the execution."""
         self.exhausted = True
         if self._spilled is not None:
             await self._spilled.close()
 
 
 def check_options(args: Document) -> None:
-    """Refuse options that do not go together."""
+    """Reject `min` or `max` without a hint."""
     for name in ("min", "max"):
         if args.get(name) and not args.get("hint"):
             raise MongoError(
@@ -169,7 +168,7 @@ async def find(request: Request[Member]) -> Reply:
 def _point(
     request: Request[Member], collection: Collection | None, args: Document
 ) -> list[bytes] | None:
-    """Answer `{_id: value}` by one look-up; None when the query is more than that."""
+    """Answer `{_id: value}` with a single lookup. Return None for any other query."""
     spec = args.get("filter")
     if collection is None or not spec or len(spec) != 1:
         return None
@@ -232,7 +231,7 @@ def make_plan(
     args = request.args
     context, env, chosen, sorter, projection = compile_find(request, collection)
     if args.get("returnKey"):
-        projection = None  # it would be applied to documents, of which only the keys remain
+        projection = None  # `returnKey` overrides the projection
     _sort, hint = split_natural(args.get("sort"), args.get("hint"))
     member = request.node
     plan = plan_query(
@@ -262,7 +261,7 @@ def open_find(request: Request[Member], collection: Collection) -> FindSource:
     if request.args.get("returnKey"):
         from psdb_shardsvr.reads.return_key import key_reader
 
-        # As in MongoDB, no record's number stands beside a key.
+        # As in MongoDB, `returnKey` also overrides `showRecordId`.
         return FindSource(_opened(request, plan), key_reader(plan), show_record_id=False)
     shape = None if projection is None else partial(_projected, projection, env)
     execution = _opened(request, plan)
@@ -309,7 +308,7 @@ def _projected(projection: Projection, env: Env, document: Document) -> Document
 
 
 def _open_tail(request: Request[Member], collection: Collection) -> TailSource:
-    """Open the source of a tailable cursor; on an empty collection it is at its end at once."""
+    """Open a tailable cursor's source. On an empty collection it is exhausted immediately."""
     _context, env, chosen, _sorter, projection = compile_find(request, collection)
     member = request.node
     source = TailSource(
@@ -327,7 +326,7 @@ def _open_tail(request: Request[Member], collection: Collection) -> TailSource:
 
 
 def _open_log(request: Request[Member], collection: Collection) -> Any:
-    """Open the source of a find on the oplog, which reads the log itself."""
+    """Open the source of a `find` on the oplog."""
     args, engine = request.args, request.node.engine
     direction = direction_of(args)
     if not direction:
@@ -342,7 +341,7 @@ def _open_log(request: Request[Member], collection: Collection) -> Any:
 
 
 async def first_batch(request: Request[Member], source: Any) -> RawReply:
-    """Fetch the first batch; register a cursor when more is left."""
+    """Return the first batch, and register a cursor if more remains."""
     args = request.args
     size = args.get("batchSize", FIRST_BATCH_COUNT)
     limit = args.get("limit") or 0

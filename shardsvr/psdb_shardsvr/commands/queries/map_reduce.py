@@ -1,4 +1,4 @@
-"""`mapReduce` (manual: "mapReduce", "Map-Reduce"): functions in JavaScript over a collection."""
+"""The `mapReduce` command, which runs JavaScript map and reduce functions over a collection."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ async def map_reduce(request: Request[Member]) -> Reply:
 
 
 async def _write(source: Aggregation, job: Job, output: Output) -> Reply:
-    """Run the functions, write what comes out, and tell where it went."""
+    """Run the job, write its results and return their location."""
     await job.take_all(source.run())
     return await write_results(job, output, source.ports, source.env)
 

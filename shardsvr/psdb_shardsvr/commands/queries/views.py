@@ -1,4 +1,4 @@
-"""Reads of views: each command as the pipeline that does the same."""
+"""`find`, `count` and `distinct` on views, each rewritten as an equivalent pipeline."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _NOT_ON_VIEWS: Final = (
 
 
 def _check_options(args: Document) -> None:
-    """Raise 168 for options of find that a pipeline does not have."""
+    """Raise InvalidPipelineOperator (168) for `find` options that a pipeline cannot express."""
     for name in _NOT_ON_VIEWS:
         if args.get(name):
             raise MongoError(

@@ -1,4 +1,4 @@
-"""`getClusterParameter` and `setClusterParameter`: a table of parameters and their fields."""
+"""`getClusterParameter`, `setClusterParameter` and the table of cluster parameters."""
 
 from __future__ import annotations
 
@@ -19,19 +19,19 @@ from psdb_shardsvr.catalog.settings import PARAMETERS
 from psdb_shardsvr.member import Member
 
 NEVER: Final = Timestamp(0, 0)
-"""The time of a parameter that nobody set."""
+"""The `clusterParameterTime` of a parameter that was never set."""
 _OWNER: Final = "ClusterServerParameter"
 
 
 class ClusterParameter(NamedTuple):
-    """A row: the value until it is set, and what makes a value of what a command brings."""
+    """A parameter's default value, and the function that validates and normalizes a new one."""
 
     default: Document
     read: Callable[[Document], Document]
 
 
 def _one_field(name: str, kind: str, default: Any, make: Callable[[Any], Any]) -> ClusterParameter:
-    """Return the row of a parameter with one field, which has its default when it is left out."""
+    """Declare a parameter with a single field, which takes its default when omitted."""
     fields = FieldSet(_OWNER, (Field(name, kind),))
 
     def read(value: Document) -> Document:
@@ -50,7 +50,7 @@ def _positive(value: int) -> Int64:
 
 
 def _read_images(value: Document) -> Document:
-    """Read `{preAndPostImages: {expireAfterSeconds: seconds or "off"}}`."""
+    """Parse `{preAndPostImages: {expireAfterSeconds: seconds or "off"}}`."""
     images: Any = value.get("preAndPostImages")
     if set(value) != {"preAndPostImages"} or type(images) is not dict:
         raise MongoError(
@@ -78,8 +78,11 @@ CLUSTER_PARAMETERS: Final[dict[str, ClusterParameter]] = {
     "defaultMaxTimeMS": _one_field("readOperations", "count", Int64(0), Int64),
     "pauseMigrationsDuringMultiUpdates": _one_field("enabled", "bool", False, bool),
 }
-"""Sorted by name. The last one changes nothing: a write of many documents holds migrations back in
-any case."""
+"""The parameters, sorted by name.
+
+`pauseMigrationsDuringMultiUpdates` has no effect, because multi-document writes always delay
+migrations.
+"""
 
 
 def _parameter(name: str) -> str:
@@ -88,8 +91,8 @@ def _parameter(name: str) -> str:
     return name
 
 
-def _asked(target: Any) -> list[str]:
-    """Return the names that a command asks for."""
+def _requested_names(target: Any) -> list[str]:
+    """Return the parameter names that a command requests."""
     if target == "*":
         return list(CLUSTER_PARAMETERS)
     path = "getClusterParameter.getClusterParameter"
@@ -117,7 +120,7 @@ def _asked(target: Any) -> list[str]:
 
 async def get_cluster_parameter(request: Request[Member]) -> Reply:
     """Return one parameter, several, or all of them (`"*"`)."""
-    names = _asked(request.target)
+    names = _requested_names(request.target)
     stored = request.node.settings.all_parameters()
     return {
         "clusterParameters": [
@@ -158,7 +161,7 @@ COMMANDS = (
         OMIT_IN_FTDC,
         strict=False,
         admin_only=True,
-        help="Return settings of the whole cluster.",
+        help="Return cluster parameters.",
     ),
     Command(
         "setClusterParameter",
@@ -167,6 +170,6 @@ COMMANDS = (
         strict=False,
         admin_only=True,
         writes=True,
-        help="Change a setting of the whole cluster.",
+        help="Set a cluster parameter.",
     ),
 )

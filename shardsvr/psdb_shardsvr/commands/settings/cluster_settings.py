@@ -1,4 +1,4 @@
-"""Default concerns, the user write block, the compatibility version."""
+"""Commands for the default concerns, the user write block and the compatibility version."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _WRITE_FIELDS: Final = ("j", "w", "wtimeout")
 
 
 async def get_default_rw_concern(request: Request[Member]) -> Reply:
-    """Tell the defaults in force, and whether somebody set them."""
+    """Report the default read and write concerns, and whether each was set explicitly."""
     member = request.node
     stored = member.settings.get(CONCERNS)
     reply: Document = {
@@ -51,7 +51,7 @@ async def get_default_rw_concern(request: Request[Member]) -> Reply:
 
 
 async def set_default_rw_concern(request: Request[Member]) -> Reply:
-    """Set the read concern or the write concern of commands that name none."""
+    """Set the read or write concern for commands that specify none."""
     member, args = request.node, request.args
     if "defaultReadConcern" not in args and "defaultWriteConcern" not in args:
         raise MongoError(
@@ -92,7 +92,7 @@ _READ_CONCERN: Final = FieldSet(
 
 
 def _check_read(concern: Document) -> Document:
-    """Return a default read concern without what is null in it."""
+    """Validate a default read concern, and return it without null fields."""
     given = _READ_CONCERN.parse(concern)
     level = given.get("level")
     if level is not None and level not in READ_CONCERN_LEVELS:
@@ -136,7 +136,7 @@ def _read_write(member: Member, concern: Document, *, was: Document | None) -> D
 
 
 def _check_mode(member: Member, concern: Document) -> None:
-    """Raise 79 for the name of a mode that the replica set does not have."""
+    """Raise UnknownReplWriteConcern (79) if the replica set does not define the mode."""
     config = None if member.replica_set is None else member.replica_set.config
     modes = {} if config is None else config.settings["getLastErrorModes"]
     w = concern.get("w")
@@ -154,7 +154,7 @@ _REASONS: Final = ("ClusterToClusterMigrationInProgress", "DiskUseThresholdExcee
 
 
 async def set_user_write_block_mode(request: Request[Member]) -> Reply:
-    """Refuse the users' writes from now on (`global: true`), or take them again."""
+    """Block user writes (`global: true`) or allow them again."""
     member = request.node
     reason = request.args.get("reason", "Unspecified")
     if reason not in _REASONS:
@@ -165,8 +165,8 @@ async def set_user_write_block_mode(request: Request[Member]) -> Reply:
         )
     was = member.settings.get(WRITE_BLOCK)
     block = request.args["global"]
-    asked = block or "reason" in request.args
-    if was and asked and was["blockUserWritesReason"] != reason:
+    checks_reason = block or "reason" in request.args
+    if was and checks_reason and was["blockUserWritesReason"] != reason:
         what = ("acquire", "options") if block else ("release", "reason")
         raise MongoError(
             Code.ILLEGAL_OPERATION,
@@ -189,7 +189,7 @@ async def set_user_write_block_mode(request: Request[Member]) -> Reply:
 
 
 async def set_feature_compatibility_version(request: Request[Member]) -> Reply:
-    """Set the version that the data are said to have."""
+    """Store the feature compatibility version."""
     if request.target not in compatibility.VERSIONS:
         raise MongoError(
             4926900,
@@ -217,7 +217,7 @@ COMMANDS = (
         get_default_rw_concern,
         IN_MEMORY,
         admin_only=True,
-        help="Return the concerns of commands that name none.",
+        help="Return the default read and write concerns.",
     ),
     Command(
         "setDefaultRWConcern",
@@ -226,7 +226,7 @@ COMMANDS = (
         admin_only=True,
         writes=True,
         write_concern=True,
-        help="Set the concerns of commands that name none.",
+        help="Set the default read and write concerns.",
     ),
     Command(
         "setFeatureCompatibilityVersion",
@@ -236,7 +236,7 @@ COMMANDS = (
         admin_only=True,
         writes=True,
         write_concern=True,
-        help="Confirm the version whose features are used.",
+        help="Set the feature compatibility version.",
     ),
     Command(
         "setUserWriteBlockMode",
@@ -245,6 +245,6 @@ COMMANDS = (
         admin_only=True,
         writes=True,
         write_concern=True,
-        help="Refuse or take users' writes.",
+        help="Block or allow user writes.",
     ),
 )

@@ -1,4 +1,4 @@
-"""The plan cache and index filters: `planCacheClear`, `planCacheSetFilter` and their like."""
+"""Commands for the plan cache and index filters, such as `planCacheClear`."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _SHAPE_PARTS: Final = ("query", "sort", "projection", "collation")
 
 
 def _parts(request: Request[Member]) -> Document:
-    """Return what a command says of a shape; a list counts as an object, null as nothing good."""
+    """Return a command's query shape fields. An array counts as an object; null is rejected."""
     parts: Document = {}
     for name in _SHAPE_PARTS:
         if name not in request.body:
@@ -50,7 +50,7 @@ def _collection(request: Request[Member]) -> Collection | None:
 
 
 def _shape(request: Request[Member], collection: Collection) -> Shape | None:
-    """Return the shape that a command's fields describe, None for no query at all."""
+    """Return the query shape that a command describes, or None if it has no query."""
     args = _parts(request)
     if "query" not in args:
         for name in ("sort", "projection", "collation"):
@@ -70,7 +70,7 @@ def _shape(request: Request[Member], collection: Collection) -> Shape | None:
 
 
 async def clear(request: Request[Member]) -> Reply:
-    """Forget plans: all of a collection, or those of one shape."""
+    """Clear a collection's cached plans, or those of one query shape."""
     collection = _collection(request)
     if collection is not None:
         cache_of(collection).clear(_shape(request, collection))
@@ -122,7 +122,7 @@ def _checked_indexes(indexes: Any) -> list[Any]:
 
 
 async def clear_filter(request: Request[Member]) -> Reply:
-    """Take the filter of a shape, or all filters, away."""
+    """Remove the index filter of one query shape, or all filters."""
     collection = _collection(request)
     if collection is not None:
         shape = _shape(request, collection)
@@ -153,11 +153,11 @@ def describe_cache(collection: Collection) -> list[Document]:
     return rows
 
 
-# MongoDB reads these by hand: other fields are ignored.
+# These commands declare no fields because MongoDB ignores unknown ones here.
 
 COMMANDS = (
-    Command("planCacheClear", clear, help="Forget plans."),
-    Command("planCacheClearFilters", clear_filter, help="Take index filters away."),
+    Command("planCacheClear", clear, help="Clear cached query plans."),
+    Command("planCacheClearFilters", clear_filter, help="Remove index filters."),
     Command("planCacheListFilters", list_filters, help="List index filters."),
     Command(
         "planCacheSetFilter", set_filters, help="Set the indexes that queries of a shape may use."

@@ -1,4 +1,4 @@
-"""`setQuerySettings` and `removeQuerySettings`."""
+"""The `setQuerySettings` and `removeQuerySettings` commands."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ from psdb_shardsvr.member import Member
 _FRAMEWORKS: Final = ("classic", "sbe")
 
 
-# -- what a command is about ---------------------------------------------------------------------
+# -- query shapes --------------------------------------------------------------------------------
 
 
 def _shape_hash(request: Request[Member]) -> tuple[str, Document | None]:
-    """Return the hash that a command names or that its query has, and the query."""
+    """Return the shape hash that a command gives or implies, and its query if it has one."""
     target = request.target
     if type(target) is str:
         if not target:
@@ -83,7 +83,7 @@ _HINT: Final = struct(
 
 
 def _hints(value: Any, path: str) -> list[Document]:
-    """Take index hints: a document, or a list of them, each for another collection."""
+    """Parse index hints: one document, or an array with one document per collection."""
     if type(value) is not dict and type(value) is not list:
         raise MongoError(
             Code.FAILED_TO_PARSE, "indexHints has to be a document or an array of documents"
@@ -131,15 +131,15 @@ _SETTINGS: Final = struct(
 )
 
 
-def _says_something(value: Any) -> bool:
-    """Tell whether a setting is more than its default."""
+def _is_non_default(value: Any) -> bool:
+    """Return whether a setting differs from its default."""
     if type(value) is list:
         return any(hint["allowedIndexes"] for hint in value)
     return value is not False
 
 
 async def set_query_settings(request: Request[Member]) -> Reply:
-    """Add settings of a query shape, or change those it has field by field."""
+    """Add settings for a query shape, or merge them into its existing settings."""
     member = request.node
     shape_hash, query = _shape_hash(request)
     given = request.args["settings"]
@@ -154,12 +154,12 @@ async def set_query_settings(request: Request[Member]) -> Reply:
             "given.",
         )
     settings = {**(old["settings"] if old else {}), **given}
-    if not any(map(_says_something, settings.values())):
+    if not any(map(_is_non_default, settings.values())):
         raise MongoError(
             7746604, "the resulting settings cannot be empty or contain only default values"
         )
     representative = query if query is not None else old["representativeQuery"] if old else {}
-    if settings.get("reject") and _looks_inside(representative):
+    if settings.get("reject") and _has_diagnostic_stage(representative):
         raise MongoError(8705200, "Query contains stage that cannot be rejected by a query setting")
     row: Document = {
         "queryShapeHash": shape_hash,
@@ -170,7 +170,7 @@ async def set_query_settings(request: Request[Member]) -> Reply:
     return row
 
 
-def _looks_inside(query: Document) -> bool:
+def _has_diagnostic_stage(query: Document) -> bool:
     pipeline = query.get("pipeline")
     if type(pipeline) is not list:
         return False
@@ -178,7 +178,7 @@ def _looks_inside(query: Document) -> bool:
 
 
 async def remove_query_settings(request: Request[Member]) -> Reply:
-    """Take the settings of a query shape away."""
+    """Remove the settings of a query shape."""
     shape_hash, _query = _shape_hash(request)
     rows = request.node.settings.query_settings()
     if shape_hash in rows:
@@ -196,7 +196,7 @@ async def _keep(request: Request[Member], rows: dict[str, Document]) -> None:
 
 
 def describe_settings(request_rows: dict[str, Document], *, debug: bool) -> list[Document]:
-    """Return the rows that `$querySettings` shows."""
+    """Return the documents of the `$querySettings` stage."""
     if not debug:
         return list(request_rows.values())
     out: list[Document] = []
@@ -214,7 +214,7 @@ COMMANDS = (
         admin_only=True,
         writes=True,
         write_concern=True,
-        help="Forget what was set for the queries of a shape.",
+        help="Remove the settings of a query shape.",
     ),
     Command(
         "setQuerySettings",
@@ -223,6 +223,6 @@ COMMANDS = (
         admin_only=True,
         writes=True,
         write_concern=True,
-        help="Set indexes and rejection for the queries of a shape.",
+        help="Set index hints or rejection for a query shape.",
     ),
 )

@@ -89,7 +89,7 @@ def _entries(request: Request) -> list[Document]:
 
 
 def _require_privileges(request: Request[Member], check: Check) -> None:
-    """Demand `applyOps`, and for each entry the privileges of the equivalent command."""
+    """Require `applyOps`, and for each entry the privileges of the equivalent command."""
     check.require(CLUSTER, "applyOps")
     entries = request.once(_entries)
     if not entries:
@@ -132,7 +132,7 @@ def _check(operation: Document) -> None:
 
 
 def _located(request: Request[Member], operation: Document) -> Document:
-    """Return an operation on documents with the namespace that its collection has by now."""
+    """Return an entry with `ns` set to the current name of the collection that `ui` identifies."""
     if "ui" not in operation or operation["op"] == "c":
         return operation
     collection = request.node.collections.by_uuid(request.op, _uuid(operation))
@@ -142,7 +142,7 @@ def _located(request: Request[Member], operation: Document) -> Document:
 
 
 async def _run(request: Request[Member], db: str, command: Document) -> Document:
-    """Run a command for the client; its error, or that of its only statement, is raised."""
+    """Run a command on behalf of the client, raising its error or its first write error."""
     body = {**command, "$db": db}
     raw = bson_codec.encode(body)
     number = request.message.request_id
@@ -180,7 +180,7 @@ async def _update(request: Request[Member], operation: Document) -> None:
         await _put(request, operation["ns"], query, change)
         return
     db, _, name = operation["ns"].partition(".")
-    while True:  # until nobody else has changed it in between
+    while True:  # compare and swap, retried after a concurrent change
         collection = request.node.collections.latest(request.op, db, name)
         record = None if collection is None else collection.by_id(collection.id_key(named["_id"]))
         old = query if record is None else record.document()
@@ -236,7 +236,7 @@ def _unnamed(kind: str, operation: Document) -> MongoError:
 
 
 def apply_delta(old: Any, delta: Document) -> Any:
-    """Return a document, or an array, after a change in the form of the oplog's `diff`."""
+    """Return a document or an array with an oplog `diff` applied."""
     if delta.get("a"):
         return _apply_to_array(old if type(old) is list else [], delta)
     new = dict(old) if type(old) is dict else {}
@@ -263,7 +263,7 @@ def _apply_to_array(old: list[Any], delta: Document) -> list[Any]:
     return new
 
 
-# -- changes of the catalog ----------------------------------------------------------------------
+# -- catalog changes -----------------------------------------------------------------------------
 
 
 def _command_of(operation: Document) -> tuple[str, Document]:
@@ -301,7 +301,7 @@ _COMMANDS: Final[dict[str, tuple[tuple[str, ...], tuple[int, ...]]]] = {
     "dropIndexes": ((), (int(Code.INDEX_NOT_FOUND), int(Code.NAMESPACE_NOT_FOUND))),
     "renameCollection": (("stayTemp", "dropTarget"), ()),
 }
-"""What an operation has that its command has not, and errors by which it was done before."""
+"""For each command: the oplog fields to remove, and the errors that mean it was already applied."""
 _NOT_HERE: Final = (
     "abortIndexBuild",
     "abortTransaction",
@@ -333,6 +333,6 @@ COMMANDS = (
         writes=True,
         write_concern=True,
         passes_lock=True,
-        help="Carry out operations of an oplog.",
+        help="Apply oplog entries.",
     ),
 )

@@ -30,7 +30,7 @@ _DOCUMENT_AT: Final = len(b"size\x10insert\0nsIx\x03document\0")
 
 @dataclass(slots=True)
 class _Bulk:
-    """One bulkWrite on its way: what to do, what was done."""
+    """The state and the accumulated results of one `bulkWrite`."""
 
     request: Request[Member]
     namespaces: list[BulkNamespace]
@@ -66,7 +66,7 @@ async def bulk_write(request: Request[Member]) -> Reply:
 
 
 async def _run_all(bulk: _Bulk, operations: list[Document]) -> None:
-    """Run the operations in order; inserts that follow each other in one collection together."""
+    """Run the operations in order, batching consecutive inserts into one collection."""
     args = bulk.request.args
     first = 0
     for some in _steps(operations):
@@ -84,16 +84,16 @@ async def _run_all(bulk: _Bulk, operations: list[Document]) -> None:
 
 
 def _steps(operations: list[Document]) -> Iterator[list[Document]]:
-    """Yield inserts into one collection together, and each other operation alone."""
+    """Yield runs of inserts into one collection, and every other operation on its own."""
     for space, group in groupby(operations, methodcaller("get", "insert")):
         while some := list(islice(group, 1 if space is None else _INSERTS_TOGETHER_MAX)):
             yield some
 
 
 async def _run(bulk: _Bulk, index: int, operation: Document) -> Document:
-    """Run one update or delete and return its row of results."""
+    """Run one update or delete, and return its result document."""
     kind = next(iter(operation))
-    bulk.request.op.moment = bulk.request.generic.moment  # each operation has its own time
+    bulk.request.op.moment = bulk.request.generic.moment  # each operation has its own `$$NOW`
     try:
         outcome = await _RUNNERS[kind](bulk, index, operation)
     except MongoError as error:
@@ -105,7 +105,7 @@ async def _run(bulk: _Bulk, index: int, operation: Document) -> Document:
 
 
 def _failed(bulk: _Bulk, index: int, error: MongoError, *, updates: bool = False) -> Document:
-    """Count an operation's error and return its row."""
+    """Count an operation's error and return its result document."""
     bulk.counts["nErrors"] += 1
     document = error_document(error)
     del document["codeName"], document["ok"]
@@ -116,7 +116,7 @@ def _failed(bulk: _Bulk, index: int, error: MongoError, *, updates: bool = False
 
 
 async def _insert(bulk: _Bulk, first: int, operations: list[Document]) -> None:
-    """Run inserts into one collection, and note the rows of those that ran."""
+    """Run a batch of inserts into one collection, and record their results."""
     request, name = bulk.on(operations[0]["insert"])
     args = bulk.request.args
     run = request.node.inserts.begin(
@@ -189,7 +189,7 @@ _RUNNERS: Final[dict[str, Any]] = {"delete": _delete, "update": _update}
 
 
 async def _reply(bulk: _Bulk) -> RawReply:
-    """Return counts and the first batch of per-operation results, as many as a reply takes."""
+    """Return the counts and the first batch of per-operation results."""
     request = bulk.request
     rows = [bson_codec.encode(row) for row in bulk.rows]
     size = batch_size_of(request.args.get("cursor", {}), len(rows))

@@ -1,4 +1,4 @@
-"""`delete`."""
+"""The `delete` command."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from psdb_shardsvr.writes.writer import Writer
 
 
 def _limit(value: Any, path: str) -> int:
-    """Take 0 and 1 only: a fraction that became 0 would delete everything."""
+    """Accept only 0 and 1, since a fraction truncated to 0 would delete every match."""
     number = CHECKS["number"](value, path)
     if type(number) is Decimal128:
         number = number.to_decimal()
@@ -80,7 +80,7 @@ async def delete(request: Request[Member]) -> Reply:
 async def run_statement(
     request: Request[Member], name: str, statement: Document, writer: Writer, index: int
 ) -> int:
-    """Run one checked statement; return how many documents it deleted."""
+    """Run one validated statement, and return the number of documents that it deleted."""
     earlier = writer.result(index)
     if earlier is not None:
         count: int = earlier["n"]

@@ -1,4 +1,4 @@
-"""`insert`."""
+"""The `insert` command."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def raw_documents(request: Request[Member], field: str) -> list[bytes]:
 
 
 def check_batch_size(count: int) -> None:
-    """Raise 16 for an empty or too large batch of writes."""
+    """Raise InvalidLength (16) if a write batch is empty or too large."""
     if not 1 <= count <= WRITE_BATCH_COUNT_MAX:
         raise MongoError(
             Code.INVALID_LENGTH,
@@ -38,7 +38,7 @@ def check_batch_size(count: int) -> None:
 
 
 async def insert(request: Request[Member]) -> Reply:
-    """Insert documents; errors come by index, after the first one only when unordered."""
+    """Insert documents. An ordered batch stops at its first error."""
     measurements = buckets.behind(request.node.collections, request)
     if measurements is not None:
         return await _insert_buckets(request, measurements)

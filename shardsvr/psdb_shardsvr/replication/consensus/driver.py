@@ -70,7 +70,7 @@ class Driver:
         self.storage = StorageQueue(self)
         self._appended: deque[tuple[int, int]] = deque()
         self._saving: asyncio.Task[None] | None = None
-        self._promise: HardState | None = None
+        self._unsaved_state: HardState | None = None
         self._scheduled = False
         self._apply_loop = ApplyLoop(self, engine.commit_index)
         self._sender = LogSender(self)
@@ -146,7 +146,7 @@ class Driver:
         self._timer = asyncio.get_running_loop().call_later(TICK_SECONDS, self._tick)
         if self._world.liveness is not None:
             self._world.liveness.alive()
-        self._tell_appended()
+        self._report_appended()
         self.core.tick()
         self.engine.journal.is_sole_copy = self.is_serving and len(self.core.config.voters) == 1
         if not self.storage.is_busy:
@@ -172,14 +172,14 @@ class Driver:
         self._appended.append((index, size_bytes))
         self.schedule()
 
-    def orders_done(self) -> None:
+    def on_storage_idle(self) -> None:
         """Continue after the storage queue has drained."""
         if not self.is_closed:
             self._on_durable()
             self._apply_loop.run()
 
     def _on_durable(self) -> None:
-        self._tell_appended()  # a synchronous disk write finishes before the next `_pump`
+        self._report_appended()  # a synchronous disk write finishes before the next `_pump`
         if not self.storage.is_busy:
             self.core.durable_to(self.engine.journal.durable.index, self.storage.generation)
             self.schedule()
@@ -200,7 +200,7 @@ class Driver:
         """Process a Raft message from another member."""
         if self.is_closed:
             return
-        self._tell_appended()
+        self._report_appended()
         self.core.step(message)
         if self.noop_index and not self.core.is_leader:
             self._pump()  # immediately: the engine must not append in a term that has ended
@@ -224,7 +224,7 @@ class Driver:
         self.engine.writer.on_append = self._on_append
         assert index == position.index, "the log moved while the group was founded"
 
-    def _tell_appended(self) -> None:
+    def _report_appended(self) -> None:
         """Report to the core the entries that the engine appended as leader."""
         while self._appended:
             index, size = self._appended.popleft()
@@ -239,24 +239,24 @@ class Driver:
         self._scheduled = False
         if self.is_closed:
             return
-        self._tell_appended()
+        self._report_appended()
         if self.core.wanted > self.core.applied and not self.storage.is_busy:
             self.core.applied_to(self.engine.commit_index)
         while True:
             ready = self.core.ready()
             if not ready:
                 break
-            self._carry_out(ready)
+            self._process_ready(ready)
         if self._elected is not None and not self.storage.is_busy:
             self._begin_term()
 
-    def _carry_out(self, ready: Ready) -> None:
+    def _process_ready(self, ready: Ready) -> None:
         if ready.hard_state is not None:
             self._save(ready.hard_state)
         if ready.role is not None:
             self._change_role(ready.role)
-        for order in ready.storage:
-            self.storage.put(order)
+        for operation in ready.storage:
+            self.storage.put(operation)
         for message in ready.messages:
             self._sender.send(message)
         if ready.config is not None:
@@ -275,15 +275,15 @@ class Driver:
 
     def _save(self, state: HardState) -> None:
         """Persist the term and vote in the background, and then notify the core."""
-        self._promise = state
+        self._unsaved_state = state
         if self._saving is None:
-            self._saving = asyncio.get_running_loop().create_task(self._save_promises())
+            self._saving = asyncio.get_running_loop().create_task(self._save_hard_states())
 
-    async def _save_promises(self) -> None:
+    async def _save_hard_states(self) -> None:
         """Persist hard states one at a time. A newer one supersedes any that is waiting."""
         try:
-            while self._promise is not None and not self.is_closed:
-                state, self._promise = self._promise, None
+            while self._unsaved_state is not None and not self.is_closed:
+                state, self._unsaved_state = self._unsaved_state, None
                 await self.engine.member.advance(state.term, state.vote)
                 if not self.is_closed:
                     self.core.saved_hard_state(state)
@@ -368,7 +368,7 @@ class Driver:
         The core must first know of every appended entry. Otherwise a candidate with an incomplete
         log would campaign immediately and lose.
         """
-        self._tell_appended()
+        self._report_appended()
         begun = self.core.transfer() is None
         self.schedule()
         return begun
@@ -379,7 +379,7 @@ class Driver:
         The engine steps down in the same loop iteration, so that it cannot append an entry in a
         term that this member no longer leads.
         """
-        self._tell_appended()
+        self._report_appended()
         self.core.step_down(freeze_ticks, cause)
         self._pump()
 

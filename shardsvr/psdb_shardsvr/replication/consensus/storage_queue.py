@@ -24,7 +24,7 @@ class StorageDriver(Protocol):
 
     async def install(self, message: InstallSnapshot) -> bool: ...
 
-    def orders_done(self) -> None: ...
+    def on_storage_idle(self) -> None: ...
 
 
 class StorageQueue:
@@ -39,41 +39,41 @@ class StorageQueue:
         self.generation = 0
         self.working: asyncio.Task[None] | None = None
         self._driver = driver
-        self._orders: deque[StorageOrder] = deque()
+        self._operations: deque[StorageOrder] = deque()
 
     @property
     def is_busy(self) -> bool:
         """Whether an operation is waiting for the disk."""
         return self.working is not None
 
-    def put(self, order: StorageOrder) -> None:
+    def put(self, operation: StorageOrder) -> None:
         """Run an operation now, or queue it behind the pending ones."""
-        if self.working is None and not self._orders and type(order) is Store:
-            self._store(order)
+        if self.working is None and not self._operations and type(operation) is Store:
+            self._store(operation)
             return
-        self._orders.append(order)
+        self._operations.append(operation)
         if self.working is None:
             self.working = asyncio.get_running_loop().create_task(self._work())
 
     async def _work(self) -> None:
         driver = self._driver
         try:
-            while self._orders and not driver.is_closed:
-                order = self._orders.popleft()
-                if type(order) is Store:
-                    self._store(order)
-                elif type(order) is Truncate:
-                    await driver.engine.raft_log.truncate_to(order.to_index)
-                    self.generation = order.generation
-                elif type(order) is Install and await driver.install(order.message):
-                    self.generation = order.generation
+            while self._operations and not driver.is_closed:
+                operation = self._operations.popleft()
+                if type(operation) is Store:
+                    self._store(operation)
+                elif type(operation) is Truncate:
+                    await driver.engine.raft_log.truncate_to(operation.to_index)
+                    self.generation = operation.generation
+                elif type(operation) is Install and await driver.install(operation.message):
+                    self.generation = operation.generation
         finally:
             self.working = None
-        driver.orders_done()
+        driver.on_storage_idle()
 
-    def _store(self, order: Store) -> None:
-        lines = order.message.payload or []
-        self._driver.engine.raft_log.receive(lines[order.skip :])
+    def _store(self, operation: Store) -> None:
+        lines = operation.message.payload or []
+        self._driver.engine.raft_log.receive(lines[operation.skip :])
 
     def cancel(self) -> None:
         """Cancel the pending operations."""

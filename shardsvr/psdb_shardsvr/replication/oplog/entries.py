@@ -159,8 +159,8 @@ def _create_index(change: Document) -> Document:
 
 def _modify(change: Document) -> Document:
     of_index = "index" in change
-    asked: Any = change.get("asked", change["spec" if of_index else "options"])
-    command: Document = {"index": asked} if of_index else asked
+    requested: Any = change.get("asked", change["spec" if of_index else "options"])
+    command: Document = {"index": requested} if of_index else requested
     return {"o": {"collMod": change["collMod"], **command}}
 
 
