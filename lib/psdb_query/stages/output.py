@@ -68,8 +68,7 @@ class MergeStatement(Struct, frozen=True):
         query: The values of the `on` fields.
         update: A replacement document, update operators or a pipeline.
         constants: The variables of that pipeline.
-        upsert: Whether to insert if no document matches. For a pipeline, the input document is
-            inserted unchanged.
+        upsert: Whether to insert the input document if no document matches.
         must_match: Whether the lack of a match raises MergeStageNoMatchingDocument (13113).
     """
 
@@ -84,6 +83,11 @@ class MergeStatement(Struct, frozen=True):
     @property
     def filter(self) -> Document:
         return {field: {"$eq": value} for field, value in self.query.items()}
+
+    @property
+    def has_operators(self) -> bool:
+        """Whether the update consists of operators, whose upsert would reorder the fields."""
+        return type(self.update) is dict and self.update is not self.document
 
     @property
     def supplied(self) -> bool:

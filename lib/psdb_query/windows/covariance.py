@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import decimal
-import math
 from typing import Any
 
 from bson.decimal128 import Decimal128
@@ -21,14 +20,16 @@ def _is_pair(value: Any) -> bool:
     )
 
 
-def _non_finite_term(pair: list[Any]) -> float | None:
+def _non_finite_term(pair: list[Any]) -> Any:
     """Return the contribution of a pair with an infinity or NaN, or None if it is finite."""
     if all(numeric.is_finite(value) for value in pair):
         return None
     found = [numeric.to_double(value) for value in pair]
     infinite = [value for value in found if value - value != 0 and value == value]
     is_nan = any(value != value for value in found) or len(dict.fromkeys(infinite)) > 1
-    return float("nan") if is_nan else infinite[0]
+    if is_nan:
+        return float("nan")
+    return Decimal128(str(infinite[0])) if Decimal128 in map(type, pair) else infinite[0]
 
 
 class _ProductSum:
@@ -47,17 +48,17 @@ class _ProductSum:
 
     def add(self, term: Any, sign: int = 1) -> None:
         """Add a term, or subtract it if `sign` is -1."""
-        if type(term) is Decimal128 and numeric.is_finite(term):
+        if type(term) is Decimal128:
             self._decimal_terms += sign
+        if type(term) is Decimal128 and numeric.is_finite(term):
             operation = numeric.CONTEXT.add if sign > 0 else numeric.CONTEXT.subtract
             self._decimals = operation(self._decimals, term.to_decimal())
         else:
             self._doubles.add(numeric.to_double(term), sign)
 
     def result(self) -> Any:
-        double = self._doubles.value()
-        if not math.isfinite(double) or not (self._decimal_terms or self._decimals):
-            return double
+        if not (self._decimal_terms or self._decimals):
+            return self._doubles.value()
         total = numeric.CONTEXT.add(self._decimals, self._doubles.exact())
         return numeric.decimal128(total) if self._decimal_terms else float(total)
 

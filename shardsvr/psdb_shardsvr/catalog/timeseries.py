@@ -83,6 +83,18 @@ def check_update(
             )
 
 
+def check_find_and_modify(args: Document, *, retryable: bool) -> None:
+    """Raise for a `findAndModify` that is retryable or sorts, as MongoDB does."""
+    if retryable:
+        code = 7308305 if args.get("remove") else 7314600
+        raise MongoError(code, "Retryable findAndModify on a timeseries is not supported")
+    if args.get("sort"):
+        raise MongoError(
+            Code.INVALID_OPTIONS,
+            "Cannot perform a findAndModify with a query and sort on a time-series collection.",
+        )
+
+
 def _paths_of(spec: Any) -> list[str]:
     """Return the paths that a filter names."""
     found: list[str] = []

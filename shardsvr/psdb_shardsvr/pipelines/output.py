@@ -239,7 +239,10 @@ class _Merge:
                 "$merge could not find a matching document in the target collection for at least "
                 "one document in the source collection",
             )
-        if statement.upsert:
+        if statement.upsert and statement.has_operators:
+            raw = bson_codec.encode(statement.document)
+            self._insert(*self._stages.preparer.prepare_insert(raw), upsert=True)
+        elif statement.upsert:
             made = self._compiled(self._context()).upsert(
                 statement.filter, self.env, self._stages.random.object_id
             )

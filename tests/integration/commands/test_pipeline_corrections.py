@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 from bson.binary import Binary
+from bson.int64 import Int64
 from bson.objectid import ObjectId
 
 from support.errors import code_of
@@ -122,3 +123,23 @@ def test_fusion_on_a_view(db: Any, stage: Any) -> None:
         "v", viewOn="c", pipeline=[{"$match": {"a": {"$gt": 1}}}, {"$set": {"b": 1}}]
     )
     assert list(db.v.aggregate([stage])) == [{"_id": 2, "a": 3, "b": 1}, {"_id": 1, "a": 2, "b": 1}]
+
+
+@pytest.mark.parametrize("when_matched", ["merge", "keepExisting"])
+def test_merge_inserts_a_document_unchanged(db: Any, when_matched: str) -> None:
+    db.c.insert_one({"_id": 0, "z": 1, "10": 1, "a": 2})
+    db.c.aggregate([{"$merge": {"into": "t", "whenMatched": when_matched}}])
+    assert list(db.t.find_one()) == ["_id", "z", "10", "a"]
+
+
+def test_find_and_modify_on_a_time_series(db: Any) -> None:
+    series = db.create_collection("s", timeseries={"timeField": "t", "metaField": "m"})
+    series.insert_one({"_id": 1, "t": datetime.datetime(2026, 1, 1)})
+    remove = {"findAndModify": "s", "query": {"_id": 1}, "remove": True}
+    upsert = {"findAndModify": "s", "query": {}, "update": {"$set": {"m": 1}}, "upsert": True}
+    with db.client.start_session() as session:
+        for number, (command, code) in enumerate([(remove, 7308305), (upsert, 7314600)], 1):
+            retryable = {**command, "txnNumber": Int64(number)}
+            assert code_of(db.command, retryable, session=session) == code
+    assert code_of(db.command, {**remove, "sort": {"t": 1}}) == 72
+    assert db.command(remove)["value"]["_id"] == 1

@@ -10,6 +10,7 @@ from psdb_query.projection import compile_projection
 from psdb_server.arguments.empty_timestamps import filled_update
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.operations import INTERRUPTION_CODES
+from psdb_shardsvr.catalog import timeseries
 from psdb_shardsvr.commands.targets import name_of
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.writes import updates
@@ -57,6 +58,9 @@ async def find_and_modify(request: Request[Member]) -> Reply:
     project = _projection(args, selection)
     writer = request.node.writers.for_request(request)
     earlier = writer.result(0)
+    collection = request.node.engine.collection(request.db, name)
+    if earlier is None and collection is not None and collection.is_timeseries:
+        timeseries.check_find_and_modify(args, retryable=writer.retryable)
     if args.get("remove"):
         return await _remove(request, name, selection, project, writer, earlier)
     if earlier is not None:
