@@ -1,9 +1,9 @@
-"""A scaled-down day in the life of a sharded cluster. Run it as `days_life.py SECONDS`.
+"""An endurance test of a sharded cluster. Run it as `days_life.py SECONDS`.
 
-Clients come and go, some without a word, while shards and members are cut off, frozen and killed,
-and packets and disks are late; the logs of some go to a full pipe. Afterwards each acknowledged
-document is there once, and no server has kept descriptors, connections or much memory of it. Run it
-under a small limit of open files (`ulimit -n 1024`).
+Clients connect and disconnect, some abruptly, while shards and members are partitioned, frozen and
+killed, and packets and disk operations are delayed. Some servers log to a full pipe. Afterward each
+acknowledged document must exist exactly once, and no server may have leaked file descriptors,
+connections or much memory. Run it with a low open-file limit (`ulimit -n 1024`).
 """
 
 from __future__ import annotations

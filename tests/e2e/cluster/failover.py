@@ -1,9 +1,9 @@
-"""Rounds of faults on a replica set under writers, and what must hold afterwards.
+"""Fault injection on a replica set under a write load, and the checks of the results.
 
-Each writer inserts documents with ids of its own, and counts its turns in one document, with
-retryable writes and a socket timeout. An acknowledged insert must be there; a counter must stand
-where its acknowledged increments put it: lower is a lost write, higher a write that happened twice.
-A write that failed may have happened or not; only the restart of all members excuses one.
+Each writer inserts documents with its own ids and increments a counter document, using retryable
+writes and a socket timeout. Every acknowledged insert must exist, and each counter must match its
+acknowledged increments: a lower value means a lost write, a higher one a duplicate. A failed write
+may or may not have taken effect, and writes may fail only when all members restart.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""Services of a compose file, each in a network namespace of its own, without a container engine.
+"""Runs the services of a Compose file in network namespaces, without a container engine.
 
-A bridge in its own namespace stands for the compose network; every service gets a namespace, an
-address and its name in all services' hosts file, its own `/data/db` by a mount namespace, and runs
-the very command, environment and health check that the file says. The test's process reaches the
-services by their addresses. Needs root and `ip`.
+A bridge in a separate namespace replaces the Compose network. Each service gets a namespace, an
+address, an entry in the shared hosts file and a private `/data/db` (through a mount namespace), and
+runs with the exact command, environment and health check of the file. The test process reaches the
+services by address. Requires root and `ip`.
 """
 
 from __future__ import annotations

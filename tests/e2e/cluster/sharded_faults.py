@@ -1,8 +1,8 @@
-"""Writers on a sharded cluster of replica sets while it is balanced and its processes are killed.
+"""A write workload for a sharded cluster whose chunks migrate and whose processes are killed.
 
-Each writer counts up documents of its own, by their shard key and without it, inserts documents
-and moves some to other keys of the same chunk; all are retried by the driver. Half of the
-writers go through either router. In the end every acknowledged write must be there, once.
+Each writer increments its own documents, with and without the shard key, inserts documents, and
+changes the shard key of some within their chunk. The driver retries all writes. Half of the writers
+use each router. At the end, every acknowledged write must have been applied exactly once.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""compose.yaml: each service's own command in its own network namespace, under a client's work."""
+"""compose.yaml: each service runs its command in a network namespace and serves a client."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Runs `days_life.py` under a small limit of open files; PSDB_DAY_SECONDS is how long it lasts."""
+"""Runs `days_life.py` with a low open-file limit for PSDB_DAY_SECONDS seconds."""
 
 from __future__ import annotations
 

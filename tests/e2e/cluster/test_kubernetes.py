@@ -1,4 +1,4 @@
-"""The manifests for Kubernetes: each pod's own command and probes in its own network namespace."""
+"""The Kubernetes manifests: each pod runs its command and probes in a network namespace."""
 
 from __future__ import annotations
 

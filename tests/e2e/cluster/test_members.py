@@ -1,4 +1,4 @@
-"""Members started by hand and joined by `rs.initiate()`: down and back, wiped and back, added."""
+"""Members started separately and joined by `rs.initiate()`: restart, resync and addition."""
 
 from __future__ import annotations
 

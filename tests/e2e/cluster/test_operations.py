@@ -1,4 +1,4 @@
-"""Commands for whoever runs a server, on the members of a replica set."""
+"""Administrative commands on the members of a replica set."""
 
 from __future__ import annotations
 

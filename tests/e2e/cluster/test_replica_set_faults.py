@@ -1,4 +1,4 @@
-"""A replica set of processes under faults: nothing acknowledged is lost, nothing happens twice."""
+"""A multi-process replica set under faults: no acknowledged write is lost or duplicated."""
 
 from __future__ import annotations
 

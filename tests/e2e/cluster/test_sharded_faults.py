@@ -1,4 +1,4 @@
-"""A sharded cluster of replica sets, balanced under writers while its processes are killed."""
+"""A sharded cluster under writes and chunk migrations while its processes are killed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Two routers behind one port, and their lane to shards in other processes."""
+"""Two routers that share a port, and their fast path to shards in other processes."""
 
 from __future__ import annotations
 

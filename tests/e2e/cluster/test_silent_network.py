@@ -1,4 +1,4 @@
-"""A network that loses packets without closing: a cable is pulled between two namespaces."""
+"""Total packet loss between two network namespaces, with no connection being closed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`psdb up` with several processes: ready, supervised, stopped by one Ctrl-C, started again."""
+"""Multi-process `psdb up`: readiness, supervision, shutdown by one Ctrl-C, and restart."""
 
 from __future__ import annotations
 

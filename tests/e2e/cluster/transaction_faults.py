@@ -1,6 +1,7 @@
-"""Writers that move money between shards in transactions, while processes are killed.
+"""A workload of cross-shard transactional transfers, run while processes are killed.
 
-What `with_transaction` returns from is there once, and no error reaches the application.
+Every transfer for which `with_transaction` returns is applied exactly once, and no error reaches
+the application.
 """
 
 from __future__ import annotations

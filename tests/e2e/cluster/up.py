@@ -1,4 +1,4 @@
-"""`psdb up` with several processes, and faults on them, for tests."""
+"""A test harness that starts a multi-process `psdb up` and injects faults into it."""
 
 from __future__ import annotations
 

@@ -1,11 +1,11 @@
-"""Known failures: one file, one line a test or a group of tests, each with its reason.
+"""The list of known failures in PyMongo's test suite, with a reason for each.
 
-A line is `pattern | reason`. A pattern without `*` names one test, and that test passing is news
-that must be acted on. A pattern with `*` names a group of which some may pass; so does one that
-begins with `~`, for a single test whose outcome depends on the machine.
+A line has the form `pattern | reason`. A pattern without `*` names one test, and it is an error if
+that test passes. A pattern with `*` names a group in which some tests may pass. A pattern that
+begins with `~` names a single test whose outcome depends on the machine, and which may also pass.
 
-A line that begins with `@topology ` holds for that topology alone. The others are about the
-default one: elsewhere such a test may fail as well, and its passing is no news.
+A line that begins with `@topology ` applies only to that topology. Other lines describe the default
+topology; on other topologies, their tests may either fail or pass.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""A pytest plugin that writes every test's outcome as one JSON line, at once.
+"""A pytest plugin that immediately writes each test's outcome as a JSON line.
 
-What ran before a file was ended at its time limit is kept that way, and the test that hung is
-the one with a start and no end. Loaded with `-p` into the suite's own pytest.
+The results therefore survive when a file is killed at its time limit, and a hung test has a start
+record but no end record. The plugin is loaded with `-p` into the pytest run of PyMongo's suite.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""`make compat`: the drivers' own suite against PSDBs of its own, file by file.
+"""`make compat`: runs PyMongo's test suite against PSDB, one file at a time.
 
     python -m e2e.compat.run [--resume] [--strict] [--topology NAME] [file …]
 
-Without `--topology` all of them follow each other. Writes `docs/reference/driver-tests.md` from
-the records of all topologies when every file has run. Ends with 1 when a known failure
-passes; with `--strict` also when a test fails that is not listed.
+Without `--topology`, all topologies run in sequence. When every file has run, the results of all
+topologies are written to `docs/reference/driver-tests.md`. The exit code is 1 if a known failure
+passes or, with `--strict`, if an unlisted test fails.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The drivers' own test suite: fetched from the package registry, run file by file.
+"""Downloads PyMongo's test suite from the package registry and runs its files.
 
-The tests of the installed pymongo come in its source distribution. They are unpacked into
-`.cache/`, never into the project, and run by pytest against the package that is installed.
+The tests come from the source distribution of the installed PyMongo version. They are unpacked into
+`.cache/`, never into the project, and run by pytest against the installed package.
 """
 
 from __future__ import annotations

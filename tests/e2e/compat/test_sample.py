@@ -1,7 +1,7 @@
-"""A sample of the drivers' own suite: the files about what applications do most.
+"""A sample of PyMongo's test suite: the files that cover the most common operations.
 
-`make compat` runs the whole of it. Here any failure that is not listed fails, and so does any
-listed one that passes.
+`make compat` runs the whole suite. This test fails if an unlisted test fails or a listed one
+passes.
 """
 
 from __future__ import annotations

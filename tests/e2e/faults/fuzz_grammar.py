@@ -1,7 +1,7 @@
-"""Commands that are nearly right: the grammar behind the message fuzz.
+"""The grammar of the message fuzzer, which generates almost valid commands.
 
-Each command has its fields with a maker of plausible values; a maker is now and then replaced by
-any value at all, and a field that the command does not know is added.
+Each field of a command has a generator of plausible values. Occasionally an arbitrary value is used
+instead, or an unknown field is added.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Random and mutated messages against a running server.
+"""A fuzzer that sends random and mutated messages to a running server.
 
-The law: whatever comes, the server answers with an error or closes the connection; it stays
-alive, goes on answering others, and its memory stays flat.
+For any input, the server must reply or close the connection, stay alive, keep serving other
+clients, and not grow in memory.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A real disk that is really full: a small file system in memory, filled by inserts."""
+"""Disk-full handling on a real file system: a small in-memory one that inserts fill up."""
 
 from __future__ import annotations
 

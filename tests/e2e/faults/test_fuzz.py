@@ -1,4 +1,4 @@
-"""A slice of the message fuzz; `make soak` runs 200,000."""
+"""A short run of the message fuzzer. `make soak` sends 200,000 messages."""
 
 from __future__ import annotations
 

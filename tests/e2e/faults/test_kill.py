@@ -1,4 +1,4 @@
-"""`kill -9` during a stream of acknowledged inserts: after restart all are there, none twice."""
+"""`kill -9` during inserts: after a restart, each acknowledged document exists exactly once."""
 
 from __future__ import annotations
 

@@ -1,16 +1,16 @@
-"""Print what a release's command line takes, as JSON; run by that release's own interpreter.
+"""Prints the command-line interface of a release as JSON. Run it with that release's Python.
 
-`make.py` keeps it as `command-line.json`, and `test_released_command_lines.py` asks the present
-program for all of it. Flags that the release refuses are not there.
+`make.py` stores the output as `command-line.json`, and `test_released_command_lines.py` checks that
+the current program accepts all of it. Flags that the release rejects are omitted.
 
-| field | what |
+| field | content |
 |---|---|
-| `commands` | by subcommand: `needs`, what must be there, and `arguments`, all it takes |
-| `files` | role, option and value for what a configuration file may hold |
+| `commands` | per subcommand: `needs` (required arguments) and `arguments` (all arguments) |
+| `files` | role, option and value of each configuration file setting |
 | `parameters` | names and values for `--setParameter` |
 
-An argument has the `names` of a flag, or that of a place; `alone` tells whether it may stand
-without a value, and `takes` has values that are accepted.
+Each argument has `names` (of a flag or a positional argument), `alone` (whether it is valid without
+a value) and `takes` (accepted values).
 """
 
 from __future__ import annotations

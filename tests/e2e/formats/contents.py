@@ -1,6 +1,6 @@
-"""What a server holds, as seen through its commands: a value that can be kept and compared.
+"""Reads all data of a server through its commands, as a value that can be stored and compared.
 
-Documents are compared by the bytes that come over the wire, so that nothing is lost on the way.
+Documents are compared by their bytes on the wire, so that decoding cannot hide a difference.
 """
 
 from __future__ import annotations

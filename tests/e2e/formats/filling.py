@@ -1,6 +1,6 @@
-"""What the stored test data hold: all BSON types, kinds of collections, indexes, log entries.
+"""The seed data of the format fixtures: all BSON types, collection types, indexes and entries.
 
-Commands go out through `Send`, one after the other; a reply that is not ok ends the making.
+Commands are sent sequentially through `Send`. A failed command aborts the generation.
 """
 
 from __future__ import annotations

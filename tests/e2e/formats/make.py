@@ -1,23 +1,24 @@
-"""Make the test data of a release: folders as its own program leaves them, and what they hold.
+"""Generates the format fixtures of a release: its data directories and their expected contents.
 
     git worktree add --detach /tmp/released COMMIT && make -C /tmp/released install
     .venv/bin/python tests/e2e/formats/make.py /tmp/released
 
-writes `tests/e2e/formats/COMMIT/`: NAME.tar.xz with each data directory and NAME.json with the data
-clients saw in it. `test_released_formats.py` opens all sets that are there with the present code.
-Run it once for each release whose formats differ from the last one's, and never change a set that
-is there: it stands for what users have on their disks. It needs Linux, since members of a replica
-set listen at addresses of their own (127.0.8.1, …), by which a simulated network knows them later.
+This writes `tests/e2e/formats/COMMIT/`, with NAME.tar.xz for each data directory and NAME.json for
+the data that clients read from it. `test_released_formats.py` opens every fixture set with the
+current code. Run the script once for each release that changes a format. Never change an existing
+set, because it represents the data on users' disks. The script requires Linux: each replica set
+member listens on its own address (127.0.8.1, …), which later identifies it on the simulated
+network.
 
-| folder | what it is |
+| fixture | content |
 |---|---|
-| command-line | no folder, only what flags, options and parameters the program takes |
-| one-process | `psdb up`, stopped in order |
-| killed | `psdb up`, killed in the middle of a checkpoint; several segments, compacted files |
-| processes | `psdb up --replset rs0 --replicas 2`, stopped in order |
+| command-line | no data directory, only the accepted flags, options and parameters |
+| one-process | `psdb up`, shut down cleanly |
+| killed | `psdb up`, killed during a checkpoint; several segments, compacted files |
+| processes | `psdb up --replset rs0 --replicas 2`, shut down cleanly |
 | replica-set | three members after two elections, killed |
-| sharded | config server and two shards, killed before a moved range was deleted |
-| backup | `psdb backup` of `one-process` while it ran |
+| sharded | config server and two shards, killed before a migrated range was deleted |
+| backup | `psdb backup` of `one-process` while it was running |
 """
 
 from __future__ import annotations

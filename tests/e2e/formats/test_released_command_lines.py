@@ -1,4 +1,4 @@
-"""What an earlier release took on its command line and in configuration files is still taken."""
+"""The flags and configuration options of earlier releases are still accepted."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""What earlier releases stored opens with the present code, whole: see `make.py`.
+"""The current code opens the data directories of earlier releases without loss; see `make.py`.
 
-Most folders are opened by the real servers on simulated machines: there the members of a replica
-set find each other at the addresses that they remember, whatever runs on this machine, and it is a
-minute after the folder was left, so that retried writes are still known.
+Most directories are opened by real servers on simulated machines. There, replica set members find
+each other at their stored addresses regardless of what runs on the host, and the clock is set to
+one minute after the directory was last used, so that retryable write records have not expired.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Deployments end with whoever uses them, however that goes, and leave nothing."""
+"""Test deployments stop and clean up when their owning process ends, however it ends."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The pytest plugin in runs of its own."""
+"""The pytest plugin, tested in separate pytest runs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The faults of a replica set, as an application behind a driver meets them."""
+"""Fault injection in a `psdb.testing` replica set, as observed through a driver."""
 
 from __future__ import annotations
 

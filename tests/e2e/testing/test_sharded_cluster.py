@@ -1,4 +1,4 @@
-"""The faults of a sharded cluster."""
+"""Fault injection in a `psdb.testing` sharded cluster."""
 
 from __future__ import annotations
 

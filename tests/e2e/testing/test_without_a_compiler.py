@@ -1,4 +1,4 @@
-"""On Alpine, pip installs PyMongo without its C codec."""
+"""PSDB works without PyMongo's C codec, which pip omits on Alpine."""
 
 import os
 from functools import reduce

@@ -1,4 +1,4 @@
-"""What a client may do that has not logged in: little, and nonsense harms nobody."""
+"""Unauthenticated clients: the few commands they may run, and their malformed input."""
 
 from __future__ import annotations
 

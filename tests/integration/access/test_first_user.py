@@ -1,4 +1,4 @@
-"""The administrator that the environment names."""
+"""Creation of the initial administrator from environment variables."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`psdb up --auth` at a terminal."""
+"""`psdb up --auth` prompts for the initial administrator on a terminal."""
 
 from __future__ import annotations
 

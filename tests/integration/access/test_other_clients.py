@@ -1,4 +1,4 @@
-"""mongosh, and with it Node's driver, log in."""
+"""Authentication with mongosh, and thereby with the Node.js driver."""
 
 from __future__ import annotations
 

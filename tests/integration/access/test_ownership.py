@@ -1,4 +1,4 @@
-"""What one user may see and end of others: nothing."""
+"""A user can neither see nor kill another user's cursors, sessions and operations."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""No password is written down or shown, and no time is made up."""
+"""Passwords are never stored or displayed, and cluster times cannot be forged."""
 
 from __future__ import annotations
 

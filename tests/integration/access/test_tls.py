@@ -1,4 +1,4 @@
-"""Encrypted connections, and users and servers that are known by their certificates."""
+"""TLS connections, and X.509 authentication of users and servers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Login switched on in a set that goes on serving."""
+"""Enabling authentication on a replica set by a rolling restart, without downtime."""
 
 from __future__ import annotations
 

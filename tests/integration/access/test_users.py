@@ -1,4 +1,4 @@
-"""Users and roles over real sockets: logging in, what changes at once, what is refused."""
+"""Users and roles over real sockets: authentication, immediate role changes and errors."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Servers in this process that the recorded cases are sent to: no sockets, no files."""
+"""In-process servers, without sockets or files, that run the recorded cases."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""The known differences from MongoDB: one file, one line a case, each with its reason.
+"""The list of known differences from MongoDB, with a reason for each case.
 
-A line is `case | reason`; it begins with `@router ` where it holds for cases sent to a router.
+A line has the form `case | reason`. The prefix `@router ` restricts it to cases sent to a router.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""MongoDB's recorded answers to single commands: where they are, and how they are run.
+"""Loads and runs the recorded cases: single commands with MongoDB's replies.
 
-The cases are no part of this repository. They are looked for in the folder that the environment
-variable `PSDB_BEHAVIOUR` names, else in `../shared/behaviour` beside the repository.
+The cases are not part of this repository. They are read from the directory that `PSDB_BEHAVIOUR`
+names, by default `../shared/behaviour` next to the repository.
 """
 
 from __future__ import annotations

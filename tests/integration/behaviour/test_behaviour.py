@@ -1,4 +1,4 @@
-"""PSDB answers as MongoDB does, by tens of thousands of recorded cases."""
+"""PSDB's replies match MongoDB's in tens of thousands of recorded cases."""
 
 from __future__ import annotations
 

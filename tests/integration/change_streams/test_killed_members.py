@@ -1,4 +1,4 @@
-"""A consumer that resumes while members are killed under load: nothing lost or twice, in order."""
+"""A consumer that resumes while members are killed sees every event once and in order."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Entries of the first format do not say whose write they were: no stream begins among them."""
+"""A change stream cannot start in log entries of format 1, which do not record a write's origin."""
 
 from __future__ import annotations
 

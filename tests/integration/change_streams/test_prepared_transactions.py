@@ -1,6 +1,6 @@
-"""Events come in the order of commit times, whenever a transaction over several shards is decided.
+"""Events are ordered by commit time, regardless of when a prepared transaction is decided.
 
-The test is the coordinator of one shard's part: it decides when what happens.
+The test acts as the coordinator of one participant, so it controls the timing of each step.
 """
 
 from __future__ import annotations

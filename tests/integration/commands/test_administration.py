@@ -1,4 +1,4 @@
-"""Arguments of administrative and diagnostic commands: MongoDB's answers, by command and field."""
+"""Argument validation of administrative and diagnostic commands, compared with MongoDB's."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""What MongoDB answers to short sessions, on a member and through a router over two shards.
+"""Replays short sessions recorded from MongoDB, on a member and on a router with two shards.
 
-A section of `answers.txt` is a session with a fresh database `t`. A row is a command, behind its
-database where that is another, and the answer: a code, documents, or the numbers of a write; "*" is
-any success. Rows that begin with `member:` are answered otherwise by a router.
+Each section of `answers.txt` is a session on an empty database `t`. A row is a command, preceded by
+its database if that is not `t`, and the expected reply: an error code, documents, or write counts.
+"*" matches any success. Rows that begin with `member:` get a different reply from a router.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Every kind of value in every field of many commands: what is taken, and the code for the rest.
+"""Type checking of command arguments: the accepted values of each field, and the error codes.
 
-The table is `arguments.txt`. Each value stands in its field of a command that works without it.
+The cases are in `arguments.txt`. Each value is inserted into an otherwise valid command.
 """
 
 from __future__ import annotations

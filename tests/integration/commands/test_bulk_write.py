@@ -1,4 +1,4 @@
-"""`bulkWrite`: inserts run together, each still has its own result."""
+"""`bulkWrite`: inserts are executed in batches, but each has its own result."""
 
 from __future__ import annotations
 

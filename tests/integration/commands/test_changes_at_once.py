@@ -1,4 +1,4 @@
-"""Sixteen clients change the same few names for a while: what MongoDB answers, and nothing else."""
+"""DDL stress test: 16 clients change a few namespaces and get only replies that MongoDB gives."""
 
 from __future__ import annotations
 

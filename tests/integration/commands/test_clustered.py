@@ -1,4 +1,4 @@
-"""Clustered collections: created, shown, read in the order of `_id`."""
+"""Clustered collections: creation, listing, and scans in `_id` order."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The collation of a collection: what takes it over, and what has one of its own."""
+"""A collection's default collation, and where it is inherited or overridden."""
 
 from __future__ import annotations
 

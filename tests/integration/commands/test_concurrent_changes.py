@@ -1,4 +1,4 @@
-"""Changes of the catalog at the same time: each answer is one that some order would give."""
+"""Concurrent DDL commands return results that some serial order would produce."""
 
 from __future__ import annotations
 

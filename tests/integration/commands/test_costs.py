@@ -1,8 +1,8 @@
-"""What a request costs follows its length, never the size of a number in it.
+"""The cost of a request depends on its length, never on the magnitude of a number in it.
 
-Each row is a request that a client can write down in a line. A server that worked through the
-number in it would stand still for all clients, so each has to be answered with little work or
-to end by `maxTimeMS`. A new operator with a count, a position or an exponent gets a row here.
+Each row is a short request with a huge number. Work proportional to that number would block all
+clients, so the request must finish quickly or be interrupted by `maxTimeMS`. Add a row for every
+new operator that takes a count, a position or an exponent.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What the list of databases shows."""
+"""`listDatabases`, the built-in databases, and invalid database names."""
 
 from __future__ import annotations
 

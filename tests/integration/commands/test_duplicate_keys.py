@@ -1,4 +1,4 @@
-"""What error 11000 says of the key that is taken."""
+"""The description of the conflicting key in a DuplicateKey (11000) error."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""`Timestamp(0, 0)`: now in whole documents, itself where an operator or a restore writes it."""
+"""`Timestamp(0, 0)` becomes the current time in whole documents, except in a restore.
+
+An update operator stores it unchanged.
+"""
 
 from __future__ import annotations
 

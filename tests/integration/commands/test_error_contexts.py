@@ -1,4 +1,4 @@
-"""What stands in front of an error's message: what was being done when it came."""
+"""The prefix of an error message that names the operation that failed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Exhaust cursors: a getMore that is answered until the cursor's end, through the router."""
+"""Exhaust cursors through the router: one `getMore` streams replies until the cursor ends."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Requests with a precedent, and batches, end as those do that take the road one by one."""
+"""Differential tests: the fast path and batched writes behave like the general path."""
 
 from __future__ import annotations
 

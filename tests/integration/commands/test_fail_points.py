@@ -1,4 +1,4 @@
-"""Fail points on a router and on a member: faults that a test orders."""
+"""Fail points on a router and on a member."""
 
 from __future__ import annotations
 

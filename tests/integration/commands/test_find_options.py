@@ -1,4 +1,4 @@
-"""Options of `find` and what they do together."""
+"""The options of `find` and their interactions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a router knows of the commands that it sends on to shards."""
+"""A router's validation and accounting of the commands that it forwards to shards."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Indexes that several clients ask for at once."""
+"""Concurrent requests to build the same index."""
 
 from __future__ import annotations
 

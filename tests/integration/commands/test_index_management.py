@@ -1,4 +1,4 @@
-"""Managing indexes: what conflicts, conversion to unique, progress of builds, dropping."""
+"""Index management: conflicts, conversion to unique, build progress and dropping."""
 
 from __future__ import annotations
 

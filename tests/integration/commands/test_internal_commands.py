@@ -1,4 +1,4 @@
-"""Commands between servers are for servers: who else sends them gets 13, and nothing changes."""
+"""Internal commands from clients fail with Unauthorized (13) and change nothing."""
 
 from __future__ import annotations
 

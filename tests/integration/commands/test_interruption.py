@@ -1,6 +1,6 @@
-"""Long work ends by `maxTimeMS`, by `killOp`, and when its client goes away; cursors are killed.
+"""Interruption of long operations by `maxTimeMS`, `killOp`, `killCursors` and disconnection.
 
-All of it through the router: what is killed is the shard's operation that it shows.
+All tests go through the router, and kill the shard operation that the router reports.
 """
 
 from __future__ import annotations

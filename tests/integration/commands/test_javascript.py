@@ -1,4 +1,4 @@
-"""JavaScript through the wire: everything that may call it, its limits, and its off-switch."""
+"""Server-side JavaScript: the commands that run it, its limits, and `--noscripting`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Results of many bytes: in several batches, within the time limit, without holding others up."""
+"""Large results: batching, time limits, and fairness to other clients."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What `$merge` writes, on a member and through a router."""
+"""The output of `$merge`, on a member and through a router."""
 
 from __future__ import annotations
 

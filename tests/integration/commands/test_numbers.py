@@ -1,4 +1,4 @@
-"""Numbers in commands' arguments: any type of number is taken, and none is an internal error."""
+"""Numeric command arguments accept every numeric type and never cause an internal error."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Commands for whoever runs a server: digests, locks, sizes."""
+"""Administrative commands: `dbHash`, the fsync lock, statistics and `currentOp`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`getParameter` and `setParameter`: what each takes, and that it is honoured."""
+"""`getParameter` and `setParameter`: the accepted values and their effects."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a pipeline asks of the planner: covered fields, a group's keys from an index."""
+"""Query plans for pipelines: covered projections and index scans for `$group` keys."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Commands about a process: `shutdown`, `logRotate`, sessions, and looks into a member."""
+"""Process-level commands: `shutdown`, `logRotate`, session management and diagnostics."""
 
 from __future__ import annotations
 

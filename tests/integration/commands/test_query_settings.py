@@ -1,4 +1,4 @@
-"""Query settings: index hints and rejection for all queries of a shape, kept by the cluster."""
+"""Cluster-wide query settings: index hints and rejection for all queries of a shape."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""The same random commands give the same answers whatever memory, indexes and restarts do.
+"""Differential test: results do not depend on cache size, indexes or restarts.
 
-One server has room for everything and no indexes; the other keeps next to nothing in memory, has
-indexes, and is restarted on the way, once in order and once by SIGKILL.
+Two servers run the same random commands. One has a large cache and no indexes. The other has a tiny
+cache and indexes, and is restarted twice: once cleanly and once by SIGKILL.
 """
 
 from __future__ import annotations

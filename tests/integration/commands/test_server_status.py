@@ -1,4 +1,4 @@
-"""`serverStatus`: what monitoring programs read, and that its figures are true."""
+"""`serverStatus`: the fields that monitoring tools read, and the accuracy of its counters."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Settings of the cluster: default concerns, parameters, write block, compatibility version."""
+"""Cluster-wide settings: default concerns, parameters, write blocking, compatibility version."""
 
 from __future__ import annotations
 

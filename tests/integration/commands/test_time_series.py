@@ -1,4 +1,4 @@
-"""Time-series collections: what they take, how they are read, changed, shown and emptied."""
+"""Time series collections: options, queries, updates, listing and expiration."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""TTL indexes: expired documents go, others stay."""
+"""TTL indexes delete expired documents and no others."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Write commands as applications meet them: upserts that race, collations, concerns, errors."""
+"""Write commands: concurrent upserts, collations, write concerns and errors."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""MongoDB's way to bring a member up to date: copy another one's data files, as processes do it."""
+"""Resynchronizing a member by copying another member's data files, with real processes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Large entries, missing members, priorities, config servers."""
+"""Replica set corner cases: large entries, missing members, priorities and config servers."""
 
 from __future__ import annotations
 

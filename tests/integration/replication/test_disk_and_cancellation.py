@@ -1,6 +1,6 @@
-"""What a member does when its disk fails or it is stopped in the middle, each as a script.
+"""Scripted tests of a member whose disk fails or whose work is canceled midway.
 
-Seeds of simulated replica sets meet the same by chance.
+The replica set simulations reach the same situations at random.
 """
 
 from __future__ import annotations

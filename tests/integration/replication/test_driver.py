@@ -1,4 +1,4 @@
-"""What the driver makes of the log for its core, and of the core's orders for the others."""
+"""The Raft driver: the log as it is passed to the core, and the execution of the core's output."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Bugs that seeds of simulated replica sets found, each as the shortest script that shows it."""
+"""Regression tests for bugs that the replica set simulations found, each reduced to a script."""
 
 from __future__ import annotations
 

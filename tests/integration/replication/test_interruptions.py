@@ -1,4 +1,4 @@
-"""What operations are told that run while a member steps down or stops."""
+"""The errors that running operations get when a member steps down or shuts down."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Members come, go, lose their data and come back."""
+"""Membership changes: members are added, removed, and resynchronized after losing their data."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`local.oplog.rs` as tailers and `mongorestore` use it: read, followed, and applied elsewhere."""
+"""`local.oplog.rs` as tailing clients and `mongorestore` use it: reading, tailing and applying."""
 
 from __future__ import annotations
 

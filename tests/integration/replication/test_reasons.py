@@ -1,4 +1,4 @@
-"""What the log says when a member steps down."""
+"""The reason that a member logs when it steps down."""
 
 from __future__ import annotations
 

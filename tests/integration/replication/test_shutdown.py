@@ -1,4 +1,4 @@
-"""A primary that is stopped in order: another leads before it is gone; no client notices."""
+"""A primary transfers leadership before a clean shutdown, so clients see no error."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""All members of a set stop for longer than an election takes, as on a laptop that sleeps."""
+"""All members are suspended for longer than the election timeout, as on a sleeping laptop."""
 
 from __future__ import annotations
 

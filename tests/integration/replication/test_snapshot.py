@@ -1,4 +1,4 @@
-"""A member whose log is gone gets the primary's data files, while writes go on."""
+"""A member that lost its log receives a snapshot of the primary's files while writes continue."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Three members as processes: founding, reading, failing over, as drivers see it."""
+"""A replica set of three processes, as drivers see it: initiation, reads and failover."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What routers and shards make of news about chunks is what they would read from all chunks."""
+"""An incremental refresh of the routing table gives the same result as a full reload."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Commands about sharding, their errors, and the catalog they leave."""
+"""Sharding commands: their errors and their effects on the catalog."""
 
 from __future__ import annotations
 

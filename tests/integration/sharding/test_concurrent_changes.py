@@ -1,4 +1,4 @@
-"""Changes of sharded collections at the same time: answers that some order would give."""
+"""Concurrent DDL on sharded collections returns results that some serial order would produce."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What chunks cost: reads and bytes follow what changes, not how many chunks there are."""
+"""The cost of sharding operations depends on the size of a change, not on the number of chunks."""
 
 from __future__ import annotations
 

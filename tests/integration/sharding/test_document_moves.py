@@ -1,6 +1,6 @@
-"""Updates that give a document to another shard, and writes without the shard key in transactions.
+"""Updates that move a document to another shard, and transactional writes without a shard key.
 
-Documents with `n` below 0 are on the first shard, the others on the second.
+Documents with `n` below 0 are on the first shard, and the others on the second.
 """
 
 from __future__ import annotations

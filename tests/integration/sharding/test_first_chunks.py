@@ -1,4 +1,4 @@
-"""Where the first chunks of a collection are: by hash, by zones, by hash within zones."""
+"""The initial chunk distribution of a collection: hashed, zoned, and hashed within zones."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Near and text queries over the shards of a collection: one order, and the shards' scores."""
+"""Geospatial and text queries on sharded collections: merged order and text scores."""
 
 from __future__ import annotations
 

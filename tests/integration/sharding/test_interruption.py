@@ -1,4 +1,4 @@
-"""Long work over several shards ends as work on one does; a merged cursor ends the shards' own."""
+"""Interruption of multi-shard operations, and cleanup of the shard cursors of a merged cursor."""
 
 from __future__ import annotations
 

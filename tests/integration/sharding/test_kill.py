@@ -1,4 +1,4 @@
-"""Migrations while their parties are killed: nothing is lost, doubled, or hidden."""
+"""Chunk migrations lose, duplicate and hide no document when their participants are killed."""
 
 from __future__ import annotations
 

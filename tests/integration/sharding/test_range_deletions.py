@@ -1,4 +1,4 @@
-"""What a shard knows of the ranges it is to delete, whatever happens to their documents."""
+"""A shard's range deletion tasks: when they run, and how their cache follows their documents."""
 
 from __future__ import annotations
 

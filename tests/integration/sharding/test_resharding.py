@@ -1,4 +1,4 @@
-"""New shard keys, moved and renamed collections, sharded time series, the analysis of keys."""
+"""Resharding, moving and renaming collections, sharded time series, and shard key analysis."""
 
 from __future__ import annotations
 

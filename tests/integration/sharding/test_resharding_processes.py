@@ -1,4 +1,4 @@
-"""Reshardings that are watched, ended and lose their servers; config servers as a shard."""
+"""Resharding with real processes: monitoring, aborts and failovers. Also covers config shards."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Stages that have to know of all shards: fused searches, the cluster's catalog."""
+"""Stages that need data from all shards: search score fusion and the cluster catalog."""
 
 import pytest
 from pymongo.errors import OperationFailure

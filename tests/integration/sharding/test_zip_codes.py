@@ -1,4 +1,4 @@
-"""`docs/getting-started.md` on ZIP codes that three shards hold: the same answers."""
+"""The tutorial's ZIP code queries return the same results on three shards."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Clients that write while a collection is laid out anew, and know what has to be there."""
+"""Clients that write during resharding and track the expected contents of the collection."""
 
 from __future__ import annotations
 

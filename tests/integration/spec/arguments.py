@@ -1,4 +1,4 @@
-"""Turning an operation's camelCase arguments into those of the driver's methods."""
+"""Converts an operation's camelCase arguments to the arguments of PyMongo's methods."""
 
 from __future__ import annotations
 

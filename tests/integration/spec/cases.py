@@ -1,7 +1,7 @@
-"""Where the specification tests come from: files of the unified format, read into cases.
+"""Loads the driver specification tests from files in the Unified Test Format.
 
-The data are not part of the repository. `PSDB_SPEC_TESTS` names their folder; without it
-`../shared/spec-tests` beside the repository is taken when it exists.
+The files are not part of the repository. `PSDB_SPEC_TESTS` names their directory, by default
+`../shared/spec-tests` next to the repository.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Operations on entities: for each kind of entity, a table from name to what to do."""
+"""The operations on entities: a table of handlers by name for each entity type."""
 
 from __future__ import annotations
 

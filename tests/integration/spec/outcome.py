@@ -1,4 +1,4 @@
-"""What collections hold before a case, and what they must hold after it."""
+"""Loads a case's `initialData` and checks its `outcome`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What became of each case of this run."""
+"""Collects the outcome of each case for the summary."""
 
 from __future__ import annotations
 

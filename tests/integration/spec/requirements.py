@@ -1,4 +1,4 @@
-"""`runOnRequirements`: on which of the deployments at hand a case can run."""
+"""`runOnRequirements`: selects the available deployments on which a case can run."""
 
 from __future__ import annotations
 

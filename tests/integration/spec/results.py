@@ -1,4 +1,4 @@
-"""Turning what the driver's methods return into the documents that tests expect."""
+"""Converts the return values of PyMongo's methods to the documents that cases expect."""
 
 from __future__ import annotations
 

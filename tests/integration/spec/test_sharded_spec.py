@@ -1,6 +1,6 @@
-"""Specification tests that a sharded cluster may run, on two replicated shards and two routers.
+"""The specification tests for sharded clusters, on two replicated shards and two routers.
 
-A slice of them, drawn evenly; all with PSDB_SPEC_SHARDED=all, as a soak has it.
+An evenly spaced sample runs by default. `make soak` runs all cases with PSDB_SPEC_SHARDED=all.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The runner itself: what matches, what does not, and that wrong expectations fail."""
+"""The specification test runner: its matching rules, and that wrong expectations fail."""
 
 from __future__ import annotations
 

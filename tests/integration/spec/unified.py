@@ -1,7 +1,7 @@
-"""Running one case of the drivers' unified test format against a deployment.
+"""Runs one case of the drivers' Unified Test Format against a deployment.
 
-The format is described in the `mongodb/specifications` repository, "Unified Test Format". The
-driver is pymongo; what the driver does not have is reported as unsupported, not as passed.
+The format is defined in the `mongodb/specifications` repository. Cases that need a feature that
+PyMongo lacks are reported as unsupported, not as passed.
 """
 
 from __future__ import annotations

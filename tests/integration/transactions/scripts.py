@@ -1,10 +1,10 @@
-"""Interleavings of transactions and plain commands, with what each step has to answer.
+"""Scripted interleavings of transactions and plain commands, with the expected replies.
 
-A script is a list of steps `(who, what, expected)`. `who` is a session (`a`, `b`) or `plain`, a
-client without transactions; a name with `&` behind it begins a command that has to wait, and the
-same with `!` gives its answer. No other transaction may begin to use what a waiting change of the
-catalog is about. `what` is a command, or `start`, `commit`, `abort`. `expected` is a
-dictionary of fields that the reply has, a list: the documents found, or a number: an error's code.
+A script is a list of steps `(actor, action, expected)`. The actor is a session (`a`, `b`) or
+`plain`, a client without transactions. The suffix `&` starts a command that must block, and the
+suffix `!` collects its reply. While a catalog change waits, no new transaction may use its
+namespace. The action is a command, `start`, `commit` or `abort`. `expected` is a dictionary of
+reply fields, a list of the documents found, or an error code.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""PyMongo's transactions, and what is left of them after a restart."""
+"""Transactions through PyMongo, and their state after a restart."""
 
 from __future__ import annotations
 

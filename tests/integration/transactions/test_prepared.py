@@ -1,4 +1,4 @@
-"""A member's part of a commit over several shards, asked for as its coordinator does."""
+"""A participant in two-phase commit, with the test acting as the coordinator."""
 
 from __future__ import annotations
 

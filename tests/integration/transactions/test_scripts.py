@@ -1,4 +1,4 @@
-"""Interleavings of transactions answer as they have to, on a member and through a router."""
+"""Runs the transaction interleavings of `scripts` on a member and through a router."""
 
 from __future__ import annotations
 

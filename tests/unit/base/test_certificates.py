@@ -1,4 +1,4 @@
-"""What is read in a certificate."""
+"""Extraction of subject names from X.509 certificates."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Waiting for the log, where the moments matter."""
+"""Timing edge cases of a change stream that waits for new log entries."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Resume tokens: their order, and what is no token."""
+"""Resume tokens: ordering, round trips and invalid input."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What an update with operators tells a change stream: where it has written, as it has written."""
+"""The `updateDescription` of a change event reports the paths and values that an update wrote."""
 
 from __future__ import annotations
 

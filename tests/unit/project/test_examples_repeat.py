@@ -1,4 +1,4 @@
-"""The examples that hypothesis draws do not depend on what ran before."""
+"""The examples that Hypothesis generates do not depend on which tests ran earlier."""
 
 import importlib
 import sys

@@ -1,4 +1,4 @@
-"""Tests notice what servers write about their bugs."""
+"""The test suite detects internal errors in server logs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`make soak` adds up, resumes, and tells what failed."""
+"""`make soak` accumulates totals, resumes after an interruption, and reports failures."""
 
 from __future__ import annotations
 

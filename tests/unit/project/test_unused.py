@@ -1,4 +1,4 @@
-"""Nothing stands in the source that nobody uses, or only tests do."""
+"""The source has no dead code, including code that only tests use."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the server says of its machine."""
+"""The host information that a server reports."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Geospatial indexes against looking at every document."""
+"""Geospatial indexes return the same results as a collection scan."""
 
 from __future__ import annotations
 

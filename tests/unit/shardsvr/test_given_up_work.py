@@ -1,4 +1,4 @@
-"""Work on a thread that nobody waits for any more: its command was stopped or ran out of time."""
+"""Work on a thread whose command was killed or timed out, so that its result is never awaited."""
 
 from __future__ import annotations
 

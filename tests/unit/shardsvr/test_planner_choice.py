@@ -1,4 +1,4 @@
-"""The plan that is chosen is not much worse than the best there is."""
+"""The chosen query plan is not much worse than the best one."""
 
 from __future__ import annotations
 

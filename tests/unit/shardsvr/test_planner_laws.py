@@ -1,4 +1,4 @@
-"""Laws of the planner: whatever the indexes, the answer is that of looking at every document."""
+"""Property tests of the planner: with any indexes, results equal those of a collection scan."""
 
 from __future__ import annotations
 

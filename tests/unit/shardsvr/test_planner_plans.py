@@ -1,4 +1,4 @@
-"""Which plans are chosen, what `explain` says of them, hints, and how much is looked at."""
+"""Plan selection, `explain` output, hints, and the number of keys and documents examined."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Rebuilding indexes, and telling documents that keep BSON's finer rules from those that do not."""
+"""Index rebuilds, and the BSON conformance check of documents."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Text indexes against looking at every document, and the words of languages."""
+"""Text indexes return the same results as a collection scan. Also covers stemming by language."""
 
 from __future__ import annotations
 

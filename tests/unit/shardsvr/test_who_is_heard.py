@@ -1,4 +1,4 @@
-"""Of whom a member takes messages of the consensus core: they change who leads, and the log."""
+"""The senders from which a member accepts Raft messages, which change leadership and the log."""
 
 from __future__ import annotations
 
