@@ -99,7 +99,7 @@ def changes(first: int, count: int) -> Outcome:
     return pytest(
         "seconds",
         2 * count,
-        "tests/integration/commands/test_changes_at_once.py",
+        "tests/integration/commands/test_ddl_stress.py",
         PSDB_CHANGES_SECONDS=str(count),
         PSDB_CHANGES_SEED=str(first + 1),
     )

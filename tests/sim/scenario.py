@@ -22,6 +22,7 @@ from typing import Any
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_store.options import StoreOptions
+from sim.bulk_and_ddl_workload import Bulk, Multiplier, Namer
 from sim.client import ConnectionLost, SimClient
 from sim.cluster import SimCluster, SimNode
 from sim.loop import START_SECONDS, PowerLost, SimLoop, run
@@ -44,7 +45,6 @@ from sim.workload import (
     Worker,
     expect,
 )
-from sim.workload_more import Bulk, Multiplier, Namer
 from support.store_kit import check_consistent, check_lines
 
 OPERATIONS_MAX = 1200

@@ -12,8 +12,8 @@ import pytest
 from pymongo import MongoClient
 from pymongo.errors import OperationFailure
 
+from e2e.docs.code_blocks import blocks
 from e2e.docs.test_getting_started import PAGE, SCRIPT, needs_countries
-from e2e.docs.typed import blocks
 from psdb.testing import ShardedCluster
 from support.other_engines import other_engine
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from e2e.docs.typed import DEFAULT_PORT, ROOT, blocks, run_python, session
+from e2e.docs.code_blocks import DEFAULT_PORT, ROOT, blocks, run_python, session
 from support.servers import Server
 
 PAGE = "docs/getting-started.md"

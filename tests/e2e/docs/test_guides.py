@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from pymongo import MongoClient
 
-from e2e.docs.typed import DEFAULT_PORT, blocks
+from e2e.docs.code_blocks import DEFAULT_PORT, blocks
 from support.servers import Server
 
 

@@ -6,7 +6,7 @@ import itertools
 import re
 import shlex
 
-from e2e.docs.typed import DEFAULT_PORT, ROOT, blocks
+from e2e.docs.code_blocks import DEFAULT_PORT, ROOT, blocks
 from psdb.cli.options import build_parser
 
 

@@ -43,7 +43,7 @@ import bson
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
-from e2e.formats import contents, filling
+from e2e.formats import contents, seed_data
 from support.servers import RawClient
 from support.waiting import wait_until
 
@@ -147,12 +147,12 @@ def listening_port(process: subprocess.Popen[bytes], log: Path) -> int:
 
 def fill(server: Running) -> list[Document]:
     """Store some of everything, with checkpoints between; return the retryable writes."""
-    filling.make_catalog(server.send)
+    seed_data.make_catalog(server.send)
     server.send("admin", {"fsync": 1})
-    filling.change_documents(server.send)
-    filling.change_settings(server.send)
+    seed_data.change_documents(server.send)
+    seed_data.change_settings(server.send)
     answers = write_retryably(server, "retried")
-    filling.change_catalog(server.send)
+    seed_data.change_catalog(server.send)
     return answers
 
 
@@ -163,7 +163,7 @@ def write_retryably(server: Running, collection: str, session: int = 1) -> list[
             "command": base64.b64encode(bson.encode(command)).decode(),
             "answer": asyncio.run(contents.answer(server.ask, command)),
         }
-        for command in filling.retryable_writes(collection, session)
+        for command in seed_data.retryable_writes(collection, session)
     ]
 
 
@@ -240,11 +240,11 @@ def killed(release: Release, scratch: Path, target: Path) -> None:
                 "shop",
                 {
                     "insert": "behind",
-                    "documents": [{"text": filling.filler(200_000)} for _ in range(15)],
+                    "documents": [{"text": seed_data.filler(200_000)} for _ in range(15)],
                 },
             )
             retried += write_retryably(server, f"retried {attempt}", 10 * attempt)
-            filling.change_documents(server.send)
+            seed_data.change_documents(server.send)
             described = describe(server, retried)
             before = _data_files(folder)
             server.client.send({"fsync": 1, "$db": "admin"})
@@ -275,7 +275,11 @@ def _write_much(server: Running) -> None:
             {
                 "update": "large",
                 "updates": [
-                    {"q": {"_id": n}, "u": {"text": filling.filler(300_000, turn)}, "upsert": True}
+                    {
+                        "q": {"_id": n},
+                        "u": {"text": seed_data.filler(300_000, turn)},
+                        "upsert": True,
+                    }
                     for n in range(2)
                 ],
             },
@@ -438,7 +442,7 @@ def _spread(router: Running) -> list[Document]:
         "shop",
         {"update": "ranged", "updates": [{"q": {}, "u": {"$set": {"moved": True}}, "multi": True}]},
     )
-    filling.change_settings(send)
+    seed_data.change_settings(send)
     return retried
 
 
@@ -452,7 +456,7 @@ def processes(release: Release, scratch: Path, target: Path) -> None:
     rows = json.loads((folder / "cluster.json").read_text())["processes"]
     servers = {row["name"]: Running(process, ("127.0.0.1", row["port"])) for row in rows}
     primary = servers[wait_until(lambda: _primary(servers), seconds=WAIT_SECONDS_MAX, strict=True)]
-    filling.make_catalog(primary.send)
+    seed_data.make_catalog(primary.send)
     described = describe(primary, write_retryably(primary, "retried"))
     process.terminate()
     assert process.wait(60) == 0

@@ -9,7 +9,7 @@ from typing import Any
 import pymongo
 import pytest
 
-from e2e.docs.typed import DEFAULT_PORT, blocks, run_python, session
+from e2e.docs.code_blocks import DEFAULT_PORT, blocks, run_python, session
 from integration.sharding.conftest import Sharded
 
 LOADER = Path(__file__).resolve().parents[3] / "examples/load_real_data.py"

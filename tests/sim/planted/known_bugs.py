@@ -63,7 +63,7 @@ SHOWN_BY: dict[str, tuple[str, ...]] = {
         "members refuse to vote for whom their configuration does not know",
         "a configuration that was taken away stays in effect",
         (
-            "integration/replication/test_driver.py::"
+            "integration/replication/test_raft_driver.py::"
             "test_a_peer_that_needs_old_lines_hears_of_each_configuration_in_them"
         ),
     ),
@@ -78,14 +78,14 @@ SHOWN_BY: dict[str, tuple[str, ...]] = {
         "an old snapshot is installed over a newer log",
         "unit/store/test_snapshot.py::test_a_power_cut_leaves_the_old_state_or_the_new_one",
         (
-            "integration/replication/test_found_by_seeds.py::"
+            "integration/replication/test_seed_regressions.py::"
             "test_seed_18_a_snapshot_that_failed_is_ordered_again"
         ),
     ),
     "a busy member loses its leadership": (
         "unit/base/test_real_liveness.py::test_heartbeats_continue_while_the_loop_stalls",
         "unit/base/test_real_liveness.py::test_heartbeats_continue_while_the_loop_is_slow",
-        "sim/test_long_turns.py::test_long_turns_cost_no_election",
+        "sim/test_event_loop_stalls.py::test_long_turns_cost_no_election",
     ),
     "a statement that is sent again over a failover has its effect twice": (
         "the records of statements are not read at a start",

@@ -1,4 +1,4 @@
-"""An endurance test of a sharded cluster. Run it as `days_life.py SECONDS`.
+"""An endurance test of a sharded cluster. Run it as `endurance.py SECONDS`.
 
 Clients connect and disconnect, some abruptly, while shards and members are partitioned, frozen and
 killed, and packets and disk operations are delayed. Some servers log to a full pipe. Afterward each

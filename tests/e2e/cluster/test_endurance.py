@@ -1,4 +1,4 @@
-"""Runs `days_life.py` with a low open-file limit for PSDB_DAY_SECONDS seconds."""
+"""Runs `endurance.py` with a low open-file limit for PSDB_DAY_SECONDS seconds."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 SECONDS = float(os.environ.get("PSDB_DAY_SECONDS", "300"))
-SCRIPT = Path(__file__).with_name("days_life.py")
+SCRIPT = Path(__file__).with_name("endurance.py")
 OPEN_FILES_MAX = 1024
 
 
