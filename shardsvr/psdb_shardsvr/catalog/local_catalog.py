@@ -20,7 +20,7 @@ from psdb_store.records.collection import Collection
 
 T = TypeVar("T")
 _LIMITS_SECONDS: Final = 0.1
-"""So often a change that goes on beyond its client's limits is looked at."""
+"""The polling interval for a catalog change that has outlasted its operation's limits."""
 
 
 class LocalCatalog:
@@ -36,13 +36,13 @@ class LocalCatalog:
     async def change(
         self, change: Coroutine[Any, Any, T], op: Operation | None = None, *, works: bool = False
     ) -> T:
-        """Carry a catalog change through, also when the client that asked for it goes away.
+        """Run a catalog change to completion, even if the client disconnects.
 
         Args:
-            change: The change. Its time is spent on waiting for commits.
-            op: Whose limits end it while it waits for transactions, and has not begun.
-            works: Unless it does long work, and itself tells when it is `waiting`.
-
+            change: The change. By default, all of its time counts against `wtimeout`.
+            op: If this operation is killed or times out while the change is still waiting for
+                transactions, the change is canceled.
+            works: The change does long work, and marks its own waits with `waiting`.
         """
         task = self._tasks.detach(change)
         task.add_done_callback(retrieve_error)
@@ -52,13 +52,10 @@ class LocalCatalog:
                     await self._watch(task, op)
                 return await asyncio.shield(task)
         finally:
-            del task  # it keeps its error, whose traceback refers to this frame
+            del task  # break the cycle: task, error, traceback, this frame
 
     async def _watch(self, change: asyncio.Task[Any], op: Operation) -> None:
-        """Return when a change has ended; give it up while it waits, when its client is at a limit.
-
-        What has begun is carried through.
-        """
+        """Wait for a change, canceling it if `op` is interrupted before the change has started."""
         while not change.done():
             try:
                 await op.watch(change)
@@ -72,7 +69,7 @@ class LocalCatalog:
                         await asyncio.shield(change)
 
     def check_database_case(self, db: str) -> None:
-        """Raise 13297 when there is a database whose name differs in case only."""
+        """Raise DatabaseDifferCase (13297) if a database's name differs from `db` only in case."""
         if db in self._storage.engine.catalog.by_name:
             return
         lowered = db.lower()
@@ -85,7 +82,7 @@ class LocalCatalog:
                 )
 
     async def create(self, db: str, name: str, options: Document) -> Collection:
-        """Create a collection, with the index that a time-series one gets by itself.
+        """Create a collection, and the default index if it is a time series collection.
 
         Raises NamespaceExists (48) if it exists.
         """
@@ -101,11 +98,11 @@ class LocalCatalog:
                     await self.change(self._storage.engine.create_index(made, spec))
                 except MongoError:
                     if not made.dropped:
-                        raise  # else it was there, and somebody has dropped it since
+                        raise  # a concurrent drop, by contrast, does not fail the creation
         return made
 
     async def create_quietly(self, db: str, name: str, options: Document) -> None:
-        """Create a collection; another client may have been first."""
+        """Create a collection unless it exists."""
         try:
             await self.change(self._storage.engine.create_collection(db, name, options))
         except MongoError as error:
@@ -115,14 +112,14 @@ class LocalCatalog:
     def resolve_view(
         self, db: str, collection: Collection
     ) -> tuple[str, list[Any], Document | None]:
-        """Follow views down to a collection.
+        """Resolve a chain of views to the underlying collection.
 
         Returns:
-            The collection's name, the pipeline to put before the caller's, the view's collation.
+            The collection's name, the pipeline to prepend to the caller's, and the view's
+            collation.
 
         Raises:
-            MongoError: 165 when views are nested too deep.
-
+            MongoError: ViewDepthLimitExceeded (165) if views are nested too deeply.
         """
         pipeline: list[Any] = []
         collation: Document | None = collection.options.get("collation")

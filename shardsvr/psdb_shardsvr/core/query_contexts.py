@@ -46,7 +46,7 @@ class QueryContexts:
         api_strict: bool = False,
         scripts: bool = False,
     ) -> CompileContext:
-        """Make the compile context of one command, with a script engine if it may call one."""
+        """Return the compile context of one command, with a script engine if `scripts` is set."""
         from psdb_query.collation.spec import Collation
 
         return CompileContext(
@@ -60,9 +60,9 @@ class QueryContexts:
         )
 
     def env(self, let: Document | None = None, op: Operation | None = None) -> Env:
-        """Make the environment of one execution; `let` holds expressions over constants.
+        """Return the environment of one execution, with the `let` variables evaluated.
 
-        All executions of one operation have the same time.
+        All executions of one operation see the same `$$NOW` and `$$CLUSTER_TIME`.
         """
         env = make_env(*self._moment(op), user_roles=user_roles(op))
         if let:

@@ -1,8 +1,8 @@
-"""The TTL monitor: deletes documents whose date in a TTL index has passed.
+"""The TTL monitor, which deletes documents whose date in a TTL index has expired.
 
-Runs every `ttlMonitorSleepSecs` (60) while `ttlMonitorEnabled`. The deletes are ordinary write
-units, so that the log holds their effects, and nobody else evaluates the clock. A pass deletes in
-small units and gives the loop a turn between them.
+It runs on the primary every `ttlMonitorSleepSecs` (60) while `ttlMonitorEnabled` is set. The
+deletes are logged as ordinary effects, so secondaries never consult their own clocks. A pass
+deletes in small write units and yields to the event loop between them.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ UNIT_DOCUMENTS: Final = 128
 
 
 def _is_claimed(collection: Collection, rid: int) -> bool:
-    """Tell whether a transaction is changing a document, which can wait for the next pass."""
+    """Return whether a transaction has a write intent on a record. The next pass retries it."""
     return collection.claims is not None and rid in collection.claims.records
 
 
@@ -51,7 +51,7 @@ class TtlMonitor:
         self.rescheduled = asyncio.Event()
 
     async def run(self) -> None:
-        """Delete expired documents now and then, until cancelled."""
+        """Run a pass periodically, until canceled."""
         log = self._world.log.bind(component="INDEX")
         while True:
             await self._pause()
@@ -66,7 +66,7 @@ class TtlMonitor:
             log.debug(1, 7100010, "TTL pass done", numDeleted=self.deleted - deleted)
 
     async def _pause(self) -> None:
-        """Wait for as long as the parameter says, also when it is set meanwhile."""
+        """Sleep for `ttlMonitorSleepSecs`, honoring changes to it during the sleep."""
         clock = self._world.clock
         begun = clock.monotonic()
         while (left := begun + self._parameters[SLEEP] - clock.monotonic()) > 0:
@@ -87,7 +87,7 @@ class TtlMonitor:
                 await self._sweep_collection(collection)
 
     async def _sweep_collection(self, collection: Collection) -> None:
-        """Delete what a clustered or time-series collection itself lets expire."""
+        """Apply the `expireAfterSeconds` option of a clustered or time series collection."""
         seconds = collection.options.get("expireAfterSeconds")
         if seconds is None:
             return
@@ -97,7 +97,7 @@ class TtlMonitor:
             await self._sweep_measurements(collection, float(seconds))
 
     async def _sweep_measurements(self, collection: Collection, seconds: float) -> None:
-        """Delete measurements whose time has passed; they come in no particular order."""
+        """Delete expired measurements by a full scan, since they are not stored in time order."""
         name = collection.options["timeseries"]["timeField"]
         horizon = last_expired_ms(collection, seconds, self._world.clock.now_ms())
         after: int | None = None

@@ -88,9 +88,8 @@ class Ports:
     """The ports of one pipeline.
 
     Attributes:
-        op: The operation that runs it now; a cursor sets it anew for each getMore.
-        validates: What it writes has to satisfy the target's validator.
-
+        op: The current operation, which the cursor replaces for each `getMore`.
+        validates: Written documents must satisfy the target's validator.
     """
 
     def __init__(
@@ -122,7 +121,7 @@ class Ports:
         await self.op.checkpoint(documents)
 
     async def apply(self, work: Callable[[], T]) -> T:
-        """Do work that calls scripts on the script thread."""
+        """Run `work`, on the script thread if the pipeline uses JavaScript."""
         if self.scripts is None:
             return work()
         return await self.scripts.run(self.op, work)
@@ -132,15 +131,14 @@ class Ports:
         return self.runner.world.random.random()
 
     def new_object_id(self) -> ObjectId:
-        """Make an ObjectId."""
         return self.runner.world.random.object_id()
 
     def spill(self) -> Any:
-        """Open temporary storage below the dbpath."""
+        """Open a temporary file in the dbpath."""
         return SpillFile(self.runner.world, self.runner.storage.dbpath)
 
     def foreign(self, database: str, collection: str) -> Foreign:
-        """Open another collection or view, which must be here as a whole."""
+        """Open another collection or view, which must be stored entirely on this member."""
         if self.scope is not None and self.scope.routed is not None:
             self.runner.versions.refuse_sharded(f"{database}.{collection}")
         return Foreign(self, database, collection)
@@ -148,7 +146,7 @@ class Ports:
     async def source(
         self, name: str, spec: Any, database: str, collection: str | None
     ) -> AsyncIterator[Batch]:
-        """Produce the documents of a stage that reads the server."""
+        """Yield the documents of a source stage that reports server state."""
         rows = self._source_rows(self.op, name, spec, database, collection)
         if rows:
             yield rows
@@ -161,7 +159,7 @@ class Ports:
     def matching(
         self, database: str, collection: str, spec: Document, env: Env
     ) -> AsyncIterator[Batch]:
-        """Read what a filter matches of a collection."""
+        """Read the documents of a collection that match a filter."""
         pipeline = compile_pipeline(
             [{"$match": spec}],
             self.runner.contexts.context(),
@@ -175,7 +173,7 @@ class Ports:
         await self.runner.output.out(self.op, target, batches, validates=self.validates)
 
     async def merge_key(self, target: Any) -> Any:
-        """Find by what documents are the same; see `psdb_shardsvr.pipelines.output`."""
+        """Return the key that `$merge` matches on; see `psdb_shardsvr.pipelines.output`."""
         return self.runner.output.merge_key(self.op, target)
 
     async def merge(self, target: Any, key: Any, batch: Batch, env: Env) -> MongoError | None:
@@ -186,7 +184,7 @@ class Ports:
 
 
 class Foreign:
-    """Another collection or view, as `$lookup` reads it."""
+    """A collection or view that a stage such as `$lookup` reads."""
 
     def __init__(self, ports: Ports, db: str, name: str) -> None:
         self._ports = ports
@@ -194,7 +192,7 @@ class Foreign:
         self._name = name
 
     def run(self, pipeline: Pipeline, env: Env) -> AsyncIterator[Batch]:
-        """Run a compiled pipeline over it."""
+        """Run a compiled pipeline over the collection or view."""
         ports = self._ports
         collection = ports.runner.collections.get(ports.op, self._db, self._name)
         if collection is not None and collection.is_view:
@@ -218,7 +216,7 @@ class Foreign:
     async def lookup(
         self, path: str, values: list[Any], collation: Collation | None
     ) -> Batch | None:
-        """Fetch by an index of which `path` is the first field; None without one."""
+        """Fetch documents through an index that starts with `path`, or return None if none does."""
         runner = self._ports.runner
         collection = runner.collections.get(self._ports.op, self._db, self._name)
         if collection is None or collection.is_view:
@@ -261,11 +259,10 @@ async def scan(
     meta: Callable[[Any], dict[str, Any]] | None = None,
     decoded: Callable[[list[Any]], Batch] = documents_of,
 ) -> AsyncIterator[Batch]:
-    """Give the documents of an execution as batches.
+    """Yield the documents of a query execution in batches.
 
-    With `meta`, which makes them of a record, their metadata are beside them. Without
-    `needs_fields` (a pipeline that only counts) empty ones stand for them, so that nothing is
-    decoded.
+    If `meta` is given, it computes each record's metadata. If `needs_fields` is false, as for a
+    pipeline that only counts, empty documents are yielded so that nothing is decoded.
     """
     while True:
         records = await next_records(execution, ports.op, YIELD_DOCUMENTS)
@@ -282,7 +279,7 @@ async def scan(
 
 
 async def nothing() -> AsyncIterator[Batch]:
-    """Give no batches."""
+    """Yield no batches."""
     batches: tuple[Batch, ...] = ()
     for batch in batches:
         yield batch
@@ -297,7 +294,7 @@ def run_over(
     hint: Any = None,
     allow_disk_use: bool = True,
 ) -> AsyncIterator[Batch]:
-    """Run a pipeline over a collection, its leading match and sort done by the planner."""
+    """Run a pipeline over a collection, pushing its leading match and sort into the planner."""
     engine = pipeline.context.expressions.javascript
     if engine is not None and engine.used:
         assert isinstance(engine, Scripts)

@@ -25,14 +25,13 @@ _WITH_TEXT: Final = _OF_RECORDS | {"score", "textScore"}
 
 
 class PlannedSource(Struct, frozen=True):
-    """The beginning of a pipeline as a plan.
+    """The query plan that replaces the leading stages of a pipeline.
 
     Args:
-        plan: Gives the records.
-        done: How many stages it has done.
-        near: What a leading `$geoNear` asks for, which the plan gives in its order.
-        wanted: Metadata of the records that are wanted beside them.
-
+        plan: Produces the records.
+        done: The number of stages that the plan covers.
+        near: The leading `$geoNear`, whose order the plan provides.
+        wanted: The kinds of record metadata that the pipeline reads.
     """
 
     plan: Plan
@@ -44,7 +43,7 @@ class PlannedSource(Struct, frozen=True):
 def plan_source(
     state: State, pipeline: Pipeline, env: Env, hint: Any, scope: Scope | None = None
 ) -> PlannedSource:
-    """Plan the leading `$match` (and `$sort`, where an index gives the order)."""
+    """Plan the leading `$match`, and the `$sort` if an index provides the order."""
     leading = pipeline.leading()
     context = pipeline.context.expressions
     guards = scope is not None and scope.is_of(state.ns)
@@ -60,7 +59,7 @@ def plan_source(
         chosen = scope.guarded(chosen)
     wanted = _wanted_of_records(pipeline)
     if wanted:
-        # Not from an index alone: what is told of is a record.
+        # The metadata describes records, so the query cannot be covered by an index.
         plan = plan_query(
             Query(state, chosen, env, hint=hint, collation=context.collation, meta=True)
         )
@@ -121,7 +120,7 @@ def _is_collection_scan(node: Node) -> bool:
 
 
 def _wanted_of_records(pipeline: Pipeline) -> frozenset[str]:
-    """Return the metadata of records that a pipeline looks at."""
+    """Return the kinds of record metadata that a pipeline reads."""
     if "$meta" not in repr(pipeline.spec):
         return frozenset()
     match = pipeline.leading().match

@@ -1,4 +1,4 @@
-"""Documents on their way in: `_id`, size, depth, names, server timestamps."""
+"""Validation and preparation of documents for storage: `_id`, size, depth and timestamps."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from psdb_world.ports import Random
 _INT32 = struct.Struct("<i")
 _ID_ELEMENT: Final = b"\x07_id\x00"
 _PLAIN_IDS: Final = frozenset(b"%c_id\x00" % kind for kind in b"\x01\x02\x05\x07\x09\x10\x12")
-"""How documents begin whose `_id` is a number, string, binary, ObjectId or date."""
+"""The first bytes of documents whose `_id` is a number, string, binary, ObjectId or date."""
 _SHALLOW_BYTES: Final = NESTED_LEVEL_BYTES_MIN * NESTING_STORED_MAX
 _KEPT_AS_IT_IS: Final = frozenset({Int64, bool, float, str})
 _EMPTY_TIMESTAMP: Final = b'{"t":0,"i":0}'
@@ -47,9 +47,9 @@ def check_id(value: Any) -> None:
 
 
 def _dollar_name(value: Any) -> str | None:
-    """Return a name that begins with `$`, at any depth, other than those that a DBRef begins with.
+    """Return the first `$`-prefixed field name at any depth, ignoring DBRef fields.
 
-    A DBRef is `$ref`, a string, and `$id`; then perhaps `$db`, a string, and fields of any name.
+    A DBRef starts with `$ref` (a string) and `$id`, optionally followed by `$db` (a string).
     """
     items = list(value.items()) if type(value) is dict else [("", one) for one in value]
     names = [name for name, _ in items[:2]]
@@ -67,7 +67,7 @@ def _dollar_name(value: Any) -> str | None:
 
 
 def try_plain_document(raw: bytes) -> tuple[Document, bytes] | None:
-    """Return a small document and its JSON, if `prepare_insert` would leave it alone."""
+    """Return a document and its JSON line, if `prepare_insert` would not change it."""
     if raw[4:9] not in _PLAIN_IDS:
         return None
     if len(raw) > _SHALLOW_BYTES:
@@ -82,7 +82,7 @@ def try_plain_document(raw: bytes) -> tuple[Document, bytes] | None:
 def try_plain_documents(
     raws: list[bytes], decoded: list[Document] | None = None
 ) -> tuple[list[Document], list[bytes]] | None:
-    """Return documents and their JSON, if `prepare_insert` would leave all of them alone."""
+    """Return documents and their JSON lines, if `prepare_insert` would change none of them."""
     joined = b"".join(raws)
     if len(joined) > DOCUMENT_BYTES_MAX or not _PLAIN_IDS.issuperset([raw[4:9] for raw in raws]):
         return None
@@ -100,9 +100,9 @@ def too_large(size: int, what: str) -> MongoError:
 
 
 def prepare_update(document: Document, old: Document | None = None) -> tuple[bytes, Document]:
-    """Encode an updated document, checking what storage asks of it.
+    """Encode an updated document and check the storage limits.
 
-    One that differs from `old` in simple values only is not decoded again, and shares the rest.
+    If it differs from `old` only in simple values, it is not decoded again and shares the rest.
     """
     raw = bson_codec.encode(document)
     if len(raw) > DOCUMENT_BYTES_MAX:
@@ -132,18 +132,10 @@ class DocumentPreparer:
         self._random = random
 
     def prepare_insert(self, raw: bytes, *, fills: bool = True) -> tuple[bytes, Document]:
-        """Check a document to be inserted and give it its `_id` in front.
+        """Validate a document for insertion, and move or generate its `_id` as the first field.
 
-        Args:
-            raw: The document.
-            fills: Empty timestamps stand for now.
-
-        Returns:
-            The bytes to store and the decoded document.
-
-        Raises:
-            MongoError: 2, 15, 22, 52, 53 for a document that may not be stored.
-
+        Return the bytes to store and the decoded document. With `fills`, empty timestamps are
+        replaced by the current cluster time. Raises MongoError if the document cannot be stored.
         """
         if len(raw) > DOCUMENT_BYTES_MAX:
             raise too_large(len(raw), "object to insert too large")
@@ -163,7 +155,7 @@ class DocumentPreparer:
         return raw, document
 
     def _with_id_first(self, raw: bytes, document: Document) -> bytes:
-        """Move `_id` to the front, or make one; every other byte stays as it is."""
+        """Move `_id` to the front, or generate one, leaving all other bytes unchanged."""
         if "_id" not in document:
             elements = _ID_ELEMENT + self._random.object_id().binary + raw[4:-1]
         else:

@@ -1,4 +1,4 @@
-"""One update statement: of `update`, `findAndModify` and `bulkWrite`."""
+"""Execution of one update statement, for `update`, `findAndModify` and `bulkWrite`."""
 
 from __future__ import annotations
 
@@ -28,11 +28,11 @@ from psdb_world.ports import Random
 
 @dataclass(slots=True)
 class UpdateResult:
-    """What one update statement did.
+    """The result of one update statement.
 
     Attributes:
-        leaving: A document that it has taken out here, and that belongs to another shard now.
-
+        leaving: A document that was deleted here because its new shard key belongs to another
+            shard.
     """
 
     matched: int = 0
@@ -111,7 +111,7 @@ class _Updater:
         return record
 
     async def _wait_writable(self, request: Request) -> bool:
-        """Wait until the collection may be written; tell whether it is still the same."""
+        """Wait until the collection is writable. Return False if it was dropped or replaced."""
         if self._selector.still_writable(request, self.collection):
             return True
         current = await self._selector.writable(request, self.collection.name)
@@ -129,7 +129,7 @@ class _Updater:
             writer.commit(unit)
 
     async def many(self, request: Request) -> None:
-        """Update all that match, each once, in units."""
+        """Update each matching document once, in several write units."""
         state = self._collections.state_of(request.op, self.collection)
         execution = matching(state, self.selection, limit=None)
         request.op.ran(execution)
@@ -158,7 +158,7 @@ class _Updater:
     async def _prepared(
         self, request: Request, execution: Any, records: list[Record]
     ) -> tuple[list[Record], list[Record]]:
-        """Return the records that may be written at once, and those that changed meanwhile."""
+        """Return the records that are ready to write, and those that must be prepared again."""
         outcomes = self.outcomes
         if not any(map(outcomes.lacks, records)):
             return records, []
@@ -176,10 +176,9 @@ class _Updater:
         return ready, again
 
     def _write(self, records: list[Record]) -> tuple[int, IntentConflictError | None]:
-        """Update records in one unit; what was done before an error stays.
+        """Update records in one write unit, keeping the updates that precede an error.
 
-        Returns how many were done, and what stands in the way of the next one, if that is a
-        transaction.
+        Return the number of records processed, and the intent conflict that stopped it, if any.
         """
         unit = self.writer.unit()
         try:
@@ -234,14 +233,14 @@ class _Updater:
 def position_finder(
     selection: Selection, update: Update
 ) -> Callable[[Document], str | None] | None:
-    """Return what finds the array element that `$` stands for, None if the update has none."""
+    """Return a function that finds the array element for `$`, or None if it is not used."""
     if not update.needs_position:
         return None
     return lambda document: selection.filter.match_position(document, selection.env)
 
 
 def update_record(result: UpdateResult, *, keep_images: bool) -> Document:
-    """Return what the log keeps of an update statement's result."""
+    """Return the result of an update statement as stored for retries."""
     record: Document = {"n": result.matched, "nModified": result.modified}
     if result.upserted_id is not MISSING:
         record["n"] = 1
@@ -253,7 +252,7 @@ def update_record(result: UpdateResult, *, keep_images: bool) -> Document:
 
 
 def update_from_record(record: Document) -> UpdateResult:
-    """Return the result a retried update statement had the first time."""
+    """Rebuild the original result of a retried update statement."""
     result = UpdateResult(record["n"], record["nModified"])
     if "upserted" in record:
         result.upserted_id = record["upserted"]
@@ -297,17 +296,10 @@ class UpdateExecutor:
         """Run one update statement.
 
         Args:
-            request: The command.
-            name: Collection name.
-            selection: Which documents.
-            update: What to do to them.
-            multi: All that match, not the first.
-            upsert: Insert when none matches.
-            writer: What it writes through.
-            index: The statement's index.
+            name: The collection's name.
+            index: The statement's index in its command.
             validate: False with `bypassDocumentValidation`.
-            keep_images: Return the document before and after (findAndModify).
-
+            keep_images: Return the document before and after the update, for `findAndModify`.
         """
         attempts = ATTEMPTS_MAX if upsert and not multi else 1
         while True:
@@ -410,7 +402,7 @@ class UpdateExecutor:
         validate: bool,
         keep_images: bool,
     ) -> None:
-        """Insert the document an upsert makes."""
+        """Insert the document that an upsert produced."""
         check_id(document["_id"])
         raw, document = documents.prepare_update(document)
         if validate and collection.options.get("validator"):

@@ -14,14 +14,14 @@ from psdb_world.log import Logger
 
 
 class Validators:
-    """Compiled validators, kept while a collection's options stay the same."""
+    """A cache of compiled validators, each valid until its collection's options change."""
 
     def __init__(self, log: Logger) -> None:
         self.log = log.bind(component="STORAGE")
         self._compiled: WeakKeyDictionary[Collection, tuple[Document, Filter]] = WeakKeyDictionary()
 
     def filter_of(self, collection: Collection) -> Filter | None:
-        """Return the collection's compiled validator, None without one."""
+        """Return the collection's compiled validator, or None."""
         spec = collection.options.get("validator")
         if not spec:
             return None
@@ -35,15 +35,10 @@ class Validators:
     def check(
         self, collection: Collection, document: Document, env: Env, old: Document | None = None
     ) -> None:
-        """Raise 121 when a document to be written fails the validator.
+        """Raise DocumentValidationFailure (121) if a document fails the collection's validator.
 
-        Args:
-            collection: Where it is written.
-            document: The document as it would be stored.
-            env: Runtime variables.
-            old: The document before an update; at level `moderate` one that failed already may
-                go on failing.
-
+        `old` is the document before an update. At level `moderate`, a document that was already
+        invalid may stay invalid.
         """
         validator = self.filter_of(collection)
         if validator is None or validator.matches(document, env):
@@ -56,7 +51,7 @@ class Validators:
             return
         action = options.get("validationAction", "error")
         if action != "error":
-            # Never the document: the log holds no data.
+            # The document is omitted, because the server log must not contain user data.
             self.log.warning(
                 20294, "Document would fail validation", namespace=collection.ns, action=action
             )

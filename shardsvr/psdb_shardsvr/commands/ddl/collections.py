@@ -65,7 +65,7 @@ async def create(request: Request[Member]) -> Reply:
 
 
 def _check_view(request: Request[Member], options: Document) -> None:
-    """Check a view's pipeline by compiling it, and refuse cycles."""
+    """Validate a view by compiling its pipeline, and reject cycles and conflicting collations."""
     from psdb_query.pipeline_compiler import compile_pipeline
 
     if not options["viewOn"]:
@@ -125,7 +125,7 @@ def _collation(options: Document) -> Document | None:
 
 
 async def drop(request: Request[Member]) -> Reply:
-    """Drop a collection or view; one that is not there is no error."""
+    """Drop a collection or view. A missing one is not an error."""
     member = request.node
     collection = find_collection(request)
     if collection is None:
@@ -141,7 +141,7 @@ async def drop(request: Request[Member]) -> Reply:
         await member.catalog.change(member.engine.drop_collection(collection), request.op)
     except MongoError as error:
         if error.code == Code.NAMESPACE_NOT_FOUND:
-            return {}  # others have dropped or renamed it meanwhile
+            return {}  # it was dropped or renamed concurrently
         raise
     await member.cursors.fail(collection.ns, dropped(collection))
     return reply
@@ -166,7 +166,7 @@ async def drop_database(request: Request[Member]) -> Reply:
 
 
 def _split(ns: str, which: str) -> tuple[str, str]:
-    """Split a namespace of `renameCollection`; 73 for none, 20 for one that may not be renamed."""
+    """Split a `renameCollection` namespace, rejecting invalid and system namespaces."""
     db, dot, name = ns.partition(".")
     if name.startswith("system."):
         raise MongoError(
@@ -188,14 +188,14 @@ def _split(ns: str, which: str) -> tuple[str, str]:
 
 
 async def rename_collection(request: Request[Member]) -> Reply:
-    """Rename a collection, also into another database."""
+    """Rename a collection, possibly into another database."""
     member = request.node
     source_db, source_name = _split(request.target, "source")
     to_db, to_name = _split(request.args["to"], "target")
     check_new_collection_name(to_db, to_name)
     await member.versions.admit_renaming(request, request.target, request.args["to"])
     if member.collections.latest(request.op, source_db, source_name) is None:
-        check_database_name(source_db)  # one that is there may have any name
+        check_database_name(source_db)  # only if missing: existing names are always accepted
     request.node.collections.check_uuid(
         request.op, source_db, source_name, request.args.get("collectionUUID")
     )
@@ -273,7 +273,7 @@ async def coll_mod(request: Request[Member]) -> Reply:
 
 
 def describe_collection(collection: Collection, *, name_only: bool) -> Document:
-    """Return a collection's row of `listCollections`."""
+    """Return a collection's entry for `listCollections`."""
     kind = "timeseries" if collection.is_timeseries else "collection"
     row: Document = {"name": collection.name, "type": "view" if collection.is_view else kind}
     if name_only:
@@ -317,7 +317,7 @@ async def list_collections(request: Request[Member]) -> Reply:
 
 
 async def cursor_reply(request: Request[Member], ns: str, rows: list[Document]) -> RawReply:
-    """Answer with a cursor over rows that are known already."""
+    """Reply with a cursor over a precomputed list of documents."""
     size = batch_size_of(request.args.get("cursor", {}))
     raws = [bson_codec.encode(row) for row in rows]
     source = BatchSource(_once(raws))

@@ -1,4 +1,4 @@
-"""A pipeline over a collection or view of this member, compiled and ready to run."""
+"""Compilation of an aggregation pipeline over a local collection or view."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from psdb_store.records.collection import Collection
 
 
 class PipelineSource(BatchSource):
-    """A cursor's source over a running pipeline; yields count for the operation that fetches."""
+    """A cursor source over a running pipeline, whose work is charged to the fetching operation."""
 
     def __init__(self, ports: Ports, batches: AsyncIterator[Batch]) -> None:
         super().__init__(encode_batches(ports, batches))
@@ -90,7 +90,7 @@ class Aggregation:
             context,
             database=request.db,
             collection=compiled_name,
-            # What a router sends as a part of its own pipeline was checked there.
+            # The router has already validated the pipeline that this is a part of.
             place="internal" if args.get("fromRouter") else "top",
         )
         if request.generic.autocommit is not None:
@@ -105,7 +105,7 @@ class Aggregation:
         )
 
     def run(self) -> AsyncIterator[Batch]:
-        """Start it."""
+        """Start the pipeline."""
         return run_over(
             self.ports,
             self.collection,
@@ -121,7 +121,7 @@ class Aggregation:
 def _check_local(
     request: Request[Member], view: Collection, name: str, pipeline: list[Any], collation: Any
 ) -> None:
-    """Send a router back that reads a view here of collections that are sharded."""
+    """Return the view's definition to the router, as an error, if it reads sharded data."""
     if not (request.message.routed or request.generic.routed):
         return
     member, db = request.node, request.db
@@ -139,7 +139,7 @@ def _check_local(
 
 
 def _check_score(pipeline: Pipeline) -> None:
-    """Refuse to tell of scores, distances and sort keys where nothing before gives them."""
+    """Reject `$meta` scores, distances and sort keys that no earlier stage produces."""
     if "$meta" not in repr(pipeline.spec) or pipeline.source_stage is not None:
         return
     wanted, names = wanted_meta(pipeline.spec), {stage.name for stage in pipeline.stages}
@@ -176,7 +176,7 @@ def _reads_by_name(spec: list[Any]) -> bool:
 
 
 def _check_joined(request: Request[Member], spec: list[Any]) -> None:
-    """Send a router back that does not know what a view stands on that its pipeline reads."""
+    """Raise an error for the router if the pipeline joins a view over sharded collections."""
     names = foreign_names(spec, request.db)
     if not names or not (request.message.routed or request.generic.routed):
         return
@@ -192,12 +192,12 @@ def _check_joined(request: Request[Member], spec: list[Any]) -> None:
 
 
 def _tells_of_itself(spec: list[Any]) -> bool:
-    """Tell whether a pipeline is about a view itself, not about its documents."""
+    """Return whether a pipeline reads a view's statistics rather than its documents."""
     return bool(spec) and type(spec[0]) is dict and "$collStats" in spec[0]
 
 
 def _is_spread(member: Member, db: str, name: str, depth: int = 0) -> bool:
-    """Tell whether a collection is sharded, or a view that reads one that is."""
+    """Return whether a namespace is a sharded collection or a view that reads one."""
     if member.sharding.ownership(f"{db}.{name}") is not None:
         return True
     collection = member.engine.collection(db, name)

@@ -1,7 +1,7 @@
-"""Explain of update, delete and findAndModify: the plan below an UPDATE or DELETE stage.
+"""`explain` for `update`, `delete` and `findAndModify`: a query plan under a write stage.
 
-Nothing is written. To tell what would be, each document that the plan finds is run through the
-update, and the result is thrown away.
+Nothing is written. To count the modifications, each matching document is run through the update and
+the result is discarded.
 """
 
 from __future__ import annotations
@@ -29,15 +29,12 @@ _EXPRESS: Final = {"DELETE": "EXPRESS_DELETE", "UPDATE": "EXPRESS_UPDATE"}
 
 
 class WritePlan:
-    """A plan for finding documents, with what would be done to them.
+    """A query plan combined with the write that would be applied to its results.
 
     Args:
-        plan: The plan.
         stage: `UPDATE` or `DELETE`.
-        selection: What the statement selects by.
-        update: The compiled update, None for a deletion.
-        upsert: The update inserts when nothing is found.
-
+        update: The compiled update, or None for a delete.
+        upsert: The update inserts a document if nothing matches.
     """
 
     def __init__(
@@ -52,11 +49,11 @@ class WritePlan:
         self._changed = 0
 
     def open(self) -> DryRun:
-        """Begin a run that changes nothing."""
+        """Start a dry run."""
         return DryRun(self._plan.open(), self)
 
     async def note(self, op: Operation, records: list[Record]) -> None:
-        """Count documents that were found, and those that would change."""
+        """Count the matched documents, and those that the update would modify."""
         self._found += len(records)
         if self._update is None:
             return
@@ -71,7 +68,7 @@ class WritePlan:
                 self._changed += 1
 
     def explain(self, verbosity: str, run: DryRun | None = None) -> Document:
-        """Describe it as `Plan.explain` does."""
+        """Return the explain output, like `Plan.explain`."""
         execution = None if run is None else run.execution
         document = self._plan.explain(verbosity, execution)
         planner = document["queryPlanner"]
@@ -84,7 +81,7 @@ class WritePlan:
         return document
 
     def _around(self, plan: Document) -> Document:
-        """Put the writing stage above a plan."""
+        """Wrap a plan in the write stage."""
         if plan["stage"].startswith("EXPRESS_"):
             return {**plan, "stage": _EXPRESS[self._stage]}
         is_cached = plan.get("isCached", False)
@@ -117,12 +114,12 @@ class WritePlan:
 
 
 def _unlimited(plan: Document) -> Document:
-    """Return what stands below the limit of one: a write of one document stops by itself."""
+    """Remove a top-level LIMIT stage, since a single-document write stops by itself."""
     return plan["inputStage"] if plan["stage"] == "LIMIT" else plan
 
 
 class DryRun:
-    """A run whose documents are noted and not returned to anybody."""
+    """An execution whose documents are counted instead of written."""
 
     def __init__(self, execution: Execution, plan: WritePlan) -> None:
         self.execution = execution
@@ -130,11 +127,10 @@ class DryRun:
 
     @property
     def done(self) -> bool:
-        """All has been looked at."""
         return self.execution.done
 
     async def fetch(self, op: Operation, count: int) -> list[Record]:
-        """Look at the next documents."""
+        """Fetch and count the next documents."""
         records = await next_records(self.execution, op, count)
         await self._plan.note(op, records)
         return records

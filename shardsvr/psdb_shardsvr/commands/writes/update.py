@@ -1,4 +1,4 @@
-"""`update`."""
+"""The `update` command."""
 
 from __future__ import annotations
 
@@ -80,9 +80,9 @@ def _counts(result: UpdateResult) -> Document:
 
 
 def check_stages(update: Any) -> None:
-    """Raise 40324 for an update pipeline with a stage that does not exist.
+    """Raise error 40324 if an update pipeline has an unknown stage.
 
-    MongoDB looks at the names before it begins, so this fails the whole command.
+    MongoDB checks the stage names before it runs any statement, so the whole command fails.
     """
     if type(update) is not list:
         return
@@ -96,7 +96,7 @@ def check_stages(update: Any) -> None:
 async def run_statement(
     request: Request[Member], name: str, statement: Document, writer: Writer, index: int
 ) -> UpdateResult:
-    """Run one checked statement, or return what it did the first time."""
+    """Run one validated statement, or return its stored result if it is a retry."""
     earlier = writer.result(index)
     if earlier is not None:
         return updates.update_from_record(earlier)
