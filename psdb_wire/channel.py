@@ -120,7 +120,7 @@ class LocalConnection(Connection):
 
     def __init__(self, connection_id: int) -> None:
         super().__init__(connection_id)
-        self.greeted(PeerKind.SERVER)
+        self.set_peer_kind(PeerKind.SERVER)
 
 
 async def _within(reply: Awaitable[Any], seconds: float) -> Any:

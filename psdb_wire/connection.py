@@ -76,14 +76,14 @@ class Connection:
         self.closed = False
         self.kind = PeerKind.UNKNOWN
 
-    def greeted(self, kind: PeerKind = PeerKind.CLIENT) -> None:
+    def set_peer_kind(self, kind: PeerKind = PeerKind.CLIENT) -> None:
         """Record the peer's kind after a handshake. A kind is never downgraded."""
         self.kind = max(self.kind, kind)
 
-    def belongs_to(self, account: Any) -> None:
+    def set_account(self, account: Any) -> None:
         """Set the authenticated user; None after a logout."""
         self.account = account
-        self.greeted(self.kind)  # the message size limit depends on the account
+        self.set_peer_kind(self.kind)  # the message size limit depends on the account
 
     @property
     def task(self) -> asyncio.Task[None] | None:

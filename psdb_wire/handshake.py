@@ -62,7 +62,7 @@ def as_client(hello: Document) -> Greeting:
     """Return the handshake of an ordinary client. `hello` is the command, without `$db`."""
 
     def greet() -> Exchange:
-        return answer_of((yield message_of(1, hello)))
+        return decode_reply((yield encode_command(1, hello)))
 
     return greet
 
@@ -79,18 +79,18 @@ def as_server(world: World) -> Greeting:
         }
         if keys_of(world):
             hello["clusterKey"] = True
-        answer = answer_of((yield message_of(1, hello)))
+        answer = decode_reply((yield encode_command(1, hello)))
         if world.tls is not None and world.tls.sends_x509:
             login = {"authenticate": 1, "mechanism": "MONGODB-X509"}
-            answer_of((yield message_of(2, login, "$external")))
+            decode_reply((yield encode_command(2, login, "$external")))
             return answer
         challenge = answer.get("clusterNonce")
-        if challenge is None and (world.takes_keyless or not keys_of(world)):
+        if challenge is None and (world.accepts_keyless_members or not keys_of(world)):
             return answer
         # Send this even if it cannot succeed, so that the server logs the rejected member.
         nonces = nonce + (challenge or b"")
         proofs = [Binary(_proof(key, _CLIENT, nonces)) for key in keys_of(world)]
-        reply = answer_of((yield message_of(2, {"_psdbLogin": 1, "proofs": proofs})))
+        reply = decode_reply((yield encode_command(2, {"_psdbLogin": 1, "proofs": proofs})))
         if not _matching_key(keys_of(world), _SERVER, nonces, [reply.get("proof")]):
             raise MongoError(
                 Code.AUTHENTICATION_FAILED, "the server does not know the cluster's key"
@@ -127,11 +127,11 @@ def _proof(key: bytes, side: bytes, nonces: bytes) -> bytes:
     return hmac.digest(key, side + nonces, "sha256")
 
 
-def message_of(number: int, command: Document, db: str = "admin") -> bytes:
+def encode_command(number: int, command: Document, db: str = "admin") -> bytes:
     """Encode a handshake command as a whole message."""
     return build_op_msg(number, 0, encode({**command, "$db": db}))
 
 
-def answer_of(reply: bytes) -> Document:
+def decode_reply(reply: bytes) -> Document:
     """Decode a reply. Raises MongoError for an error reply."""
     return raise_for(decode(parse(reply).body))

@@ -96,9 +96,9 @@ class ServerConnection(Connection, asyncio.Protocol):
 
     # -- handler interface --------------------------------------------------------------------
 
-    def greeted(self, kind: PeerKind = PeerKind.CLIENT) -> None:
+    def set_peer_kind(self, kind: PeerKind = PeerKind.CLIENT) -> None:
         """Record the peer's kind, and adjust the message size limit to it."""
-        super().greeted(kind)
+        super().set_peer_kind(kind)
         self._reader.limit = self._limit()
 
     def _limit(self) -> int:

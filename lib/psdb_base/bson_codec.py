@@ -78,7 +78,7 @@ def decode(raw: bytes) -> Document:
     return exact_codec.decode(raw, NESTING_MESSAGE_MAX)
 
 
-def decode_exactly(raw: bytes) -> Document | None:
+def try_decode_fast(raw: bytes) -> Document | None:
     """Decode with the C codec only; return None unless it round-trips and has no `$` names."""
     if 0x24 in raw and _DOLLAR_NAME.search(raw):
         return None
@@ -136,10 +136,10 @@ def is_plain(raw: bytes, doc: Document | None = None) -> bool:
 
 def decode_all(raws: list[bytes]) -> list[Document]:
     """Decode documents like `decode`, with a single call to the C codec if possible."""
-    return decode_at_once(raws) or list(map(decode, raws))
+    return try_decode_batch(raws) or list(map(decode, raws))
 
 
-def decode_at_once(raws: list[bytes]) -> list[Document] | None:
+def try_decode_batch(raws: list[bytes]) -> list[Document] | None:
     """Decode several documents with the C codec only; return None unless all round-trip."""
     joined = b"".join(raws) if len(raws) > 1 else b""
     if not joined or b"$ref\0" in joined or not _are_shallow(raws, NESTING_MESSAGE_MAX):
@@ -153,7 +153,7 @@ def decode_many(
     """Decode unvalidated documents with the C codec only; return None if any is unsuitable.
 
     A document is unsuitable if it is malformed, is nested too deeply, does not round-trip, or has a
-    field name that begins with `$`. `decoded` is the result of `decode_at_once`, if available.
+    field name that begins with `$`. `decoded` is the result of `try_decode_batch`, if available.
     """
     if not _are_shallow(raws, depth_max):
         return None

@@ -194,8 +194,8 @@ def document_line(raw: bytes, doc: Document) -> bytes:
         return orjson.dumps(exact)  # nested code scopes exceed orjson's depth limit
 
 
-def simple_line(raw: bytes, doc: Document) -> bytes | None:
-    """Serialize a result of `bson_codec.decode_exactly`; return None if it is not plain."""
+def try_plain_line(raw: bytes, doc: Document) -> bytes | None:
+    """Serialize a result of `bson_codec.try_decode_fast`; return None if it is not plain."""
     try:
         line = b"%b" % orjson.dumps(doc, _hook, _OPTIONS)
     except orjson.JSONEncodeError:

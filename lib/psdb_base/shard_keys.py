@@ -130,7 +130,7 @@ class KeyPattern:
             return values
         return {**values, self.hashed: Int64(hash64(values[self.hashed]))}
 
-    def even_cuts(self, sample: list[Document], count: int) -> list[Document]:
+    def even_split_points(self, sample: list[Document], count: int) -> list[Document]:
         """Return split points that divide a sample of bounds into `count` similar parts.
 
         There are fewer split points if the sample has too few distinct values.

@@ -71,7 +71,7 @@ UNSHARDED: Final = ShardVersion(NO_EPOCH, NO_TIME, 0, 0)
 """The singleton version of unsharded collections."""
 
 
-def lineage(row: Document) -> Any:
+def original_uuid(row: Document) -> Any:
     """Return the UUID that identifies a collection's catalog entry across reshardings."""
     return row.get("firstUUID", row["uuid"])
 

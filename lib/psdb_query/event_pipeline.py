@@ -14,7 +14,12 @@ from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX
 from psdb_base.values import Document
 from psdb_query.context import CompileContext
 from psdb_query.pipeline_compiler import compile_pipeline
-from psdb_query.stages.change_stream import SPLIT, ChangeStream, ChangeStreamStage, check_stages
+from psdb_query.stages.change_stream import (
+    SPLIT,
+    ChangeStreamOptions,
+    ChangeStreamStage,
+    check_stages,
+)
 from psdb_query.stages.model import Run
 from psdb_query.stages.ports import Batch
 
@@ -45,7 +50,7 @@ class EventPipeline:
         )
         first = whole.stages[0]
         assert isinstance(first, ChangeStreamStage)
-        self.wanted: ChangeStream = first.wanted
+        self.wanted: ChangeStreamOptions = first.wanted
         self._rest = compile_pipeline(
             spec[1:], context, database=database, collection=collection or "", place="internal"
         )

@@ -42,8 +42,8 @@ from psdb_query.stages.lookup import LookupStage
 from psdb_query.stages.match import MatchStage, make_match
 from psdb_query.stages.model import ModifiedPaths, Stage, StageContext
 from psdb_query.stages.pipeline import needed_paths
+from psdb_query.stages.projection import ProjectionStage
 from psdb_query.stages.set_window_fields import SetWindowFieldsStage
-from psdb_query.stages.shape import ProjectionStage
 from psdb_query.stages.slicing import LimitStage, SkipStage
 from psdb_query.stages.sort import SortStage
 from psdb_query.stages.union_with import UnionWithStage

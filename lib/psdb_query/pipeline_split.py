@@ -31,7 +31,7 @@ from psdb_query.stages.meta import SCORE_FIELD, asks_for_score
 from psdb_query.stages.model import Stage, close
 from psdb_query.stages.pipeline import Pipeline, needed_paths
 from psdb_query.stages.ports import Batch
-from psdb_query.stages.shape import PARSERS as PROJECTIONS
+from psdb_query.stages.projection import PARSERS as PROJECTIONS
 from psdb_query.stages.slicing import LimitStage, SampleStage
 from psdb_query.stages.sort import SortStage
 from psdb_query.stages.table import STAGES

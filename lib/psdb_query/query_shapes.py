@@ -14,7 +14,7 @@ from psdb_base import bson_codec
 from psdb_base.values import Document
 from psdb_query.describe import type_name
 
-WHOLE_SHAPE: Final = "originalQueryShapeHash"
+ORIGINAL_SHAPE_HASH: Final = "originalQueryShapeHash"
 """The argument in which a router passes the shape hash of a command that it has split."""
 
 _VERBATIM: Final = (

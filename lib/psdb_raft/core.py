@@ -238,7 +238,7 @@ class Raft(State):
             if not self.is_leader:
                 self.acknowledge(always=True)
 
-    def want_applied(self, index: int) -> None:
+    def request_applied_reports(self, index: int) -> None:
         """Ask the peers to report as soon as they have applied the log up to `index`."""
         if self.is_leader and index > self.wanted:
             self.wanted = index

@@ -7,7 +7,7 @@ from typing import Any
 from psdb_raft.messages import Append, AppendResponse, Heartbeat, HeartbeatResponse, TimeoutNow
 from psdb_raft.progress import Flow, PeerProgress
 from psdb_raft.state import State
-from psdb_raft.values import Cause, Config, Member, ReadState, Resignation, Role, SendSnapshot
+from psdb_raft.values import Cause, Config, Member, ReadState, Role, SendSnapshot, StepDown
 
 _TRANSFER_BACKOFF = 8
 """After a failed leadership transfer, wait this many extra takeover intervals."""
@@ -33,7 +33,7 @@ def begin(state: State) -> None:
 def step_down(state: State, cause: str) -> None:
     """Become a follower in the same term."""
     assert state.is_leader
-    state.resigned = Resignation(cause)
+    state.resigned = StepDown(cause)
     state.become_follower(state.term, None)
 
 
@@ -41,9 +41,9 @@ def record_higher_term(state: State, sender: str) -> None:
     """Record why leadership ends when a message from `sender` has a higher term."""
     assert state.is_leader
     if state.transfer_sent and sender == state.transferee:
-        state.resigned = Resignation(Cause.HANDED_OVER, sender)
+        state.resigned = StepDown(Cause.HANDED_OVER, sender)
     else:
-        state.resigned = Resignation(Cause.HIGHER_TERM, sender)
+        state.resigned = StepDown(Cause.HIGHER_TERM, sender)
 
 
 def _track_members(state: State) -> None:
@@ -304,7 +304,7 @@ def can_take_over(state: State, member: Member) -> bool:
         progress is not None
         and member.voter
         and member.priority > 0
-        and member.id not in state.unwilling
+        and member.id not in state.unelectable
         and progress.silent_ticks < state.settings.election_ticks
         and not progress.gone
     )

@@ -16,11 +16,11 @@ from psdb_raft.values import (
     HardState,
     Position,
     ReadState,
-    Resignation,
     Role,
     SendSnapshot,
     Settings,
-    StorageOrder,
+    StepDown,
+    StorageOperation,
     Truncate,
 )
 
@@ -50,7 +50,7 @@ class State:
             in this term or the election is over.
         save_ticks: Ticks taken so far by the current, or else the last, write of the hard state.
         resigned: The reason for the last step-down, until it is reported to the driver.
-        unwilling: Members that declared themselves unelectable, which are never transfer targets.
+        unelectable: Members that declared themselves unelectable, which are never transfer targets.
             Set by the driver.
     """
 
@@ -83,7 +83,7 @@ class State:
         # leader
         self.progress: dict[str, PeerProgress] = {}
         self.transferee: str | None = None
-        self.unwilling: tuple[str, ...] = ()
+        self.unelectable: tuple[str, ...] = ()
         self.transfer_ticks = 0
         self.transfer_sent = False
         self.round = 0
@@ -92,7 +92,7 @@ class State:
         self.pending_reads: list[Any] = []
         self.leaving = False
         self.takeover_wait = 0
-        self.resigned: Resignation | None = None
+        self.resigned: StepDown | None = None
         # timers, in ticks
         self.elapsed = 0
         self.timeout = 0
@@ -103,7 +103,7 @@ class State:
         self.stalled = 0
         # output for the next `Ready`
         self.outbox: list[Message] = []
-        self.storage: list[StorageOrder] = []
+        self.storage: list[StorageOperation] = []
         self.read_states: list[ReadState] = []
         self.snapshots: list[SendSnapshot] = []
         self.progressed = False

@@ -149,7 +149,7 @@ class Install(Struct, frozen=True):
     generation: int
 
 
-StorageOrder: TypeAlias = Truncate | Store | Install
+StorageOperation: TypeAlias = Truncate | Store | Install
 
 
 class Cause:
@@ -162,7 +162,7 @@ class Cause:
     NO_VOTER: Final = "removed from the voters"
 
 
-class Resignation(Struct, frozen=True):
+class StepDown(Struct, frozen=True):
     """The reason for a step-down, and the id of the member that caused it, if any."""
 
     cause: str
@@ -180,7 +180,7 @@ class RoleChange(Struct, frozen=True):
     role: Role
     term: int
     leader: str | None
-    resigned: Resignation | None = None
+    resigned: StepDown | None = None
 
 
 class ConfigChange(Struct, frozen=True):
@@ -231,7 +231,7 @@ class Ready:
 
     messages: list[Message] = field(default_factory=list)
     hard_state: HardState | None = None
-    storage: list[StorageOrder] = field(default_factory=list)
+    storage: list[StorageOperation] = field(default_factory=list)
     committed: int | None = None
     role: RoleChange | None = None
     config: ConfigChange | None = None

@@ -151,8 +151,8 @@ class Engine:
 
     async def _begin(self) -> None:
         options = self.options
-        if options.set_apart:
-            collector.set_apart()
+        if options.gc_freeze:
+            collector.gc_freeze()
         if options.alone:  # the only voter wins the election at once
             await self.member.advance(self.member.term + 1)
             await self.committed(self.raft_log.begin_term(self.member.term))
@@ -341,7 +341,7 @@ class Engine:
             return self.versions.open_view(self.state.last_at)
         return self.versions.open_view(number_of(time))
 
-    def keep_log(self, size_bytes: int | None, retention_ms: int | None) -> None:
+    def set_oplog_retention(self, size_bytes: int | None, retention_ms: int | None) -> None:
         """Change the oplog's size and minimum retention. None leaves a setting unchanged."""
         options = self.options
         self.options = replace(
@@ -351,7 +351,7 @@ class Engine:
         )
         self.journal.configure(self.options)
 
-    def keep_history(self, history_ms: int) -> None:
+    def set_history_window(self, history_ms: int) -> None:
         """Change how long superseded versions are retained for reads at a past time."""
         self.options = replace(self.options, history_ms=history_ms)
         self.versions.history_ms = history_ms

@@ -37,7 +37,7 @@ class StoreOptions(Struct, frozen=True):
         eager_documents: Collections with more documents are loaded lazily, after startup.
         history_ms: How long superseded versions are retained for reads at a past time.
         history_bytes: Superseded versions are discarded earlier once they exceed this size.
-        set_apart: Exempt the loaded objects from garbage collection. Affects the whole process.
+        gc_freeze: Exempt the loaded objects from garbage collection. Affects the whole process.
         on_loading: Called during startup with (documents loaded, total) instead of logging
             progress.
     """
@@ -61,7 +61,7 @@ class StoreOptions(Struct, frozen=True):
     eager_documents: int = 10_000
     history_ms: int = 0
     history_bytes: int = 64 * 1024 * 1024
-    set_apart: bool = False
+    gc_freeze: bool = False
     on_loading: Callable[[int, int], None] | None = None
 
     @property

@@ -20,7 +20,7 @@ from psdb_store.records.catalog import Catalog
 from psdb_store.records.mvcc import MvccStore, TailEntry
 from psdb_store.records.sessions import SessionTable
 from psdb_store.transactions.prepared import PreparedTransactions
-from psdb_world.hybrid_clock import HybridClock, number_of, time_of
+from psdb_world.hybrid_clock import HybridClock, int_to_timestamp, number_of
 
 
 class StateMachine:
@@ -63,7 +63,7 @@ class StateMachine:
     @property
     def last_time(self) -> Timestamp:
         """`last_at` as a timestamp."""
-        return time_of(self.last_at)
+        return int_to_timestamp(self.last_at)
 
     def enqueue(self, line: bytes) -> None:
         """Queue a log entry to be applied later."""

@@ -94,7 +94,7 @@ class WriteUnit:
         if id_key in c.ids:
             raise duplicate_key_error(c.ns, c.indexes["_id_"], doc)
         planned = plan_keys(c, doc, rid) if c.secondary else None
-        intents = c.claims
+        intents = c.intents
         if intents is not None:
             intents.check_keys(c.indexes["_id_"], (id_key,), self._by)
             for index, keys, _ in planned or ():
@@ -174,7 +174,7 @@ class WriteUnit:
             doc = decode(raw)
         if old_doc is None:
             old_doc = record.document()
-        intents = c.claims
+        intents = c.intents
         if intents is not None:
             intents.check_record(rid, self._by)
         planned = plan_change(c, old_doc, doc, rid) if c.secondary else None
@@ -206,12 +206,12 @@ class WriteUnit:
         self._check(c)
         rid = record.rid
         assert c.records.get(rid) is record, "a deletion of a version that is not the latest"
-        if c.claims is not None:
-            c.claims.check_record(rid, self._by)
+        if c.intents is not None:
+            c.intents.check_record(rid, self._by)
         doc = record.peek()
         for index in c.secondary:
             index.discard(keys_or_none(index, doc), rid)
-        c.take_out(record, c.key_of(doc, rid), self._at)
+        c.mark_deleted(record, c.key_of(doc, rid), self._at)
         self._applied.append((c, None, record))
         if self._writer.entry_format == 1:
             self._effects.append(effects.deleted(c, rid, key_line(None, doc)))
@@ -367,7 +367,7 @@ def insert_alone(
     if (
         c.secondary
         or c.options
-        or c.claims is not None
+        or c.intents is not None
         or c.busy is not None
         or c.dropped
         or id_key in c.ids

@@ -22,7 +22,7 @@ _SURVIVORS_MAX: Final = 20_000
 """The survivors of a full collection are frozen if there are more than this many."""
 
 
-def set_apart() -> None:
+def gc_freeze() -> None:
     """Run a full collection and freeze the survivors."""
     gc.collect()
     gc.freeze()
@@ -33,9 +33,9 @@ def collect() -> None:
     gc.collect()
 
 
-def keep_short() -> None:
+def keep_pauses_short() -> None:
     """Keep pauses short for the rest of the process by freezing full collections' survivors."""
-    set_apart()
+    gc_freeze()
     gc.set_threshold(*_THRESHOLDS)
     gc.callbacks.append(_on_collection)
 
@@ -49,7 +49,7 @@ def _on_collection(phase: str, info: dict[str, int]) -> None:
 @contextmanager
 def freezing() -> Iterator[None]:
     """Freeze the objects created in the block without visiting them. They must have no cycles."""
-    set_apart()
+    gc_freeze()
     with paused():
         yield
         gc.freeze()

@@ -309,8 +309,8 @@ class FaultyDisk(RealDisk):
     def open(self, path: str) -> DiskFile:
         return _FaultyFile(super().open(path), self._faults, path)
 
-    def open_nameless(self) -> DiskFile:
-        return _FaultyFile(super().open_nameless(), self._faults, "a temporary file")
+    def open_temporary(self) -> DiskFile:
+        return _FaultyFile(super().open_temporary(), self._faults, "a temporary file")
 
     def space(self, path: str) -> tuple[int, int]:
         used, total = super().space(path)

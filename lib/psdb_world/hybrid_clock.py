@@ -28,7 +28,7 @@ def number_of(time: Timestamp) -> int:
     return int(time.time << 32 | time.inc)
 
 
-def time_of(number: int) -> Timestamp:
+def int_to_timestamp(number: int) -> Timestamp:
     """The inverse of `number_of`."""
     return Timestamp(number >> 32, number & _INCREMENT_MASK)
 
@@ -49,7 +49,7 @@ class HybridClock:
     def now(self) -> Timestamp:
         """The latest time issued or observed; initially `Timestamp(0, 0)`."""
         if self._now is None:
-            self._now = time_of(self.number)
+            self._now = int_to_timestamp(self.number)
         return self._now
 
     def tick(self) -> Timestamp:

@@ -119,7 +119,7 @@ class Disk(Protocol):
         """Open a file for reading and appending, creating it if necessary."""
         ...
 
-    def open_nameless(self) -> DiskFile:
+    def open_temporary(self) -> DiskFile:
         """Open an empty, anonymous temporary file.
 
         Its space is freed when it is closed or the process exits.
@@ -340,7 +340,7 @@ class World(Struct, frozen=True):
     """The shared secrets for internal authentication; see `psdb_wire.handshake`."""
     time_keys: tuple[bytes, ...] = ()
     """The keys that sign cluster times when authentication is enabled."""
-    takes_keyless: bool = False
+    accepts_keyless_members: bool = False
     """Whether to accept cluster members that have no key yet (`--transitionToAuth`)."""
     tls: Tls | None = None
     """This server's TLS configuration; None if TLS is disabled."""

@@ -171,7 +171,7 @@ class RealDisk:
         """Open a file for reading and appending. Symbolic links are rejected."""
         return RealFile(path) if self.durable else UnsyncedFile(path)
 
-    def open_nameless(self) -> DiskFile:
+    def open_temporary(self) -> DiskFile:
         """Create a temporary file and unlink it."""
         directory = os.environ.get("TMPDIR") or "/tmp"  # noqa: S108 -- the name is random
         path = f"{directory}/psdb-{os.getpid()}-{secrets.token_hex(16)}"

@@ -260,4 +260,4 @@ def _preload(roles: list[str]) -> None:
             with contextlib.suppress(ImportError):  # reported where the module is used
                 importlib.import_module(name)
     build_parser()
-    collector.set_apart()
+    collector.gc_freeze()

@@ -74,7 +74,7 @@ def serve(options: argparse.Namespace, document: Document) -> int:
         world = replace(
             world,
             cluster_keys=keys,
-            takes_keyless=options.transitionToAuth,
+            accepts_keyless_members=options.transitionToAuth,
             time_keys=(keys or (world.secrets(32),)) if options.auth else (),
         )
         if options.faults:
@@ -122,7 +122,7 @@ async def _serve(
     servers.set_port(options.port)
     stopped = _handle_signals(front, output, supervised=options.supervised)
     log.info(23285, "PSDB starting", role=options.command, dbPath=getattr(options, "dbpath", None))
-    collector.keep_short()
+    collector.keep_pauses_short()
     try:
         await _start(servers, options)
     except (MongoError, OSError) as error:
@@ -131,7 +131,7 @@ async def _serve(
         context = f"cannot open the dbpath {options.dbpath}: " if isinstance(error, OSError) else ""
         print_error(f"{context}{error}")
         return EXIT_CANNOT_OPEN
-    collector.set_apart()
+    collector.gc_freeze()
     front.server = server = Server(
         world,
         front.handler,
@@ -284,7 +284,7 @@ def store_options(options: argparse.Namespace) -> StoreOptions:
     else:
         cache_bytes = max((memory_total_bytes() - 2**30) // 2, _CACHE_BYTES_MIN)
     settings = StoreOptions(
-        set_apart=True, cache_bytes=cache_bytes, on_loading=recovery_bar.of_this_process()
+        gc_freeze=True, cache_bytes=cache_bytes, on_loading=recovery_bar.of_this_process()
     )
     if options.oplogSize is not None:
         settings = replace(settings, oplog_bytes=options.oplogSize * 2**20)

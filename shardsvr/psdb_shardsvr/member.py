@@ -413,7 +413,7 @@ class Member(Node):
             self.storage.options = msgspec.structs.replace(
                 self.storage.options, history_ms=history_ms
             )
-            self.storage.engine.keep_history(history_ms)
+            self.storage.engine.set_history_window(history_ms)
 
     @property
     def is_primary(self) -> bool:

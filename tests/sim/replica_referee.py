@@ -20,7 +20,7 @@ from psdb_raft.values import Role, RoleChange
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.replication.consensus.driver import Driver
 from psdb_shardsvr.replication.transport import Transport
-from psdb_store.files.snapshot import Incoming
+from psdb_store.files.snapshot import IncomingSnapshot
 from psdb_store.log.entry import LogEntry
 from psdb_store.log.journal import Journal
 from psdb_store.log.lines import has_valid_checksum, line_hash
@@ -100,7 +100,7 @@ class InvariantChecker:
             around(Driver, "_change_role", referee._changed_role),
             around(StateMachine, "undo_to", before=referee._undoes, after=referee._undid),
             around(Member, "on_step_up", before=referee._serves),
-            around(Incoming, "install", before=referee._installs),
+            around(IncomingSnapshot, "install", before=referee._installs),
             mock.patch.object(Transport, "send", referee._sender(Transport.send)),
         ):
             yield
@@ -202,7 +202,7 @@ class InvariantChecker:
             if known != entry:
                 raise self.violation(f"{OWNER.get().name} commits another entry at {at}")
 
-    def _installs(self, _incoming: Incoming) -> None:
+    def _installs(self, _incoming: IncomingSnapshot) -> None:
         self.snapshots += 1
 
     def _check_promises(self, name: str, driver: Driver) -> None:

@@ -786,7 +786,9 @@ class ShardedScenario(ReplicaScenario):
             await self.same_state()
         self.group = None
         for node in self.nodes:
-            node.member.engine.keep_history(0)  # which the reads at one moment have made it keep
+            node.member.engine.set_history_window(
+                0
+            )  # which the reads at one moment have made it keep
             check_consistent(node.member.engine)
             check_lines(node.machine.disk, running=True)
 

@@ -104,9 +104,9 @@ async def nothing_left(nodes: Callable[[], list[Any]], until: Callable[[], bool]
         left = []
         for node in nodes():
             engine = node.member.engine
-            claims = [c.ns for c in engine.collections(DB) if c.claims is not None]
-            if len(engine.transactions) or len(engine.state.prepared) or claims:
-                left.append(f"{node.name}: {engine.state.prepared.rows()} {claims}")
+            intents = [c.ns for c in engine.collections(DB) if c.intents is not None]
+            if len(engine.transactions) or len(engine.state.prepared) or intents:
+                left.append(f"{node.name}: {engine.state.prepared.rows()} {intents}")
         if not left:
             return
         expect(not until(), f"transactions are left: {left}")

@@ -21,7 +21,7 @@ from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_shardsvr.replication import replicated_writes
 from psdb_store.engine import Engine
-from psdb_store.transactions.prepared import Prepared
+from psdb_store.transactions.prepared import PreparedTransaction
 from sim.client import SimClient
 from sim.cluster import SimNode
 from sim.replica_scenario import PORT
@@ -94,7 +94,7 @@ async def fails(work: Any) -> None:
     assert "TransientTransactionError" in ended.value.labels, ended.value
 
 
-async def prepare(engine: Engine, k: int) -> Prepared:
+async def prepare(engine: Engine, k: int) -> PreparedTransaction:
     """Prepare an addition on one shard, whose coordinator is this script."""
     c = engine.collection(DB, "items")
     assert c is not None

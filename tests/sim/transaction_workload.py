@@ -218,4 +218,4 @@ class TransactionScenario(ReplicaScenario):
             engine = node.member.engine
             expect(len(engine.transactions) == 0, f"{node.name} has open transactions")
             for c in engine.collections(DB):
-                expect(c.claims is None, f"{node.name}: {c.ns} has claims")
+                expect(c.intents is None, f"{node.name}: {c.ns} has claims")

@@ -75,7 +75,7 @@ class Kit:
         document = record.document()
         for index in self.collection.secondary:
             index.discard(index.keys_of(document), record.rid)
-        self.collection.take_out(record, order.key(document.get("_id", MISSING)), 0)
+        self.collection.mark_deleted(record, order.key(document.get("_id", MISSING)), 0)
 
     def plan(
         self,

@@ -272,7 +272,7 @@ class SimDisk:
             raise IsADirectoryError(errno.EISDIR, "Is a directory", path)
         return SimFile(self, path, inode)
 
-    def open_nameless(self) -> SimFile:
+    def open_temporary(self) -> SimFile:
         return SimFile(self, "(nameless)", _Inode())
 
     def read(self, path: str) -> bytes:

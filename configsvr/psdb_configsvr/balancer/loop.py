@@ -104,7 +104,7 @@ class Balancer:
     def _placement_of(self, row: Document) -> Placement:
         """Return a collection's placement, reusing the cached chunks if they are current."""
         ns = row["_id"]
-        chunk_map = chunks.Map(self.cluster.store, row)
+        chunk_map = chunks.ChunkMap(self.cluster.store, row)
         placement = self._placements[ns] = Placement(
             self.cluster.store, chunk_map, self._placements.get(ns)
         )

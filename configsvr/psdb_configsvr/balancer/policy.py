@@ -27,7 +27,7 @@ class Placement:
     """
 
     def __init__(
-        self, store: CatalogStore, chunk_map: chunks.Map, previous: Placement | None = None
+        self, store: CatalogStore, chunk_map: chunks.ChunkMap, previous: Placement | None = None
     ) -> None:
         self.chunk_map = chunk_map
         self.zones = zones.Zones(store, chunk_map)

@@ -27,7 +27,7 @@ _BY_BOUNDS: Final = "uuid_1_min_1"
 _BY_VERSION: Final = "uuid_1_lastmod_1"
 
 
-class Map:
+class ChunkMap:
     """A live view of a collection's chunks, backed by the indexes of `config.chunks`.
 
     The cost of a lookup depends on the size of its result, not on the number of chunks.
@@ -164,12 +164,12 @@ class Map:
         } | ({} if is_sharded(self.row) else {"unsplittable": True})
 
 
-def map_of(store: CatalogStore, ns: str) -> Map:
+def map_of(store: CatalogStore, ns: str) -> ChunkMap:
     """Return a sharded collection's chunk map. Raises NamespaceNotSharded (118) otherwise."""
     row = store.find("collections", ns)
     if row is None or not is_sharded(row):
         raise _not_sharded(ns)
-    return Map(store, row)
+    return ChunkMap(store, row)
 
 
 def is_sharded(row: Document | None) -> bool:
@@ -228,7 +228,9 @@ def make_chunk(
     }
 
 
-def split(store: CatalogStore, chunk_map: Map, chunk: Document, points: list[Document]) -> None:
+def split(
+    store: CatalogStore, chunk_map: ChunkMap, chunk: Document, points: list[Document]
+) -> None:
     """Split a chunk at interior points. The caller must await `store.ready` first."""
     bounds = [chunk["min"], *points, chunk["max"]]
     keys = [chunk_map.key(bound) for bound in bounds]
@@ -250,7 +252,7 @@ def split(store: CatalogStore, chunk_map: Map, chunk: Document, points: list[Doc
     store.write(changes)
 
 
-def merge(store: CatalogStore, chunk_map: Map, parts: list[Document]) -> None:
+def merge(store: CatalogStore, chunk_map: ChunkMap, parts: list[Document]) -> None:
     """Merge adjacent chunks of one shard. The caller must await `store.ready` first."""
     version = chunk_map.version
     since = max(part.get("onCurrentShardSince", Timestamp(0, 0)) for part in parts)
@@ -265,7 +267,12 @@ def merge(store: CatalogStore, chunk_map: Map, parts: list[Document]) -> None:
 
 
 def reassign(
-    store: CatalogStore, chunk_map: Map, bounds: Document, donor: str, recipient: str, more: Changes
+    store: CatalogStore,
+    chunk_map: ChunkMap,
+    bounds: Document,
+    donor: str,
+    recipient: str,
+    more: Changes,
 ) -> None:
     """Reassign a range within one chunk to `recipient`, and write `more` in the same log entry.
 
@@ -298,7 +305,7 @@ def reassign(
 
 
 def _remainders(
-    store: CatalogStore, chunk_map: Map, chunk: Document, bounds: Document, major: int
+    store: CatalogStore, chunk_map: ChunkMap, chunk: Document, bounds: Document, major: int
 ) -> list[Document]:
     """Return the chunks that remain on either side of a range that is moved out of `chunk`."""
     parts: list[Document] = []

@@ -26,7 +26,7 @@ def tag_row(ns: str, low: Document, high: Document, zone: str) -> Document:
 def with_chunks(store: CatalogStore, ns: str) -> list[tuple[str, Any]]:
     """Return the removals for `store.write` that delete a collection's zone ranges and chunks."""
     row = store.find("collections", ns)
-    found = [] if row is None else chunks.Map(store, row).chunks
+    found = [] if row is None else chunks.ChunkMap(store, row).chunks
     tags = [("tags", tag["_id"]) for tag in zones_of(store, ns)]
     return [*tags, *(("chunks", chunk["_id"]) for chunk in found)]
 
@@ -34,7 +34,7 @@ def with_chunks(store: CatalogStore, ns: str) -> list[tuple[str, Any]]:
 class Zones:
     """A snapshot of a collection's zone ranges. `rows` holds their documents in key order."""
 
-    def __init__(self, store: CatalogStore, chunk_map: chunks.Map) -> None:
+    def __init__(self, store: CatalogStore, chunk_map: chunks.ChunkMap) -> None:
         self._key = chunk_map.key
         self.rows = sorted(zones_of(store, chunk_map.ns), key=lambda row: chunk_map.key(row["min"]))
         self._lows = [chunk_map.key(row["min"]) for row in self.rows]

@@ -35,7 +35,7 @@ async def move_chunk(request: Request[ConfigMember]) -> Reply:
 
 async def _move_checked(
     request: Request[ConfigMember],
-    chunk_map: chunks.Map,
+    chunk_map: chunks.ChunkMap,
     chunk: Document,
     recipient: str,
     size: int,

@@ -125,7 +125,7 @@ async def analyze(request: Request[ConfigMember]) -> Reply:
         if of_key and indexes:
             reply["keyCharacteristics"] = await _characteristics(source, pattern, rate, indexes)
         if of_queries:
-            cuts = pattern.even_cuts(await source.sample(pattern, 10 * _RANGES), _RANGES)
+            cuts = pattern.even_split_points(await source.sample(pattern, 10 * _RANGES), _RANGES)
             reply["ranges"] = {"cuts": cuts, "uuid": source.first["uuid"]}
     except MongoError as error:
         if error.code != Code.SHARD_KEY_NOT_FOUND:

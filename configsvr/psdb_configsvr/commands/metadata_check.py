@@ -11,7 +11,7 @@ from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.dispatch.command import Command, Reply, Request
 
 
-def _chunk_inconsistencies(chunk_map: chunks.Map) -> list[Document]:
+def _chunk_inconsistencies(chunk_map: chunks.ChunkMap) -> list[Document]:
     """Return the gaps and overlaps in a collection's chunks."""
     all_chunks = chunk_map.chunks
     if not all_chunks:
@@ -53,7 +53,7 @@ def _chunk_inconsistencies(chunk_map: chunks.Map) -> list[Document]:
 
 
 def _inconsistency(
-    kind: str, description: str, chunk_map: chunks.Map, more: Document | None = None
+    kind: str, description: str, chunk_map: chunks.ChunkMap, more: Document | None = None
 ) -> Document:
     return {
         "type": kind,
@@ -66,7 +66,7 @@ async def check_metadata(request: Request[ConfigMember]) -> Reply:
     """Return the inconsistencies in the sharding catalog."""
     cluster, rows = request.node.cluster, []
     for row in cluster.store.documents("collections"):
-        chunk_map = chunks.Map(cluster.store, row)
+        chunk_map = chunks.ChunkMap(cluster.store, row)
         rows += _chunk_inconsistencies(chunk_map)
         if cluster.store.find("databases", split_namespace(row["_id"])[0]) is None:
             rows.append(

@@ -20,7 +20,7 @@ async def get_routing(request: Request[ConfigMember]) -> Reply:
     reply["collection"] = row
     if row is None:
         return reply
-    chunk_map = chunks.Map(cluster.store, row)
+    chunk_map = chunks.ChunkMap(cluster.store, row)
     since = request.args.get("since")
     if request.args.get("timestamp") != row["timestamp"]:
         since = None
@@ -47,11 +47,11 @@ async def get_ownership(request: Request[ConfigMember]) -> Reply:
     return {
         "outcome": None if outcome is None else outcome["outcome"],
         "database": cluster.store.find("databases", ns.partition(".")[0]),
-        "ownership": None if row is None else _ownership(chunks.Map(cluster.store, row), args),
+        "ownership": None if row is None else _ownership(chunks.ChunkMap(cluster.store, row), args),
     } | replacement(cluster.store, ns)
 
 
-def _ownership(chunk_map: chunks.Map, args: Document) -> Document:
+def _ownership(chunk_map: chunks.ChunkMap, args: Document) -> Document:
     """Return a shard's ownership, as a delta if the shard has an earlier version of this epoch."""
     if "since" in args and args.get("timestamp") == chunk_map.row["timestamp"]:
         return chunk_map.ownership_since(args["shard"], args["since"])

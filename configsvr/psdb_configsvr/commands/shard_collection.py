@@ -50,11 +50,11 @@ async def shard_collection(request: Request[ConfigMember]) -> Reply:
     if row is None or chunks.is_sharded(row):
         await carry_out(request, SHARD_COLLECTION, request.node.cluster, {"_id": ns, **options})
     else:
-        await _shard_moved(request, chunks.Map(request.node.cluster.store, row))
+        await _shard_moved(request, chunks.ChunkMap(request.node.cluster.store, row))
     return {"collectionsharded": ns}
 
 
-async def _shard_moved(request: Request[ConfigMember], chunk_map: chunks.Map) -> None:
+async def _shard_moved(request: Request[ConfigMember], chunk_map: chunks.ChunkMap) -> None:
     """Shard a collection that `moveCollection` has made tracked, which requires a resharding."""
     cluster, args = request.node.cluster, request.args
     await prepare(cluster, chunk_map.ns, KeyPattern(args["key"]), args, chunk_map.owners[0])

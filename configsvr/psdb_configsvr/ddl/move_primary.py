@@ -68,7 +68,7 @@ async def _create_sharded_collections(cluster: ClusterContext, db: str, shard: s
         async with cluster.coordinators.lock(ns):
             if cluster.store.find("collections", ns) is None:
                 continue
-            if not chunks.Map(cluster.store, row).of_shard(shard, limit=1):
+            if not chunks.ChunkMap(cluster.store, row).of_shard(shard, limit=1):
                 await (await Source.look_up(cluster, ns)).make_part(shard)
                 await command_on(cluster, shard, {"_shardsvrRefresh": 1, "namespaces": [ns]})
 

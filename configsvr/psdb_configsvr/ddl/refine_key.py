@@ -80,7 +80,7 @@ async def _commit(change: Coordinator[ClusterContext]) -> None:
     change.end_phase(changes, removals)
 
 
-def _extended(row: Document, pattern: KeyPattern, chunk_map: chunks.Map) -> Document:
+def _extended(row: Document, pattern: KeyPattern, chunk_map: chunks.ChunkMap) -> Document:
     """Extend a range's bounds with MinKey in the new fields, or MaxKey at the global maximum."""
     added = [name for name in pattern.names if name not in chunk_map.pattern.names]
     bounds: Document = {}

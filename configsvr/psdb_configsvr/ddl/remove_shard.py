@@ -7,7 +7,7 @@ from bson.int64 import Int64
 from psdb_base import resume_tokens
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
-from psdb_configsvr.catalog.chunks import Map, is_sharded
+from psdb_configsvr.catalog.chunks import ChunkMap, is_sharded
 from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.store import CatalogStore
 from psdb_configsvr.shards.participants import shard_row
@@ -70,7 +70,7 @@ def _remaining(store: CatalogStore, shard: str) -> Document:
         chunk
         for row in store.unordered("collections")
         if is_sharded(row)
-        for chunk in Map(store, row).of_shard(shard)
+        for chunk in ChunkMap(store, row).of_shard(shard)
     ]
     return {
         "chunks": Int64(len(chunks)),
@@ -84,7 +84,7 @@ def _moved_to(store: CatalogStore, shard: str) -> list[str]:
     return [
         row["_id"]
         for row in store.documents("collections")
-        if not is_sharded(row) and Map(store, row).of_shard(shard)
+        if not is_sharded(row) and ChunkMap(store, row).of_shard(shard)
     ]
 
 

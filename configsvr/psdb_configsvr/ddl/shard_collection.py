@@ -173,7 +173,7 @@ async def _release(change: Coordinator[ClusterContext]) -> None:
     await unblock(change)
     await refresh(cluster, change.document["shards"], ns)
     row = cluster.store.find("collections", ns)
-    count = 0 if row is None else len(chunks.Map(cluster.store, row).chunks)
+    count = 0 if row is None else len(chunks.ChunkMap(cluster.store, row).chunks)
     await cluster.store.note("shardCollection.end", ns, {"numChunks": count})
 
 

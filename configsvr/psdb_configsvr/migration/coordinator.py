@@ -98,7 +98,7 @@ async def _run_migration(cluster: ClusterContext, donor: str, command: Document)
             return reply
 
 
-def chunk_by(chunk_map: chunks.Map, args: Document) -> Document:
+def chunk_by(chunk_map: chunks.ChunkMap, args: Document) -> Document:
     """Return the chunk that a command selects with `find` or `bounds`."""
     by_find, bounds = args.get("find"), args.get("bounds")
     if (by_find is None) == (bounds is None):
@@ -137,7 +137,12 @@ def _has(document: Document, path: str) -> bool:
 
 
 async def open_ended(
-    cluster: ClusterContext, chunk_map: chunks.Map, chunk: Document, low: Any, high: Any, size: int
+    cluster: ClusterContext,
+    chunk_map: chunks.ChunkMap,
+    chunk: Document,
+    low: Any,
+    high: Any,
+    size: int,
 ) -> tuple[Document, Document]:
     """Complete a range that has only one bound, so that it holds at most `size` bytes."""
     if low is not None:
@@ -148,7 +153,7 @@ async def open_ended(
 
 async def _split_points(
     cluster: ClusterContext,
-    chunk_map: chunks.Map,
+    chunk_map: chunks.ChunkMap,
     shard: str,
     low: Document,
     high: Document,
@@ -174,7 +179,7 @@ async def _split_points(
 
 async def cut_end(
     cluster: ClusterContext,
-    chunk_map: chunks.Map,
+    chunk_map: chunks.ChunkMap,
     shard: str,
     low: Document,
     high: Document,

@@ -24,7 +24,7 @@ from bson.timestamp import Timestamp
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.shard_keys import KeyPattern
-from psdb_base.shard_versions import lineage
+from psdb_base.shard_versions import original_uuid
 from psdb_base.values import Document
 from psdb_configsvr.catalog import chunks, routing, zones
 from psdb_configsvr.catalog.context import ClusterContext
@@ -161,7 +161,7 @@ class Resharding(Coordinator[ClusterContext]):
             **default_collation(source.first),
             "unique": bool(args.get("unique")),
             "noBalance": False,
-            "firstUUID": lineage(old),
+            "firstUUID": original_uuid(old),
             **{name: old[name] for name in _PRESERVED_FIELDS if name in old},
             **{name: args[name] for name in ("reshardingUUID", "unsplittable") if name in args},
         }

@@ -121,7 +121,7 @@ async def _split_points(
     if count == 1:
         return []
     sample = await source.sample(pattern, max(_SAMPLES_MIN, count * _SAMPLES_PER_CHUNK))
-    points = pattern.even_cuts(sample, count)
+    points = pattern.even_split_points(sample, count)
     if len(points) + 1 < wanted:
         raise MongoError(
             _TOO_FEW_VALUES,

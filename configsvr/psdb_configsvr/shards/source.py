@@ -108,5 +108,5 @@ def ownership(store: CatalogStore, ns: str) -> dict[str, Document]:
     row = store.find("collections", ns)
     if row is None:
         return {}
-    chunk_map = chunks.Map(store, row)
+    chunk_map = chunks.ChunkMap(store, row)
     return {shard: chunk_map.ownership(shard) for shard in chunk_map.owners}

@@ -25,7 +25,7 @@ Narrow: TypeAlias = Callable[[Columns, Rows], Rows]
 """A function that returns the matching subset of the selected rows."""
 
 
-class Sieve(Struct, frozen=True):
+class ColumnarFilter(Struct, frozen=True):
     """A condition that is evaluated on the columns of `paths`."""
 
     paths: frozenset[str]
@@ -35,14 +35,16 @@ class Sieve(Struct, frozen=True):
 class Scan(Struct, frozen=True):
     """A filter split into a columnar part and a per-document remainder. Either may be None."""
 
-    sieve: Sieve | None
+    columnar: ColumnarFilter | None
     rest: Batch | None
 
     def batch(self, documents: list[Any], env: Env) -> list[Any]:
         """Return the documents that match, in order."""
-        if self.sieve is not None:
-            columns = columns_of(documents, self.sieve.paths)
-            documents = [documents[at] for at in self.sieve.narrow(columns, range(len(documents)))]
+        if self.columnar is not None:
+            columns = columns_of(documents, self.columnar.paths)
+            documents = [
+                documents[at] for at in self.columnar.narrow(columns, range(len(documents)))
+            ]
         elif self.rest is None:
             return list(documents)
         return documents if self.rest is None else self.rest(documents, env)
@@ -51,16 +53,18 @@ class Scan(Struct, frozen=True):
 def compile_scan(node: tree.Node, ctx: CompileContext) -> Scan:
     parts = [(part, _compile_columnar(part, ctx)) for part in _conjuncts(node)]
     cheap_first = sorted(parts, key=lambda pair: isinstance(pair[0], tree.Regex))
-    sieves = [sieve for _, sieve in cheap_first if sieve is not None]
+    columnar_filters = [columnar for _, columnar in cheap_first if columnar is not None]
     # These keep their order: an `$expr` must not fail on a document that was already rejected.
-    rest = [_by_documents(part, ctx) for part, sieve in parts if sieve is None]
+    rest = [_by_documents(part, ctx) for part, columnar in parts if columnar is None]
 
     def all_of_rest(documents: list[Any], env: Env) -> list[Any]:
         for scan in rest:
             documents = scan(documents, env)
         return documents
 
-    return Scan(_all_of(sieves) if sieves else None, all_of_rest if rest else None)
+    return Scan(
+        _all_of(columnar_filters) if columnar_filters else None, all_of_rest if rest else None
+    )
 
 
 def _conjuncts(node: tree.Node) -> list[tree.Node]:
@@ -77,60 +81,64 @@ def _by_documents(node: tree.Node, ctx: CompileContext) -> Batch:
     return lambda documents, env: [document for document in documents if match(document, env)]
 
 
-def _compile_columnar(node: Any, ctx: CompileContext) -> Sieve | None:
+def _compile_columnar(node: Any, ctx: CompileContext) -> ColumnarFilter | None:
     """Compile a condition for columnar evaluation, or return None if that is impossible."""
     if is_leaf(node):
         return _leaf(node, ctx) if has_column(node.path) else None
     if type(node) not in _COMBINATORS:
         return None
-    sieves = []
+    columnar_filters = []
     for child in (node.child,) if isinstance(node, tree.Not) else node.children:
-        if (sieve := _compile_columnar(child, ctx)) is None:
+        if (columnar := _compile_columnar(child, ctx)) is None:
             return None
-        sieves.append(sieve)
-    return _COMBINATORS[type(node)](sieves)
+        columnar_filters.append(columnar)
+    return _COMBINATORS[type(node)](columnar_filters)
 
 
-def _paths(sieves: list[Sieve]) -> frozenset[str]:
-    return frozenset().union(*[sieve.paths for sieve in sieves])
+def _paths(columnar_filters: list[ColumnarFilter]) -> frozenset[str]:
+    return frozenset().union(*[columnar.paths for columnar in columnar_filters])
 
 
 def _without(rows: Rows, others: Rows) -> Rows:
     return list(filterfalse(set(others).__contains__, rows)) if others else rows
 
 
-def _all_of(sieves: list[Sieve]) -> Sieve:
+def _all_of(columnar_filters: list[ColumnarFilter]) -> ColumnarFilter:
     def narrow(columns: Columns, rows: Rows) -> Rows:
-        for sieve in sieves:
-            rows = rows and sieve.narrow(columns, rows)
+        for columnar in columnar_filters:
+            rows = rows and columnar.narrow(columns, rows)
         return rows
 
-    return sieves[0] if len(sieves) == 1 else Sieve(_paths(sieves), narrow)
+    return (
+        columnar_filters[0]
+        if len(columnar_filters) == 1
+        else ColumnarFilter(_paths(columnar_filters), narrow)
+    )
 
 
-def _none_of(sieves: list[Sieve]) -> Sieve:
+def _none_of(columnar_filters: list[ColumnarFilter]) -> ColumnarFilter:
     def narrow(columns: Columns, rows: Rows) -> Rows:
-        for sieve in sieves:
-            rows = rows and _without(rows, sieve.narrow(columns, rows))
+        for columnar in columnar_filters:
+            rows = rows and _without(rows, columnar.narrow(columns, rows))
         return rows
 
-    return Sieve(_paths(sieves), narrow)
+    return ColumnarFilter(_paths(columnar_filters), narrow)
 
 
-def _any_of(sieves: list[Sieve]) -> Sieve:
+def _any_of(columnar_filters: list[ColumnarFilter]) -> ColumnarFilter:
     def narrow(columns: Columns, rows: Rows) -> Rows:
         found: list[int] = []
         latest: Rows = ()
-        for sieve in sieves:
+        for columnar in columnar_filters:
             rows = _without(rows, latest)
-            latest = rows and sieve.narrow(columns, rows)
+            latest = rows and columnar.narrow(columns, rows)
             found += latest
         return sorted(found)
 
-    return Sieve(_paths(sieves), narrow)
+    return ColumnarFilter(_paths(columnar_filters), narrow)
 
 
-_COMBINATORS: Final[dict[type, Callable[[list[Sieve]], Sieve]]] = {
+_COMBINATORS: Final[dict[type, Callable[[list[ColumnarFilter]], ColumnarFilter]]] = {
     tree.And: _all_of,
     tree.Nor: _none_of,
     tree.Not: _none_of,
@@ -138,7 +146,7 @@ _COMBINATORS: Final[dict[type, Callable[[list[Sieve]], Sieve]]] = {
 }
 
 
-def _leaf(node: Any, ctx: CompileContext) -> Sieve:
+def _leaf(node: Any, ctx: CompileContext) -> ColumnarFilter:
     path, test = node.path, compile_test(node, ctx)
     kernel = KERNELS[type(node)](node, ctx) if type(node) in KERNELS else None
     by_elements = looks_at_elements(node) and not isinstance(node, tree.Exists)
@@ -160,10 +168,12 @@ def _leaf(node: Any, ctx: CompileContext) -> Sieve:
         return list(dict.fromkeys(found))
 
     inner = _compile_columnar(node.child, ctx) if isinstance(node, tree.ElemMatchObject) else None
-    return Sieve(frozenset((path,)), narrow if inner is None else _elem_match(path, inner, narrow))
+    return ColumnarFilter(
+        frozenset((path,)), narrow if inner is None else _elem_match(path, inner, narrow)
+    )
 
 
-def _elem_match(path: str, inner: Sieve, otherwise: Narrow) -> Narrow:
+def _elem_match(path: str, inner: ColumnarFilter, otherwise: Narrow) -> Narrow:
     """Evaluate `$elemMatch` on columns of the array elements, if all of them are objects."""
 
     def narrow(columns: Columns, rows: Rows) -> Rows:

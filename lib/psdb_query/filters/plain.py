@@ -22,7 +22,7 @@ def has_operator(spec: Any, *names: str) -> bool:
     )
 
 
-def refuse_near(spec: Any) -> None:
+def reject_near(spec: Any) -> None:
     """Raise error 5626500 if a filter contains a `$near` variant, even a malformed one."""
     if has_operator(spec, *_NEAR):
         raise _near_error()
@@ -42,12 +42,12 @@ def _near_error() -> MongoError:
 _OPAQUE_OPERANDS: Final = ("$eq", "$expr", "$gt", "$gte", "$in", "$lt", "$lte", "$ne", "$nin")
 
 
-def compile_plain(spec: Any, ctx: CompileContext) -> Filter:
+def compile_restricted(spec: Any, ctx: CompileContext) -> Filter:
     """Compile a filter that must be usable as a plain predicate.
 
     Raises error 5626500 for `$near` and its variants, and BadValue (2) for `$text` and `$where`.
     """
-    refuse_near(spec)
+    reject_near(spec)
     compiled = compile_filter(spec, ctx)
     reject_special(compiled.tree, allowed=(tree.ExprNode, tree.JsonSchema))
     return compiled

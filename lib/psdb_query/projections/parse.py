@@ -234,10 +234,10 @@ class _Parser:
         if len(parts) > 1 or parent is not self.root:
             raise MongoError(31275, "Cannot use $elemMatch projection on a nested field.")
         from psdb_query.filters.parse import Scope, parse_elem_match
-        from psdb_query.filters.plain import has_operator, refuse_near
+        from psdb_query.filters.plain import has_operator, reject_near
         from psdb_query.filters.tree import ElemMatchObject, ElemMatchValue
 
-        refuse_near(condition)
+        reject_near(condition)
         if has_operator(condition, "$jsonSchema"):
             raise MongoError(
                 Code.QUERY_FEATURE_NOT_ALLOWED, "$jsonSchema is not allowed in this context"

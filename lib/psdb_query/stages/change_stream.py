@@ -42,7 +42,7 @@ _ALLOWED: Final = frozenset({
 _INTERNAL: Final = ("admin", "config", "local")
 
 
-class ChangeStream(Struct, frozen=True):
+class ChangeStreamOptions(Struct, frozen=True):
     """The options of a change stream.
 
     Attributes:
@@ -80,7 +80,7 @@ class ChangeStreamStage(Stage):
     name = NAME
     reads_exhaustive = True
 
-    def __init__(self, spec: Document, wanted: ChangeStream) -> None:
+    def __init__(self, spec: Document, wanted: ChangeStreamOptions) -> None:
         self.spec = spec
         self.wanted = wanted
 
@@ -133,7 +133,7 @@ def _parse(spec: Any, context: StageContext) -> list[Stage]:
     return [
         ChangeStreamStage(
             spec,
-            ChangeStream(
+            ChangeStreamOptions(
                 database,
                 collection,
                 spec.get("fullDocument", "default"),

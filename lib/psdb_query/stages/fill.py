@@ -9,8 +9,8 @@ from psdb_base.values import Document
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import split_path
 from psdb_query.stages.model import Stage, StageContext
+from psdb_query.stages.projection import PARSERS as PROJECTIONS
 from psdb_query.stages.set_window_fields import PARSERS as WINDOWS
-from psdb_query.stages.shape import PARSERS as PROJECTIONS
 from psdb_query.stages.specs import check_strings, read_object
 
 _METHODS: Final = {"linear": "$linearFill", "locf": "$locf"}

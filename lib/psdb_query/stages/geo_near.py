@@ -28,7 +28,7 @@ from psdb_query.stages.model import (
     modified_by_setting,
 )
 from psdb_query.stages.ports import Batch
-from psdb_query.stages.shape import PARSERS as PROJECTIONS
+from psdb_query.stages.projection import PARSERS as PROJECTIONS
 from psdb_query.stages.spilling import ExternalSort, Record
 from psdb_query.stages.unwind import set_at
 

@@ -420,7 +420,7 @@ def _parse_count(spec: Any, context: StageContext) -> list[Stage]:
         raise MongoError(40160, "the count field cannot contain '.'")
     if spec == "_id":
         raise MongoError(9039800, "the count field cannot be '_id'")
-    from psdb_query.stages.shape import PARSERS as PROJECTIONS
+    from psdb_query.stages.projection import PARSERS as PROJECTIONS
 
     group = make_group({"_id": None, spec: {"$sum": 1}}, context)
     return [group, *PROJECTIONS["$project"]({spec: True, "_id": False}, context)]

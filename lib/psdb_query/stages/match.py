@@ -9,7 +9,7 @@ from psdb_base.values import Document
 from psdb_query.context import Env
 from psdb_query.filters import tree
 from psdb_query.filters.filter import Filter, compile_filter, walk
-from psdb_query.filters.plain import refuse_near
+from psdb_query.filters.plain import reject_near
 from psdb_query.stages.model import Stage, StageContext, Transform
 from psdb_query.stages.ports import Batch
 
@@ -46,7 +46,7 @@ def _parse_match(spec: Any, context: StageContext) -> list[Stage]:
 
 def match_stage(spec: Document, context: StageContext, *, near: bool = False) -> MatchStage:
     """Validate and compile a client's filter. `near` is true for the `query` of `$geoNear`."""
-    refuse_near(spec)
+    reject_near(spec)
     filter_ = compile_filter(spec, context.expressions)
     for node in walk(filter_.tree):
         if near and isinstance(node, tree.Text):

@@ -15,7 +15,7 @@ from psdb_query.sorting import Sorter, TopK, compile_sort
 from psdb_query.stages.meta import META, MetaBatch, envs
 from psdb_query.stages.model import Run, Stage, StageContext, rechunk
 from psdb_query.stages.ports import Batch
-from psdb_query.stages.spilling import Record, SortedRuns, refuse_spilling
+from psdb_query.stages.spilling import Record, SortedRuns, memory_limit_error
 
 
 class SortStage(Stage):
@@ -115,7 +115,7 @@ class _SortBuffer:
 
     async def _spill(self) -> None:
         if not self.run.allow_disk_use:
-            raise refuse_spilling("Sort", self.run.memory_bytes)
+            raise memory_limit_error("Sort", self.run.memory_bytes)
         await self.runs.write(_records(self.sorter, self._sorted(), self.run.env))
         self.docs, self.size_bytes = (MetaBatch() if self._has_meta() else []), 0
 

@@ -25,7 +25,7 @@ _OUT_RECORDS: Final = 256
 _KEY: Final = itemgetter(0)
 
 
-def refuse_spilling(operation: str, limit_bytes: int) -> MongoError:
+def memory_limit_error(operation: str, limit_bytes: int) -> MongoError:
     """Return the error for a stage that exceeds its memory limit without `allowDiskUse`."""
     return MongoError(
         Code.QUERY_EXCEEDED_MEMORY_LIMIT_NO_DISK_USE_ALLOWED,
@@ -139,7 +139,7 @@ class ExternalSort:
         self._size_bytes += size_bytes
         if self._size_bytes > self._run.memory_bytes:
             if not self._run.allow_disk_use:
-                raise refuse_spilling(self._operation, self._run.memory_bytes)
+                raise memory_limit_error(self._operation, self._run.memory_bytes)
             await self._runs.write(self._take())
 
     def _take(self) -> list[Record]:

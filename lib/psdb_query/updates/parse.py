@@ -9,7 +9,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_query.context import CompileContext
 from psdb_query.describe import text_of, type_name
-from psdb_query.filters.plain import compile_plain
+from psdb_query.filters.plain import compile_restricted
 from psdb_query.updates.context import ParseContext, is_array_filter
 from psdb_query.updates.fields import RenameSource
 from psdb_query.updates.nodes import ArrayNode, ElementTest, Leaf, Node, ObjectNode, Path
@@ -188,7 +188,7 @@ def parse_array_filters(specs: list[Document], ctx: CompileContext) -> dict[str,
 
 def _element_test(spec: Document, name: str, ctx: CompileContext) -> ElementTest:
     try:
-        matches = compile_plain(spec, ctx).matches
+        matches = compile_restricted(spec, ctx).matches
     except MongoError as error:
         raise _within_array_filter(error.code, error.message) from error
     return lambda element, env: matches({name: element}, env)

@@ -17,7 +17,7 @@ from psdb_world.hybrid_clock import HybridClock
 _EMPTY: Final = Timestamp(0, 0)
 
 
-def filled(document: Document, clock: HybridClock) -> Document:
+def with_current_time(document: Document, clock: HybridClock) -> Document:
     """Return the document with its empty timestamps replaced, or the same object if it has none."""
     empty = [
         name
@@ -33,8 +33,8 @@ def filled_update(statement: Document, args: Document, clock: HybridClock) -> Do
     if args.get("bypassEmptyTsReplacement"):
         return statement
     if type(update) is dict and not next(iter(update), "").startswith("$"):
-        return {**statement, "u": filled(update, clock)}
+        return {**statement, "u": with_current_time(update, clock)}
     constants = statement.get("c")
     if statement.get("upsertSupplied") and constants and type(constants.get("new")) is dict:
-        return {**statement, "c": {**constants, "new": filled(constants["new"], clock)}}
+        return {**statement, "c": {**constants, "new": with_current_time(constants["new"], clock)}}
     return statement

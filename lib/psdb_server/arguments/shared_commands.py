@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 from bson.binary import Binary
 
 from psdb_base.errors import Code, MongoError
-from psdb_query.query_shapes import WHOLE_SHAPE
+from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH
 from psdb_server.arguments.collection_options import COLL_MOD, CREATE
 from psdb_server.arguments.fields import CHECKS, Field, type_name
 
@@ -62,7 +62,7 @@ ARGUMENTS: Final[dict[str, Arguments]] = {
             Field("let", "object"),
             Field("collectionUUID", "uuid"),
             Field("fromRouter", "bool"),
-            Field(WHOLE_SHAPE, "string"),
+            Field(ORIGINAL_SHAPE_HASH, "string"),
         )
     ),
     "bulkWrite": Arguments(
@@ -186,7 +186,7 @@ ARGUMENTS: Final[dict[str, Arguments]] = {
             Field("allowDiskUse", "bool, not null"),
             Field("let", "object"),
             Field("collectionUUID", "uuid"),
-            Field(WHOLE_SHAPE, "string"),
+            Field(ORIGINAL_SHAPE_HASH, "string"),
         )
     ),
     "findAndModify": Arguments(

@@ -84,7 +84,7 @@ async def current_account(node: Node, connection: Connection) -> Account | None:
         found = await node.accounts.account(account.name)
         # A user who was created under the same name is a different user.
         account = found if found is not None and found.user_id == account.user_id else None
-        connection.belongs_to(account)
+        connection.set_account(account)
     return account
 
 

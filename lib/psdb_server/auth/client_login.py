@@ -16,7 +16,7 @@ from urllib.parse import parse_qsl, urlencode
 
 from psdb_base.values import Document
 from psdb_server.auth import scram
-from psdb_wire.handshake import Exchange, Greeting, answer_of, message_of
+from psdb_wire.handshake import Exchange, Greeting, decode_reply, encode_command
 
 PREFIX: Final = "client:"
 LOGINS: Final = "system.shardLogins"
@@ -35,7 +35,7 @@ def parse(host: str, secrets: Callable[[int], bytes]) -> tuple[str, Greeting]:
     login = dict(parse_qsl(text, keep_blank_values=True))
 
     def greet() -> Exchange:
-        hello = answer_of((yield message_of(1, {"isMaster": 1})))
+        hello = decode_reply((yield encode_command(1, {"isMaster": 1})))
         if "user" in login:
             try:
                 yield from _log_in(login, b64encode(scram.new_nonce(secrets)))
@@ -50,7 +50,7 @@ def _log_in(login: dict[str, str], nonce: bytes) -> Exchange:
     db = login.get("authSource", "admin")
     first = b"n=%b,r=%b" % (login["user"].replace("=", "=3D").replace(",", "=2C").encode(), nonce)
     start: Document = {"saslStart": 1, "mechanism": _SHA_256.name, "payload": b"n,," + first}
-    reply = answer_of((yield message_of(2, start, db)))
+    reply = decode_reply((yield encode_command(2, start, db)))
     challenge = bytes(reply["payload"])
     attributes = dict(part.split(b"=", 1) for part in challenge.split(b","))
     if not attributes[b"r"].startswith(nonce):
@@ -61,12 +61,14 @@ def _log_in(login: dict[str, str], nonce: bytes) -> Exchange:
     signature = _SHA_256.mac(_SHA_256.hash(client_key), auth_message)
     proof = b64encode(bytes(a ^ b for a, b in zip(client_key, signature, strict=True)))
     continuation: Document = {"saslContinue": 1, "conversationId": reply["conversationId"]}
-    reply = answer_of((yield message_of(3, {**continuation, "payload": last + b",p=" + proof}, db)))
+    reply = decode_reply(
+        (yield encode_command(3, {**continuation, "payload": last + b",p=" + proof}, db))
+    )
     expected = b"v=" + b64encode(_SHA_256.mac(_SHA_256.mac(key, b"Server Key"), auth_message))
     if not hmac.compare_digest(bytes(reply["payload"]), expected):
         raise scram.failed()
     if not reply["done"]:
-        reply = answer_of((yield message_of(4, {**continuation, "payload": b""}, db)))
+        reply = decode_reply((yield encode_command(4, {**continuation, "payload": b""}, db)))
     return reply
 
 

@@ -28,7 +28,7 @@ async def log_in(request: Request, name: Name, stored: Document) -> None:
             "Each client connection may only be authenticated once. "
             f"Previously authenticated as: {previous.name}",
         )
-    connection.belongs_to(account)
+    connection.set_account(account)
     request.node.has_users = True
     request.log.bind(component="ACCESS").info(
         5286306,

@@ -105,7 +105,7 @@ async def logout(request: Request) -> Reply:
     """Log out the connection's user, if the user belongs to the command's database."""
     account = request.connection.account
     if account is not None and account.name.db == request.db:
-        request.connection.belongs_to(None)
+        request.connection.set_account(None)
     return {}
 
 

@@ -57,7 +57,7 @@ def _is_member(request: Request, certificate: Certificate) -> bool:
         return False
     if not tls.accepts_x509:
         raise scram.failed()
-    request.connection.greeted(PeerKind.SERVER)
+    request.connection.set_peer_kind(PeerKind.SERVER)
     return True
 
 

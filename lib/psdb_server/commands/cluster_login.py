@@ -23,10 +23,10 @@ def challenge_peer(request: Request) -> Document:
         by_certificate = world.tls is not None and world.tls.accepts_x509
         # With access control on, an unverified claim would bypass all authorization.
         if not request.node.enforces_auth and not by_certificate:
-            connection.greeted(PeerKind.SERVER)
+            connection.set_peer_kind(PeerKind.SERVER)
         return {}
-    if world.takes_keyless and not request.args.get("clusterKey"):
-        connection.greeted(PeerKind.SERVER)
+    if world.accepts_keyless_members and not request.args.get("clusterKey"):
+        connection.set_peer_kind(PeerKind.SERVER)
         return {}
     nonce = request.args.get("clusterNonce", b"")
     if len(nonce) != NONCE_BYTES:
@@ -47,7 +47,7 @@ async def login(request: Request) -> Reply:
         reason = "only one of the two servers has a key" if one_key else "the servers' keys differ"
         _log_rejection(request, reason)
         raise MongoError(Code.AUTHENTICATION_FAILED, f"Authentication failed: {reason}")
-    connection.greeted(PeerKind.SERVER)
+    connection.set_peer_kind(PeerKind.SERVER)
     return {"proof": Binary(server_proof)}
 
 

@@ -82,7 +82,7 @@ def _parse_command(
     if connection.kind is PeerKind.UNKNOWN and (
         command.name in _BEFORE_HELLO or len(message.body) <= _BEFORE_HELLO_BYTES_MAX
     ):
-        connection.greeted()
+        connection.set_peer_kind()
     sequences: dict[str, list[bytes]] = {}
     if command.forwarded and not is_authorized_here:
         # The shard validates the command's own arguments.
@@ -149,7 +149,7 @@ def _take_sequences(command: Command, body: Document, message: Message) -> dict[
             )
         if name == "documents" and command.name == "insert":
             body[name], sequences[name] = [], documents
-        elif (decoded := bson_codec.decode_at_once(documents)) is not None:
+        elif (decoded := bson_codec.try_decode_batch(documents)) is not None:
             body[name], sequences[name] = decoded, documents
         else:
             body[name] = list(map(bson_codec.decode, documents))

@@ -28,7 +28,7 @@ from psdb_server.dispatch.replies import OK_ELEMENT, close_body
 from psdb_wire.connection import Connection, Result, Send
 from psdb_wire.frames import BODY_AT, OP_MSG, Message
 from psdb_wire.states import PeerKind
-from psdb_world.hybrid_clock import time_of
+from psdb_world.hybrid_clock import int_to_timestamp
 
 if TYPE_CHECKING:
     from psdb_server.auth.grants import Grants
@@ -260,7 +260,7 @@ class RequestTemplate:
     @property
     def read_concern(self) -> Document:
         """The read concern of the latest request."""
-        return {} if self.after is None else {"afterClusterTime": time_of(self.after)}
+        return {} if self.after is None else {"afterClusterTime": int_to_timestamp(self.after)}
 
     def _adopt_time(self, time: int) -> bool:
         """Adopt a newer cluster time if a server sent it, and return whether the clock has it."""

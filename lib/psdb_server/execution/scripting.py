@@ -59,7 +59,7 @@ class Scripts:
         bound = None if scope is None else to_script(scope)
 
         def match(document: Document, _env: Env) -> bool:
-            answer: bool = self._ask("where", source, [[to_script(document), []]], bound)[0]
+            answer: bool = self._call("where", source, [[to_script(document), []]], bound)[0]
             return answer
 
         return match
@@ -69,7 +69,7 @@ class Scripts:
         self.used = True
 
         def call(arguments: list[Any]) -> Any:
-            (result,) = self._ask("fn", source, [[None, to_script(arguments)]])
+            (result,) = self._call("fn", source, [[None, to_script(arguments)]])
             return function_result(result, arguments)
 
         return call
@@ -80,7 +80,7 @@ class Scripts:
         """Call a function once for each list of arguments."""
         bound = None if scope is None else to_script(scope)
         invocations = [[None, to_script(arguments)] for arguments in calls]
-        return [from_script(result) for result in self._ask("fn", source, invocations, bound)]
+        return [from_script(result) for result in self._call("fn", source, invocations, bound)]
 
     def map_many(
         self, source: str, documents: list[Document], scope: Document | None = None
@@ -90,7 +90,7 @@ class Scripts:
         invocations = [[to_script(document), []] for document in documents]
         return [
             (from_script(key), from_script(value))
-            for emitted in self._ask("map", source, invocations, bound)
+            for emitted in self._call("map", source, invocations, bound)
             for key, value in emitted
         ]
 
@@ -136,7 +136,7 @@ class Scripts:
             self._session = self._host.session()
         return self._host
 
-    def _ask(self, kind: str, source: str, calls: list[Any], scope: Any = None) -> list[Any]:
+    def _call(self, kind: str, source: str, calls: list[Any], scope: Any = None) -> list[Any]:
         """Call the script process. Raises JSInterpreterFailure (139) if the script throws."""
         slot, seconds = self._slot, CALL_SECONDS
         if slot is None:

@@ -152,7 +152,7 @@ async def load_collection(
     )
     lazy = fields["count"] > options.eager_documents and "dataSize" in fields
     loader = _Loader(c, c.data.cached_file, at, lazy=lazy)
-    freezing = collector.freezing if options.set_apart else nullcontext
+    freezing = collector.freezing if options.gc_freeze else nullcontext
     try:
         async for block in blocks(disk, path, c.data.size, options.block_bytes):
             hashed = disk.submit(THREAD, partial(c.data.digest.update, block))  # in parallel

@@ -113,7 +113,7 @@ async def pin(engine: Engine) -> Pinned:
     return Pinned(line, manifest, position_of(manifest), engine, release_all)
 
 
-class Incoming:
+class IncomingSnapshot:
     """A snapshot that is being received.
 
     Args:

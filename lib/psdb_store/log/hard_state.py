@@ -48,7 +48,7 @@ class HardState:
         self.term, self.vote = term, vote
         await self._save()
 
-    async def take_id(self, id_: str) -> None:
+    async def change_id(self, id_: str) -> None:
         """Durably switch to a new id, which has cast no vote."""
         self.id, self.vote = id_, None
         await self._save()

@@ -66,7 +66,7 @@ class Journal:
         on_failure: Called once, when a write fails.
         is_sole_copy: No other member could take over if this disk hangs, so a fast disk may be
             written from the event loop thread (decision 0008).
-        has_single_writer: The result of `writes_alone` for the writer that called `hold`.
+        has_single_writer: The result of `is_single_writer` for the writer that called `hold`.
         commit: Returns the commit index, for marker lines.
         write_through_bytes: Bytes that `write_through` may write before the segment needs a seek
             mark, more padding or rotation.
@@ -201,7 +201,7 @@ class Journal:
         while self._recent_bytes > self.options.recent_bytes:
             self._recent_bytes -= len(self._recent.popleft())
 
-    def writes_alone(self, writer: int) -> bool:
+    def is_single_writer(self, writer: int) -> bool:
         """Register the next writer; return whether waiting for a group commit is pointless.
 
         That is the case if the same writer also wrote last, and for a few writes after a wait that
@@ -215,7 +215,7 @@ class Journal:
 
     def hold(self, writer: int) -> None:
         """Defer flushing until `release`, which must be called in the same loop iteration."""
-        self._is_held, self.has_single_writer = True, self.writes_alone(writer)
+        self._is_held, self.has_single_writer = True, self.is_single_writer(writer)
 
     def release(self) -> None:
         """End a `hold`, and flush the pending entries or schedule their flush."""

@@ -19,7 +19,7 @@ from psdb_store.log.journal import Journal
 from psdb_store.records.collection import Collection
 from psdb_store.records.mvcc import Applied, TailEntry
 from psdb_store.state_machine import StateMachine
-from psdb_store.transactions.prepared import Effects, Prepared
+from psdb_store.transactions.prepared import Effects, PreparedTransaction
 from psdb_world.hybrid_clock import HybridClock, number_of
 from psdb_world.ports import Clock, World
 
@@ -169,7 +169,9 @@ class LogWriter:
         self._state.catalog_index = entry.index
         return entry.index
 
-    def append_prepare(self, session: SessionPart, effects: Effects, by: str) -> Prepared:
+    def append_prepare(
+        self, session: SessionPart, effects: Effects, by: str
+    ) -> PreparedTransaction:
         """Append the `prepare` entry of a transaction. Its effects are not applied yet."""
         self.check_writable()
         lines = [orjson.dumps(effect) for effect in effects]

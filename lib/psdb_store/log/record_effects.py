@@ -84,7 +84,7 @@ def _delete(c: Collection, effect: dict[str, Any], at: int) -> Applied:
     doc = old.peek()
     for index in c.secondary:
         index.discard(keys_or_none(index, doc), old.rid)
-    c.take_out(old, c.key_of(doc, old.rid), at)
+    c.mark_deleted(old, c.key_of(doc, old.rid), at)
     return c, None, old
 
 

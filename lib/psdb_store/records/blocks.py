@@ -59,7 +59,7 @@ class Block:
         self._changed: list[int] = []
         self._changes = 0
 
-    def places_after(self, rid: int) -> range:
+    def positions_after(self, rid: int) -> range:
         """Return the positions of the records whose id is greater than `rid`."""
         records = self.records
         from_start = not records or records[0].rid > rid

@@ -16,7 +16,7 @@ def supports_batch_insert(c: Collection) -> bool:
     """Return whether `insert_batch` checks every constraint that this collection has."""
     return (
         not c.options
-        and c.claims is None
+        and c.intents is None
         and all(index.ready and index.kind in ("btree", "hashed") for index in c.secondary)
     )
 

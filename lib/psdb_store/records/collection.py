@@ -55,8 +55,8 @@ class Collection:
         dirty: The records changed since the last checkpoint; None marks a deletion.
         saved_rid: The highest record id that a checkpoint may have saved.
         rewrite: Forces the next checkpoint to compact the data file.
-        claims: The write intents of open transactions; None if there are none.
-        excerpts: The cache of fields and columns decoded by scans.
+        intents: The write intents of open transactions; None if there are none.
+        scan_cache: The cache of fields and columns decoded by scans.
         scans: Number of collection scans, maintained by the planner.
         usage: The server's usage statistics. Reset by a rename.
         collation: The compiled default collation; None means binary comparison.
@@ -80,10 +80,10 @@ class Collection:
         self.busy: Awaitable[None] | None = None
         self.dropped = False
         self.changed_at = 0
-        self.claims: WriteIntents | None = None
+        self.intents: WriteIntents | None = None
         self.count = 0
         self.data_size_bytes = 0
-        self.excerpts: ScanCache | None = None
+        self.scan_cache: ScanCache | None = None
         self.rewrite = False
         self.scans = 0
         self.next_rid = 1
@@ -211,9 +211,9 @@ class Collection:
         """Return documents that contain at least `paths`. None or a "" path means all fields."""
         if self.data_size_bytes <= DOCUMENT_CACHE.bytes_max or paths is None or "" in paths:
             return documents_of(records)
-        if self.excerpts is None:
-            self.excerpts = ScanCache()
-        return self.excerpts.documents(records, paths)
+        if self.scan_cache is None:
+            self.scan_cache = ScanCache()
+        return self.scan_cache.documents(records, paths)
 
     def block_after(self, after: int, paths: frozenset[str]) -> tuple[Block, int] | None:
         """Return the block that holds the next record, with columns for `paths`, and its last id.
@@ -225,8 +225,8 @@ class Collection:
         if start == len(all_rids):
             return None
         number = all_rids[start] >> BLOCK_BITS
-        excerpts = self.excerpts = self.excerpts or ScanCache()
-        block = excerpts.block(number)
+        scan_cache = self.scan_cache = self.scan_cache or ScanCache()
+        block = scan_cache.block(number)
         first, end = number << BLOCK_BITS, number + 1 << BLOCK_BITS
         if block is None:
             rids = all_rids[bisect_left(all_rids, first) : bisect_left(all_rids, end)]
@@ -235,7 +235,7 @@ class Collection:
             records, is_small = block.records, self.data_size_bytes <= DOCUMENT_CACHE.bytes_max
             self.warm(records)
             documents = documents_of(records) if is_small else [record.peek() for record in records]
-            excerpts.fill(number, block, documents, paths)
+            scan_cache.fill(number, block, documents, paths)
         return block, min(end - 1, all_rids[-1])
 
     def batches(self, size: int) -> Iterator[list[Record]]:
@@ -293,8 +293,8 @@ class Collection:
         self.records.update(zip(rids, records, strict=True))
         self.dirty.update(zip(rids, lines, strict=True))
         self.ids.update(ids)
-        if self.excerpts is not None:
-            self.excerpts.invalidate(self.next_rid)  # later blocks are still empty
+        if self.scan_cache is not None:
+            self.scan_cache.invalidate(self.next_rid)  # later blocks are still empty
         index = self.id_index
         if index is not None and index.is_built:
             index.add_all([id_key + rid.to_bytes(8, "big") for id_key, rid in ids.items()])
@@ -308,13 +308,13 @@ class Collection:
         if old.cached_file is not None:
             old.cached_file.detach(old)
         self.records[record.rid] = record
-        if self.excerpts is not None:
-            self.excerpts.replaced(record)
+        if self.scan_cache is not None:
+            self.scan_cache.replaced(record)
         self.dirty[record.rid] = record
         self.data_size_bytes += len(record.raw) - len(old.raw)
 
-    def take_out(self, record: Record, id_key: bytes, at: int) -> None:
-        """Delete a record. Its last version remains as a tombstone until `forget_tombstone`."""
+    def mark_deleted(self, record: Record, id_key: bytes, at: int) -> None:
+        """Delete a record. Its last version remains as a tombstone until `purge_tombstone`."""
         if record.cached_file is not None:
             record.cached_file.detach(record)
         rid = record.rid
@@ -327,21 +327,21 @@ class Collection:
 
     def _link(self, id_key: bytes, rid: int) -> None:
         self.ids[id_key] = rid
-        if self.excerpts is not None:
-            self.excerpts.invalidate(rid)
+        if self.scan_cache is not None:
+            self.scan_cache.invalidate(rid)
         index = self.id_index
         if index is not None and index.is_built:
             index.add((id_key,), rid)
 
     def _unlink(self, id_key: bytes, rid: int) -> None:
         del self.ids[id_key]
-        if self.excerpts is not None:
-            self.excerpts.invalidate(rid)
+        if self.scan_cache is not None:
+            self.scan_cache.invalidate(rid)
         index = self.id_index
         if index is not None and index.is_built:
             index.discard((id_key,), rid)
 
-    def forget_tombstone(self, rid: int) -> None:
+    def purge_tombstone(self, rid: int) -> None:
         """Discard the tombstone of a deleted record that no reader can see any longer."""
         if self.tombstones.pop(rid, None) is not None:
             self._stale += 1
@@ -372,7 +372,7 @@ class Collection:
         self.count -= 1
         self.data_size_bytes -= len(record.raw)
 
-    def undo_take_out(self, record: Record, id_key: bytes) -> None:
+    def undo_delete(self, record: Record, id_key: bytes) -> None:
         """Undo a deletion."""
         rid = record.rid
         del self.tombstones[rid]
@@ -401,7 +401,7 @@ class Collection:
         self, records: MutableMapping[int, Record], rids: array[int], data_size_bytes: int
     ) -> None:
         """Install the records of a data file and their sorted ids. `ids` is already filled."""
-        self.records, self._order, self.excerpts = records, rids, None
+        self.records, self._order, self.scan_cache = records, rids, None
         self._first_rid = 0
         self.count = len(rids)
         self.data_size_bytes = data_size_bytes

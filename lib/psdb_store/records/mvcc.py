@@ -25,7 +25,7 @@ from psdb_store.records.past_entries import PastEntries, version_keys
 from psdb_store.records.read_view import ReadView
 from psdb_store.records.record import Record
 from psdb_store.records.sessions import SessionRecord, SessionTable
-from psdb_world.hybrid_clock import number_of, time_of
+from psdb_world.hybrid_clock import int_to_timestamp, number_of
 
 Applied: TypeAlias = tuple[Collection, Record | None, Record | None]
 """An applied effect: (collection, new version or None if deleted, old version or None if new)."""
@@ -107,7 +107,7 @@ class MvccStore:
     @property
     def committed_time(self) -> Timestamp:
         """`committed_at` as a timestamp."""
-        return time_of(self.committed_at)
+        return int_to_timestamp(self.committed_at)
 
     def push(self, entry: TailEntry) -> None:
         """Add a newly applied entry to the tail."""
@@ -165,7 +165,7 @@ class MvccStore:
     def open_view(self, at: int) -> ReadView:
         """Open a read view. Raises SnapshotTooOld (239) if `at` is older than the horizon."""
         if at < self.horizon:
-            time = time_of(at)
+            time = int_to_timestamp(at)
             raise MongoError(
                 Code.SNAPSHOT_TOO_OLD,
                 f"Read timestamp {time} is older than the oldest available timestamp.",
@@ -218,7 +218,7 @@ class MvccStore:
             self._kept_bytes -= len(old.raw) + _VERSION_OVERHEAD_BYTES
             self.past.dropped(index, c, new, old)
             if new is None:
-                c.forget_tombstone(old.rid)
+                c.purge_tombstone(old.rid)
             else:
                 new.prev = None
             self.horizon = max(self.horizon, at)
@@ -249,7 +249,7 @@ def purge_superseded(applied: list[Applied]) -> None:
         if new is not None:
             new.prev = None
         elif old is not None:
-            c.forget_tombstone(old.rid)
+            c.purge_tombstone(old.rid)
 
 
 def undo_effects(applied: list[Applied]) -> None:
@@ -257,7 +257,7 @@ def undo_effects(applied: list[Applied]) -> None:
     for c, new, old in reversed(applied):
         if new is None:
             assert old is not None
-            c.undo_take_out(old, c.id_key_of(old))
+            c.undo_delete(old, c.id_key_of(old))
         elif old is None:
             c.undo_put(new, c.id_key_of(new))
         else:

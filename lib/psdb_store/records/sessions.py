@@ -40,7 +40,7 @@ class SessionRecord(Struct, eq=False):
     earlier: SessionRecord | None = None
     _span: tuple[float, float] | None = None
 
-    def results_about(self, low: float, high: float) -> dict[int, Document]:
+    def results_in_range(self, low: float, high: float) -> dict[int, Document]:
         """Return results by statement id, including at least the ids from `low` to `high`.
 
         A router may split one command into thousands, each with ids above all earlier ones. That

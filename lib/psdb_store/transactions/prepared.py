@@ -31,7 +31,7 @@ from psdb_store.log.record_effects import apply_effect
 from psdb_store.records.mvcc import Applied, TailEntry, purge_superseded
 from psdb_store.records.sessions import Run, pack_statements
 from psdb_store.transactions.write_intents import WriteIntents
-from psdb_world.hybrid_clock import number_of, time_of
+from psdb_world.hybrid_clock import int_to_timestamp, number_of
 
 if TYPE_CHECKING:
     from psdb_store.records.catalog import Catalog
@@ -49,7 +49,7 @@ Effects: TypeAlias = list[dict[str, Any]]
 """Log effects as parsed JSON."""
 
 
-class Prepared:
+class PreparedTransaction:
     """A transaction that is waiting for its decision, or for that decision to be committed.
 
     Attributes:
@@ -109,13 +109,13 @@ class Prepared:
                     document = from_json(effect["o"])
             latest[record_key] = document
             c.next_rid = max(c.next_rid, rid + 1)
-            if c.claims is None:
-                c.claims = WriteIntents()
-            if rid not in c.claims.records:
-                c.claims.records[rid] = self
+            if c.intents is None:
+                c.intents = WriteIntents()
+            if rid not in c.intents.records:
+                c.intents.records[rid] = self
                 self._records.append((c, rid))
             if document is not None:
-                self._acquire_key_intents(c, c.claims, document, rid)
+                self._acquire_key_intents(c, c.intents, document, rid)
 
     def _acquire_key_intents(
         self, c: Collection, intents: WriteIntents, document: Document, rid: int
@@ -132,14 +132,14 @@ class Prepared:
     def release(self) -> None:
         """Release all write intents."""
         for c, rid in self._records:
-            if c.claims is not None:
-                c.claims.records.pop(rid, None)
+            if c.intents is not None:
+                c.intents.records.pop(rid, None)
         for c, key in self._keys:
-            if c.claims is not None:
-                c.claims.keys.pop(key, None)
+            if c.intents is not None:
+                c.intents.keys.pop(key, None)
         for c in dict.fromkeys(held[0] for held in self._records):
-            if c.claims is not None and not c.claims.records and not c.claims.keys:
-                c.claims = None
+            if c.intents is not None and not c.intents.records and not c.intents.keys:
+                c.intents = None
         self._records, self._keys = [], []
 
 
@@ -149,19 +149,19 @@ class PreparedTransactions:
     def __init__(self, catalog: Catalog, sessions: SessionTable) -> None:
         self._catalog = catalog
         self._sessions = sessions
-        self.known: dict[tuple[SessionId, int], Prepared] = {}
+        self.known: dict[tuple[SessionId, int], PreparedTransaction] = {}
 
     def __len__(self) -> int:
         return len(self.known)
 
-    def __iter__(self) -> Iterator[Prepared]:
+    def __iter__(self) -> Iterator[PreparedTransaction]:
         return iter(list(self.known.values()))
 
-    def get(self, lsid: SessionId, number: int) -> Prepared | None:
+    def get(self, lsid: SessionId, number: int) -> PreparedTransaction | None:
         """Return a prepared transaction, or None if it has ended or never existed."""
         return self.known.get((lsid, number))
 
-    def of_session(self, lsid: SessionId) -> Prepared | None:
+    def of_session(self, lsid: SessionId) -> PreparedTransaction | None:
         """Return the first prepared transaction of a session."""
         return next((prepared for prepared in self.known.values() if prepared.lsid == lsid), None)
 
@@ -179,9 +179,11 @@ class PreparedTransactions:
             at = number_of(Timestamp(stamp["t"], stamp["i"]))
         self.decide(entry, lsid, number, at, body["effects"])
 
-    def prepare(self, entry: TailEntry, lsid: SessionId, number: int, effects: Effects) -> Prepared:
+    def prepare(
+        self, entry: TailEntry, lsid: SessionId, number: int, effects: Effects
+    ) -> PreparedTransaction:
         """Register a transaction for its `prepare` entry."""
-        prepared = Prepared(lsid, number, entry.at, effects, entry.index)
+        prepared = PreparedTransaction(lsid, number, entry.at, effects, entry.index)
         self._register(prepared)
 
         def undo() -> None:
@@ -201,7 +203,7 @@ class PreparedTransactions:
         prepared = self.known.get((lsid, number))
         before = 0 if prepared is None else prepared.index
         if prepared is None:
-            prepared = Prepared(lsid, number, entry.at, effects, entry.index)
+            prepared = PreparedTransaction(lsid, number, entry.at, effects, entry.index)
             self._register(prepared)
         prepared.decided, prepared.index = at, entry.index
 
@@ -215,16 +217,16 @@ class PreparedTransactions:
 
         entry.on_undo, entry.on_commit = undo, take_effect
 
-    def _register(self, prepared: Prepared) -> None:
+    def _register(self, prepared: PreparedTransaction) -> None:
         self.known[prepared.lsid, prepared.number] = prepared
         prepared.acquire_intents(self._catalog)
 
-    def _unregister(self, prepared: Prepared) -> None:
+    def _unregister(self, prepared: PreparedTransaction) -> None:
         del self.known[prepared.lsid, prepared.number]
         prepared.release()
         prepared.ended.open()
 
-    def _finish(self, prepared: Prepared, wall_ms: int) -> list[Applied]:
+    def _finish(self, prepared: PreparedTransaction, wall_ms: int) -> list[Applied]:
         """Apply a decision; return the effects on records."""
         at = prepared.decided
         applied: list[Applied] = []
@@ -264,7 +266,7 @@ class PreparedTransactions:
         for row in rows:
             at = _number(row["time"])
             lsid = SessionId.from_json(row["lsid"])
-            prepared = Prepared(lsid, row["txnNumber"], at, row["effects"], index)
+            prepared = PreparedTransaction(lsid, row["txnNumber"], at, row["effects"], index)
             self._register(prepared)
             if row["decided"]:
                 prepared.decided = _number(row["commitTime"]) if "commitTime" in row else None
@@ -272,7 +274,9 @@ class PreparedTransactions:
 
     # -- waiting ---------------------------------------------------------------------------------
 
-    def undecided(self, name: str | None = None, at: int | None = None) -> Prepared | None:
+    def undecided(
+        self, name: str | None = None, at: int | None = None
+    ) -> PreparedTransaction | None:
         """Return a prepared transaction whose outcome has not taken effect yet, if any.
 
         Args:
@@ -297,7 +301,7 @@ class PreparedTransactions:
 
 
 def _stamp(at: int) -> dict[str, Any]:
-    time = time_of(at)
+    time = int_to_timestamp(at)
     return {"$timestamp": {"t": time.time, "i": time.inc}}
 
 

@@ -12,7 +12,7 @@ from bson.timestamp import Timestamp
 from psdb_base.errors import Code, MongoError
 from psdb_store.log.entry import SessionPart
 from psdb_store.records.collection import Collection
-from psdb_store.transactions.prepared import COMMITTED, Prepared
+from psdb_store.transactions.prepared import COMMITTED, PreparedTransaction
 from psdb_store.transactions.transaction import Transaction
 
 if TYPE_CHECKING:
@@ -55,7 +55,7 @@ class OpenTransactions:
         """Unregister a transaction that has ended."""
         self._open.pop(transaction, None)
 
-    def commit_prepared(self, prepared: Prepared, time: Timestamp, by: str) -> int:
+    def commit_prepared(self, prepared: PreparedTransaction, time: Timestamp, by: str) -> int:
         """Commit a prepared transaction at `time`; return the log index of the decision.
 
         An earlier decision is never replaced.
@@ -65,14 +65,14 @@ class OpenTransactions:
             self._engine.writer.append_decision(session, prepared.effects, by)
         return prepared.index
 
-    def abort_prepared(self, prepared: Prepared, by: str) -> int:
+    def abort_prepared(self, prepared: PreparedTransaction, by: str) -> int:
         """Abort a prepared transaction unless it is decided; return the decision's log index."""
         if prepared.decided == 0:
             session = SessionPart(prepared.lsid, prepared.number, [])
             self._engine.writer.append_decision(session, [], by)
         return prepared.index
 
-    def end_named(self, name: str) -> None:
+    def abort_users_of(self, name: str) -> None:
         """Abort the transactions that have used the named collection or database."""
         for transaction in list(self._open):
             if _uses(transaction, (name,)):
@@ -80,7 +80,7 @@ class OpenTransactions:
 
     # -- catalog changes -------------------------------------------------------------------------
 
-    def using(self, names: Sequence[str]) -> Transaction | Prepared | None:
+    def using(self, names: Sequence[str]) -> Transaction | PreparedTransaction | None:
         """Return an unfinished transaction that uses any of these collections or databases."""
         for transaction in self._open:
             if _uses(transaction, names):

@@ -172,7 +172,7 @@ class StagedCollection(Snapshot):
         self._acquire_key_intents(self._new_unique_keys(new, old, doc))
         self._stage(new.rid, new, old)
 
-    def take_out(self, old: Record) -> None:
+    def mark_deleted(self, old: Record) -> None:
         """Stage a delete."""
         self._acquire_record_intent(old.rid)
         if old.rid >= FIRST_TEMPORARY_RID:
@@ -225,9 +225,9 @@ class StagedCollection(Snapshot):
 
     def _intents(self) -> WriteIntents:
         c = self.collection
-        if c.claims is None:
-            c.claims = WriteIntents()
-        return c.claims
+        if c.intents is None:
+            c.intents = WriteIntents()
+        return c.intents
 
     def _acquire_record_intent(self, rid: int) -> None:
         """Acquire the write intent on a record.
@@ -254,7 +254,7 @@ class StagedCollection(Snapshot):
 
     def release(self) -> None:
         """Release all write intents."""
-        intents = self.collection.claims
+        intents = self.collection.intents
         if intents is None:
             return
         for rid in self._rids:
@@ -263,7 +263,7 @@ class StagedCollection(Snapshot):
             del intents.keys[key]
         self._rids, self._keys = {}, {}
         if not intents.records and not intents.keys:
-            self.collection.claims = None
+            self.collection.intents = None
 
 
 def _add_entries(tree: Any, index: Index, record: Record) -> None:

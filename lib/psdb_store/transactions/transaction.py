@@ -27,7 +27,7 @@ from psdb_store.records.collection import Collection
 from psdb_store.records.record import NOT_PLAIN, Record
 from psdb_store.transactions import created_collections
 from psdb_store.transactions.apply import Step, apply_steps, effects_of
-from psdb_store.transactions.prepared import COMMITTED, OUTCOME, Effects, Prepared
+from psdb_store.transactions.prepared import COMMITTED, OUTCOME, Effects, PreparedTransaction
 from psdb_store.transactions.staged import FIRST_TEMPORARY_RID, StagedCollection
 from psdb_world.hybrid_clock import number_of
 
@@ -60,7 +60,7 @@ class Transaction:
         self.ended = Latch()
         self.is_open = True
         self.is_committed = False
-        self.prepared: Prepared | None = None
+        self.prepared: PreparedTransaction | None = None
         self.on_end: Callable[[], None] = _noop
         self.steps: list[Step] = []
         self.made: dict[str, Collection] = {}
@@ -145,7 +145,7 @@ class Transaction:
     def delete(self, c: Collection, record: Record, by: str = "") -> None:
         """Stage a delete; see `WriteUnit.delete`."""
         del by
-        self._writable(c).take_out(record)
+        self._writable(c).mark_deleted(record)
         self.steps.append(Step(c, None, record, at=self._next_timestamp()))
 
     def _next_timestamp(self) -> int:
@@ -245,12 +245,12 @@ class Transaction:
         finally:
             self.end()
 
-    async def prepare(self, by: str, lsid: SessionId, txn_number: int) -> Prepared:
+    async def prepare(self, by: str, lsid: SessionId, txn_number: int) -> PreparedTransaction:
         """Prepare the transaction, taking the catalog lock first if it created collections."""
         async with self._engine.catalog_lock if self.made else nullcontext():
             return self.prepare_now(by, lsid, txn_number)
 
-    def prepare_now(self, by: str, lsid: SessionId, txn_number: int) -> Prepared:
+    def prepare_now(self, by: str, lsid: SessionId, txn_number: int) -> PreparedTransaction:
         """Log the staged writes in a `prepare` entry, leaving the outcome to the coordinator.
 
         This object ends whether or not that succeeds.

@@ -19,7 +19,7 @@ from psdb_query.collation.spec import Collation as Compiled
 from psdb_query.context import Collation, Env
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.pipeline_split import SplitPipeline, merge_streams, split_pipeline
-from psdb_query.query_shapes import WHOLE_SHAPE, hash_of, shape_of_command
+from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH, hash_of, shape_of_command
 from psdb_query.stages.meta import with_scores
 from psdb_query.stages.model import Run
 from psdb_query.stages.pipeline import Pipeline
@@ -92,7 +92,7 @@ class RouterPorts(RowPorts):
     def spill(self) -> SpillFile:
         from psdb_server.execution.spill import Spill
 
-        return Spill(self._disk, self._disk.open_nameless())
+        return Spill(self._disk, self._disk.open_temporary())
 
     def foreign(self, database: str, collection: str) -> ForeignSource:
         return RouterForeign(self, database, collection)
@@ -325,7 +325,7 @@ async def open_pipeline(
         "pipeline": split.shard_pipeline,
         "cursor": {"batchSize": _BATCH_DOCUMENTS},
         "fromRouter": True,
-        WHOLE_SHAPE: hash_of(shape_of_command(body, body["$db"])),
+        ORIGINAL_SHAPE_HASH: hash_of(shape_of_command(body, body["$db"])),
         **ports.passthrough.for_read(),
     } | {name: body[name] for name in ("collation", "let", "hint", "allowDiskUse") if name in body}
     targets: list[tuple[Shard, Routed | None]]

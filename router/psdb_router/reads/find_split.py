@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 from psdb_base.limits import FIRST_BATCH_COUNT
 from psdb_base.values import Document
 from psdb_query.context import CompileContext, Env
-from psdb_query.query_shapes import WHOLE_SHAPE, hash_of, shape_of_command
+from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH, hash_of, shape_of_command
 from psdb_query.stages.meta import META, SCORE_FIELD, asks_for_score
 from psdb_router.passthrough import Passthrough
 from psdb_router.query_context import QueryContexts
@@ -25,7 +25,7 @@ def split_find(
     body = passthrough.body
     context, env = contexts.for_command(body)
     command = passthrough.command_fields("skip", "limit", "singleBatch") | passthrough.for_read()
-    command[WHOLE_SHAPE] = hash_of(shape_of_command(body, body["$db"]))
+    command[ORIGINAL_SHAPE_HASH] = hash_of(shape_of_command(body, body["$db"]))
     limit, skip = int(body.get("limit", 0)), int(body.get("skip", 0))
     if limit:
         command["limit"] = sum_of(limit, skip)

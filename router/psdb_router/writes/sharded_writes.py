@@ -25,7 +25,7 @@ from typing import Any
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.shard_keys import Range
-from psdb_base.shard_versions import Routed, lineage
+from psdb_base.shard_versions import Routed, original_uuid
 from psdb_base.values import Document
 from psdb_router.catalog import targeting
 from psdb_router.catalog.chunk_map import ChunkMap, ChunkRange
@@ -210,7 +210,7 @@ class WriteBatch:
         Raises QueryPlanKilled (175) if the collection has been replaced by a different one.
         """
         current = placement.moved if isinstance(placement, Target) else placement
-        if current is None or lineage(current.row) != lineage(write.collection):
+        if current is None or original_uuid(current.row) != original_uuid(write.collection):
             raise MongoError(
                 Code.QUERY_PLAN_KILLED, f"{self.ns} was dropped or recreated during the write"
             )

@@ -13,7 +13,7 @@ from typing import Final
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
-from psdb_query.query_shapes import WHOLE_SHAPE, hash_of, shape_of_command
+from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH, hash_of, shape_of_command
 from psdb_server.dispatch.command import Request
 from psdb_shardsvr.catalog.settings import PARAMETERS, Settings
 from psdb_shardsvr.planning.query import QuerySettingsHint
@@ -57,7 +57,7 @@ def apply_query_settings(cluster: Settings, request: Request, *, explain: bool =
     rows = cluster.query_settings()
     if not rows or request.db in INTERNAL_DATABASES:
         return
-    name = request.args.get(WHOLE_SHAPE)
+    name = request.args.get(ORIGINAL_SHAPE_HASH)
     if name is None:
         command = {request.command.name: request.target, **request.args}
         name = hash_of(shape_of_command(command, request.db))

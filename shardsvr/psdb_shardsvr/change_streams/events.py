@@ -16,7 +16,7 @@ from bson.int64 import Int64
 
 from psdb_base import bson_codec, diff, order, resume_tokens
 from psdb_base.values import Document
-from psdb_query.stages.change_stream import ChangeStream
+from psdb_query.stages.change_stream import ChangeStreamOptions
 from psdb_shardsvr.change_streams import updates
 from psdb_shardsvr.sharding.documents import KEYS
 from psdb_store.log.entry import Effect, LogEntry
@@ -96,7 +96,7 @@ class Change:
         ns = f"{self.db}.{self.collection}" if self.collection else self.db
         return tuple(dict.fromkeys((ns, *self.ends, self.db, "")))
 
-    def concerns(self, wanted: ChangeStream) -> bool:
+    def concerns(self, wanted: ChangeStreamOptions) -> bool:
         """Return whether a stream shows this change."""
         if self.is_expanded and not wanted.expanded:
             return False
@@ -109,7 +109,7 @@ class Change:
             return False
         return wanted.database is None or self.db == wanted.database
 
-    def invalidates(self, wanted: ChangeStream) -> bool:
+    def invalidates(self, wanted: ChangeStreamOptions) -> bool:
         """Return whether this change invalidates a stream."""
         return wanted.database is not None and wanted.scope in self.ends
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_query.event_pipeline import with_document
-from psdb_query.stages.change_stream import ChangeStream
+from psdb_query.stages.change_stream import ChangeStreamOptions
 from psdb_shardsvr.change_streams.events import Change
 
 
-def added(event: Document, change: Change, wanted: ChangeStream, since_ms: int) -> Document:
+def added(event: Document, change: Change, wanted: ChangeStreamOptions, since_ms: int) -> Document:
     """Add the images that a stream requests to an update, replace or delete event.
 
     Images older than the wall time `since_ms` have expired. Raises NoMatchingDocument (47) if a

@@ -11,7 +11,7 @@ from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX
 from psdb_base.values import Document
 from psdb_query.context import Env
 from psdb_query.event_pipeline import EventPipeline, check_size, with_document
-from psdb_query.stages.change_stream import ChangeStream
+from psdb_query.stages.change_stream import ChangeStreamOptions
 from psdb_query.stages.model import Run
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog.settings import CHANGE_STREAM_OPTIONS, Settings
@@ -67,7 +67,7 @@ class ChangeStreams:
         if self._following:
             self.feed.close()
 
-    async def begin(self, op: Operation, wanted: ChangeStream, *, is_part: bool) -> Start:
+    async def begin(self, op: Operation, wanted: ChangeStreamOptions, *, is_part: bool) -> Start:
         """Return the starting position of a stream.
 
         A stream that starts now waits for prepared transactions, so that a client that reads the

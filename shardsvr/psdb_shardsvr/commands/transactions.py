@@ -8,7 +8,7 @@ from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.transactions.session_transaction import SessionTransaction
 from psdb_shardsvr.transactions.sessions import aborted, committed, session_of
-from psdb_world.hybrid_clock import time_of
+from psdb_world.hybrid_clock import int_to_timestamp
 
 
 def _transaction(request: Request[Member]) -> SessionTransaction | None:
@@ -88,7 +88,7 @@ async def prepare(request: Request[Member]) -> Reply:
             raise committed(session_of(request)[1])
         work = transaction.work.prepare("commitTransaction", *session_of(request))
         known = await (request.node.catalog.change(work) if transaction.work.made else work)
-    return {"prepareTimestamp": time_of(known.at)}
+    return {"prepareTimestamp": int_to_timestamp(known.at)}
 
 
 async def decide(request: Request[Member]) -> Reply:

@@ -14,7 +14,7 @@ from psdb_shardsvr.transactions.session_transaction import SessionTransaction
 from psdb_shardsvr.writes import documents
 from psdb_store.records.collection import Collection
 from psdb_wire.connection import Connection
-from psdb_world.hybrid_clock import time_of
+from psdb_world.hybrid_clock import int_to_timestamp
 
 _BY = "commitTransaction"
 _ONE = document_elements({"n": 1})
@@ -142,6 +142,6 @@ class Decide(Ending):
         prepared = engine.state.prepared.get(lsid, number)
         if prepared is None or known.elements[:-8] != _COMMIT_TIME:
             return None
-        time = time_of(int.from_bytes(known.elements[-8:], "little"))
+        time = int_to_timestamp(int.from_bytes(known.elements[-8:], "little"))
         engine.transactions.commit_prepared(prepared, time, _BY)
         return b""

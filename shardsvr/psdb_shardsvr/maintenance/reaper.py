@@ -35,8 +35,8 @@ class Reaper:
         self._storage.engine.versions.collect(self._clock.now_ms())
         self._history.tidy()
         for collection in self._storage.engine.catalog.all():
-            if collection.excerpts is not None:
-                await collection.excerpts.tidy(collection.count)
+            if collection.scan_cache is not None:
+                await collection.scan_cache.tidy(collection.count)
         self._backups.expire(self._clock.monotonic())
         horizon_ms = self._awake.horizon_ms()
         if horizon_ms is None or not self._admission.may_start():

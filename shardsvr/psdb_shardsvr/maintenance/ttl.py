@@ -27,7 +27,7 @@ UNIT_DOCUMENTS: Final = 128
 
 def _is_claimed(collection: Collection, rid: int) -> bool:
     """Return whether a transaction has a write intent on a record. The next pass retries it."""
-    return collection.claims is not None and rid in collection.claims.records
+    return collection.intents is not None and rid in collection.intents.records
 
 
 class TtlMonitor:

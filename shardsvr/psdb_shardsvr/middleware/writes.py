@@ -53,7 +53,7 @@ class WriteLayers:
             )
 
         async def settled(request: Request) -> Reply:
-            lone = self._storage.engine.journal.writes_alone(request.connection.id)
+            lone = self._storage.engine.journal.is_single_writer(request.connection.id)
             try:
                 reply: Reply = await run(request)
             except MongoError:

@@ -268,7 +268,7 @@ def store_session(storage: Storage, row: Document) -> None:
         for statement in range(run["first"], run["last"] + 1)
     }
     if results and known is not None and known.txn_number == number:
-        for statement in known.results_about(min(results), max(results)):
+        for statement in known.results_in_range(min(results), max(results)):
             results.pop(statement, None)
     if not results:
         return

@@ -41,7 +41,7 @@ class SectionHolder(Coordinator[Migrations]):
             )
         self.section = self.context.sharding.sections.close(self.ns)
         # Abort open transactions: their staged writes are not in the log that catch-up reads.
-        self.context.storage.engine.transactions.end_named(self.ns)
+        self.context.storage.engine.transactions.abort_users_of(self.ns)
         return self.section
 
     async def wait_for_writers(self, seconds: float) -> None:

@@ -10,8 +10,8 @@ from psdb_shardsvr.planning.access_paths.hints import split_natural
 from psdb_shardsvr.planning.execution import Execution
 from psdb_shardsvr.planning.javascript import AnyExecution, next_records
 from psdb_shardsvr.planning.plan import Plan
-from psdb_shardsvr.planning.plan_cache import put_aside
-from psdb_shardsvr.planning.planner import plan_query, whole_count
+from psdb_shardsvr.planning.plan_cache import bypass_plan_cache
+from psdb_shardsvr.planning.planner import fast_count_plan, plan_query
 from psdb_shardsvr.planning.query import Query
 from psdb_shardsvr.planning.stages.combining import SortOverflowError
 
@@ -21,9 +21,9 @@ __all__ = [
     "Plan",
     "Query",
     "SortOverflowError",
+    "bypass_plan_cache",
+    "fast_count_plan",
     "next_records",
     "plan_query",
-    "put_aside",
     "split_natural",
-    "whole_count",
 ]

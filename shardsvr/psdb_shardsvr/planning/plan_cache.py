@@ -102,7 +102,7 @@ _BYPASSED: Final[ContextVar[bool]] = ContextVar("_BYPASSED", default=False)
 
 
 @contextmanager
-def put_aside() -> Iterator[None]:
+def bypass_plan_cache() -> Iterator[None]:
     """Bypass the plan cache within the block. The block must not contain an `await`."""
     token = _BYPASSED.set(True)
     try:

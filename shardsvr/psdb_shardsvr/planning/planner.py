@@ -61,7 +61,7 @@ def plan_query(query: Query) -> Plan:
     return Plan(query, plans[outcome.number], plans, outcome)
 
 
-def whole_count(plan: Plan) -> Plan:
+def fast_count_plan(plan: Plan) -> Plan:
     """Replace the plan of an unfiltered count with one that reads the collection's size."""
     return Plan(plan.query, nodes.FastCount(plan.query.collection.count))
 

@@ -140,7 +140,7 @@ class Heartbeats:
         config, driver = self._set.config, self._set.driver
         if config is None or driver is None:
             return
-        driver.core.unwilling = tuple(
+        driver.core.unelectable = tuple(
             row.member_id
             for row in config.members
             if row.host in self.views and self.views[row.host].frozen

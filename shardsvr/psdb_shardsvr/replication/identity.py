@@ -66,7 +66,7 @@ async def _take_new_id(replica_set: ReplicaSet, host: str) -> None:
         "This data directory is a copy of another member's; taking a new member id",
         toldBy=host,
     )
-    await replica_set.storage.engine.member.take_id(replica_set.world.random.uuid().hex())
+    await replica_set.storage.engine.member.change_id(replica_set.world.random.uuid().hex())
 
 
 async def original_of(replica_set: ReplicaSet, host: str) -> MemberConfig | None:

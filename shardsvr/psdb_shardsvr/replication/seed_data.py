@@ -25,7 +25,7 @@ async def discard(engine: Engine) -> Engine:
     """Atomically replace the store with an empty one that has the same member id."""
     fields = {"psdb": "manifest", "format": manifest.FORMAT, **manifest.empty()}
     line = seal(orjson.dumps(fields)[1:]).rstrip(b"\n")
-    empty = await snapshot.Incoming(engine, line).install()
+    empty = await snapshot.IncomingSnapshot(engine, line).install()
     empty.world.disk.remove(f"{empty.dbpath}/{seed_marker.NAME}")
     empty.world.disk.fsync_dir(empty.dbpath)
     return empty

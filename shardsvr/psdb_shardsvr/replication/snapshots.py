@@ -41,7 +41,7 @@ class Snapshots:
         self._transport = transport
         self._sending: dict[str, asyncio.Task[None]] = {}
         self._last_id = 0
-        self._incoming: snapshot.Incoming | None = None
+        self._incoming: snapshot.IncomingSnapshot | None = None
         self._incoming_id: tuple[str, int] = ("", 0)
         self._manifest: list[bytes] = []
 
@@ -179,7 +179,7 @@ class Snapshots:
         except OSError as error:
             raise await self._abandon(incoming, error) from error
 
-    async def _abandon(self, incoming: snapshot.Incoming, error: OSError) -> MongoError:
+    async def _abandon(self, incoming: snapshot.IncomingSnapshot, error: OSError) -> MongoError:
         """Free the disk space after a failed write, and return the error for the sender."""
         if self._incoming is incoming:
             self._incoming, self._incoming_id = None, ("", 0)
@@ -194,12 +194,12 @@ class Snapshots:
             with contextlib.suppress(OSError):  # leftovers are removed at the next startup
                 await before.abandon()
 
-    def _opened(self, sender: str, number: int) -> snapshot.Incoming:
+    def _opened(self, sender: str, number: int) -> snapshot.IncomingSnapshot:
         if (sender, number) != self._incoming_id:
             raise _unknown()
         if self._incoming is None:
             line, self._manifest = b"".join(self._manifest), []
-            self._incoming = snapshot.Incoming(self._set.storage.engine, line)
+            self._incoming = snapshot.IncomingSnapshot(self._set.storage.engine, line)
         return self._incoming
 
     async def end(self, sender: str, number: int, fields: Document) -> None:
@@ -228,7 +228,7 @@ class Snapshots:
     async def install(self, message: InstallSnapshot) -> Engine:
         """Replace the store with a verified snapshot, at the core's request."""
         incoming: Any = message.payload
-        assert isinstance(incoming, snapshot.Incoming)
+        assert isinstance(incoming, snapshot.IncomingSnapshot)
         self._set.log.info(7200013, "Installing a snapshot", index=message.index)
         return await incoming.install()
 

@@ -211,7 +211,7 @@ def dispatch(
         return templates.handle(node, connection, wire_message)
     if connection.kind is PeerKind.UNKNOWN and not node.world.cluster_keys:
         # The liveness thread of an earlier release connects without a handshake.
-        connection.greeted(PeerKind.SERVER)
+        connection.set_peer_kind(PeerKind.SERVER)
     if connection.kind is not PeerKind.SERVER or node.fail_points.active:
         return node.handle(connection, wire_message)
     try:

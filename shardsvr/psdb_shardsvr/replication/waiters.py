@@ -116,7 +116,7 @@ class ReplicationWaiters:
             return None
         term = self._set.storage.engine.writer.term
         if self._set.driver is not None:
-            self._set.driver.core.want_applied(index)
+            self._set.driver.core.request_applied_reports(index)
             self._set.driver.schedule()
         while True:
             config = self._set.config

@@ -26,7 +26,7 @@ from psdb_shardsvr.transactions import describing
 from psdb_shardsvr.transactions.metrics import TransactionMetrics
 from psdb_shardsvr.transactions.session_transaction import SessionTransaction
 from psdb_shardsvr.transactions.snapshot_reads import History
-from psdb_store.transactions.prepared import OUTCOME, Prepared
+from psdb_store.transactions.prepared import OUTCOME, PreparedTransaction
 from psdb_world.ports import World
 
 if TYPE_CHECKING:
@@ -188,7 +188,7 @@ class Transactions:
         return (
             record is not None
             and record.txn_number == number
-            and OUTCOME in record.results_about(OUTCOME, OUTCOME)
+            and OUTCOME in record.results_in_range(OUTCOME, OUTCOME)
         )
 
     def _unknown(self, lsid: SessionId, number: int) -> MongoError:
@@ -246,7 +246,9 @@ class Transactions:
             if cursor.txn_number == transaction.number and cursor.lsid == transaction.lsid:
                 self._tasks.keep(cursors.kill(cursor.id))
 
-    async def _decided(self, transaction: SessionTransaction, prepared: Prepared) -> None:
+    async def _decided(
+        self, transaction: SessionTransaction, prepared: PreparedTransaction
+    ) -> None:
         """Count a prepared transaction once its decision has taken effect."""
         await prepared.ended
         self._count(transaction)

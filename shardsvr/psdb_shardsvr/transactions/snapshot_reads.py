@@ -108,14 +108,14 @@ class History:
         versions = self._storage.engine.versions
         versions.held_ms = self._parameters["transactionLifetimeLimitSeconds"] * 1000
         if versions.history_ms != self.milliseconds:
-            self._storage.engine.keep_history(self.milliseconds)
+            self._storage.engine.set_history_window(self.milliseconds)
 
     def tidy(self) -> None:
         """Disable retention after a full period without a snapshot read."""
         now = self._clock.monotonic()
         if self._used is not None and (now - self._used) * 1000 > self.milliseconds:
             self._used = None
-            self._storage.engine.keep_history(self._storage.options.history_ms)
+            self._storage.engine.set_history_window(self._storage.options.history_ms)
 
 
 class SnapshotReads:

@@ -37,7 +37,7 @@ from psdb_shardsvr.core.peers import ClusterPeers
 from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_shardsvr.core.tasks import retrieve_error
 from psdb_shardsvr.transactions.sessions import Transactions
-from psdb_world.hybrid_clock import time_of
+from psdb_world.hybrid_clock import int_to_timestamp
 
 T = TypeVar("T")
 COLLECTION: Final = "transaction_coordinators"
@@ -166,7 +166,7 @@ class TwoPhaseCommit(Coordinator[CommitCoordinators]):
         part = self.context.transactions.latest.get(lsid)
         if part is None or part.number != number or part.work.made:
             return None
-        return time_of(part.work.prepare_now("commitTransaction", lsid, number).at)
+        return int_to_timestamp(part.work.prepare_now("commitTransaction", lsid, number).at)
 
     async def _vote(self, participant: Document) -> Timestamp:
         while True:

@@ -15,7 +15,7 @@ from psdb_base.exact_codec import NESTED_LEVEL_BYTES_MIN
 from psdb_base.limits import DOCUMENT_BYTES_MAX, NESTING_STORED_MAX
 from psdb_base.values import UNDEFINED, Document, RawRegex
 from psdb_query.describe import type_name
-from psdb_server.arguments.empty_timestamps import filled
+from psdb_server.arguments.empty_timestamps import with_current_time
 from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import Random
 
@@ -72,8 +72,8 @@ def try_plain_document(raw: bytes) -> tuple[Document, bytes] | None:
         return None
     if len(raw) > _SHALLOW_BYTES:
         bson_codec.check_depth(raw, NESTING_STORED_MAX)
-    document = bson_codec.decode_exactly(raw)
-    line = None if document is None else extjson.simple_line(raw, document)
+    document = bson_codec.try_decode_fast(raw)
+    line = None if document is None else extjson.try_plain_line(raw, document)
     if document is None or line is None or (0x11 in raw and _EMPTY_TIMESTAMP in line):
         return None
     return document, line
@@ -147,7 +147,7 @@ class DocumentPreparer:
             document = bson_codec.decode(raw)
         check_id(document["_id"])
         if fills and b"\x11" in raw:
-            whole = filled(document, self._clock)
+            whole = with_current_time(document, self._clock)
             if whole is not document:
                 raw, document = bson_codec.encode(whole), whole
         if len(raw) > DOCUMENT_BYTES_MAX:

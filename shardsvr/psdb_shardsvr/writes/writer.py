@@ -103,7 +103,7 @@ class RetryableWriter(Writer):
             )
         if txn_number == known.txn_number:
             numbers = self._numbers or (0, inf)
-            self._history = known.results_about(min(numbers), max(numbers))
+            self._history = known.results_in_range(min(numbers), max(numbers))
 
     def _number(self, index: int) -> int:
         """Return the statement id of the statement at `index`."""

@@ -252,13 +252,13 @@ _OF_ROWS = st.builds(
 def test_columns_that_are_kept_serve_any_filter_from_any_place(specs, documents) -> None:
     columns = {}
     for spec in [*specs, {"$and": specs}, {"$or": specs}]:
-        sieve, rest = (scan := compile_filter(spec, CTX).scan).sieve, scan.rest
-        if sieve is not None and rest is None:
-            columns |= columns_of(documents, sieve.paths.difference(columns))
+        columnar, rest = (scan := compile_filter(spec, CTX).scan).columnar, scan.rest
+        if columnar is not None and rest is None:
+            columns |= columns_of(documents, columnar.paths.difference(columns))
             for first in range(len(documents)):
                 places = range(first, len(documents))
                 wanted = [at for at in places if holds(spec, documents[at])]
-                assert list(sieve.narrow(columns, places)) == wanted
+                assert list(columnar.narrow(columns, places)) == wanted
 
 
 @settings(relaxed, max_examples=examples(100))

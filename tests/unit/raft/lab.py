@@ -28,10 +28,10 @@ from psdb_raft.values import (
     Member,
     Position,
     Ready,
-    Resignation,
     Role,
     Settings,
-    StorageOrder,
+    StepDown,
+    StorageOperation,
     Store,
     Truncate,
 )
@@ -149,7 +149,7 @@ class Node:
         self.state: list[str] = []
         self.core: Raft
         self.reads: list[tuple[Any, int | None]] = []
-        self.resigned: list[Resignation] = []
+        self.resigned: list[StepDown] = []
 
     def boot(self) -> None:
         """Start on what the disk holds."""
@@ -259,7 +259,7 @@ class Node:
         self.lab.referee.entry(index, entry)
         return entry
 
-    def _order(self, order: StorageOrder) -> None:
+    def _order(self, order: StorageOperation) -> None:
         image = self.image
         if isinstance(order, Truncate):
             self.lab.say(f"{self.name}: truncates to {order.to_index}", 1)

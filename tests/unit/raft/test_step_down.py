@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from psdb_raft.values import Cause, Resignation
+from psdb_raft.values import Cause, StepDown
 from unit.raft.scripting import Script
 
 
@@ -26,6 +26,6 @@ def test_a_leader_says_why_it_stepped_down(
 ) -> None:
     script = Script()
     script.run(f"group a b c\nelect a\n{then}\n----")
-    expected = [] if cause is None else [Resignation(cause, member)]
+    expected = [] if cause is None else [StepDown(cause, member)]
     assert script.lab.nodes["a"].resigned == expected
     assert script.lab.nodes["b"].resigned == script.lab.nodes["c"].resigned == []

@@ -61,7 +61,7 @@ class Member:
         return reply
 
     async def handle(self, connection: Connection, message: Message) -> bytes | None:
-        connection.greeted()
+        connection.set_peer_kind()
         body = decode(message.body)
         name = next(iter(body))
         if name == "hello":

@@ -393,7 +393,7 @@ def test_the_window_of_history_opens_and_closes_while_the_store_runs() -> None:
         with pytest.raises(MongoError) as gone:
             await read(before)
         assert gone.value.code == 239
-        engine.keep_history(60_000)
+        engine.set_history_window(60_000)
         times = [await write(value) for value in range(3, 10)]
         assert [await read(time) for time in times] == list(range(3, 10))
         await asyncio.sleep(50)
@@ -406,7 +406,7 @@ def test_the_window_of_history_opens_and_closes_while_the_store_runs() -> None:
         with pytest.raises(MongoError):
             await read(times[0])
         assert await read(later) == 10
-        engine.keep_history(0)
+        engine.set_history_window(0)
         assert not engine.versions.superseded
         assert c.records[1].prev is None
         await engine.close()

@@ -15,10 +15,10 @@ from psdb_base.order import key
 from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_store.engine import Engine
-from psdb_store.files.snapshot import Incoming, pin
+from psdb_store.files.snapshot import IncomingSnapshot, pin
 from psdb_store.records.collection import Collection
 from psdb_store.records.sessions import unpack_runs
-from psdb_store.transactions.prepared import Prepared
+from psdb_store.transactions.prepared import PreparedTransaction
 from psdb_store.transactions.transaction import Transaction
 from psdb_store.transactions.write_intents import IntentConflictError
 from psdb_world.hybrid_clock import number_of
@@ -42,7 +42,7 @@ def change(writer: Any, c: Collection, identifier: int, **values: Any) -> None:
     writer.update(c, record, encode({**record.document(), **values}), kind="operators")
 
 
-async def prepared(engine: Engine, c: Collection, number: int = 1) -> Prepared:
+async def prepared(engine: Engine, c: Collection, number: int = 1) -> PreparedTransaction:
     """Prepare a transaction that swaps two unique values and adds a document."""
     transaction = engine.transactions.begin()
     change(transaction, c, 1, u=3)
@@ -91,7 +91,7 @@ def test_it_keeps_records_keys_and_numbers_until_it_is_decided(restart: str) -> 
         with pytest.raises(MongoError, match="Write conflict"):
             change(other, c, 1, n=1)
         other.end()
-        engine.transactions.end_named("db.c")
+        engine.transactions.abort_users_of("db.c")
         assert found.decided == 0
         await put(engine, c, {"_id": 10, "u": 10})  # which must not get the number of 5
         await engine.committed(
@@ -107,7 +107,7 @@ def test_it_keeps_records_keys_and_numbers_until_it_is_decided(restart: str) -> 
         record = engine.sessions.get(SESSION)
         assert record is not None
         assert unpack_runs(record.runs) == {-1: {"committed": True}}
-        assert c.claims is None
+        assert c.intents is None
         check_consistent(engine)
         await engine.close()
 
@@ -316,7 +316,7 @@ def test_a_snapshot_brings_what_is_prepared() -> None:
         await engine.checkpoint()
         pinned = await pin(engine)
         other = await open_engine(msgspec.structs.replace(world, disk=SimDisk(1)), alone=False)
-        incoming = Incoming(other, pinned.line)
+        incoming = IncomingSnapshot(other, pinned.line)
         for number, file in enumerate(pinned.files):
             await incoming.write(number, 0, await pinned.read(file, 0, file["bytes"]))
         await incoming.finish()

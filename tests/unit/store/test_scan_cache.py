@@ -47,8 +47,8 @@ def test_blocks_follow_writes_and_their_undoing():
                 wanted = columns_of([one.peek() for one in block.records], block.columns)
                 for path, column in wanted.items():
                     assert shown(block.columns[path]) == shown(column)
-            kept = c.excerpts._blocks.values()
-            assert c.excerpts._block_bytes == sum(block.size_bytes for block in kept)
+            kept = c.scan_cache._blocks.values()
+            assert c.scan_cache._block_bytes == sum(block.size_bytes for block in kept)
 
     run(scenario, SimDisk(1))
 

@@ -32,9 +32,9 @@ async def _leader(world: World, seed: int) -> Engine:
     return engine
 
 
-async def _received(leader: Engine, engine: Engine, piece: int = 700) -> snapshot.Incoming:
+async def _received(leader: Engine, engine: Engine, piece: int = 700) -> snapshot.IncomingSnapshot:
     pinned = await snapshot.pin(leader)
-    incoming = snapshot.Incoming(engine, pinned.line)
+    incoming = snapshot.IncomingSnapshot(engine, pinned.line)
     for number, file in enumerate(pinned.files):
         for offset in range(0, file["bytes"], piece):
             await incoming.write(number, offset, await pinned.read(file, offset, piece))
@@ -86,7 +86,7 @@ def test_seed_1042_a_snapshot_given_up_while_it_is_installed_keeps_its_files() -
         leader = await _leader(world, 1)
         other, engine = await _other(world, 2)
         incoming = await _received(leader, engine)
-        late = snapshot.Incoming(engine, (await snapshot.pin(leader)).line)
+        late = snapshot.IncomingSnapshot(engine, (await snapshot.pin(leader)).line)
         await late.write(0, 0, b"of another snapshot")
         await engine.close(save=False)
         incoming._switch()
@@ -149,7 +149,7 @@ def test_a_power_cut_leaves_the_old_state_or_the_new_one(step: str) -> None:
     run(main, SimDisk(3))
 
 
-def _cut_before_the_manifest(incoming: snapshot.Incoming) -> None:
+def _cut_before_the_manifest(incoming: snapshot.IncomingSnapshot) -> None:
     """Do the first step of the switch only."""
     disk: Any = incoming._disk
     rename = disk.rename
@@ -171,12 +171,12 @@ def test_a_damaged_snapshot_is_refused() -> None:
         _, engine = await _other(world, 6)
         pinned = await snapshot.pin(leader)
         with pytest.raises(MongoError):
-            snapshot.Incoming(engine, pinned.line[:-3] + b"0}}")
+            snapshot.IncomingSnapshot(engine, pinned.line[:-3] + b"0}}")
         newer = pinned.line[PREFIX_BYTES:].replace(b'"format":3', b'"format":4', 1)
         with pytest.raises(MongoError) as refused:
-            snapshot.Incoming(engine, seal(newer)[:-1])
+            snapshot.IncomingSnapshot(engine, seal(newer)[:-1])
         assert refused.value.code == 12
-        incoming = snapshot.Incoming(engine, pinned.line)
+        incoming = snapshot.IncomingSnapshot(engine, pinned.line)
         for number, file in enumerate(pinned.files):
             data = await pinned.read(file, 0, file["bytes"])
             await incoming.write(number, 0, data[:-2] + b"\n\n")

@@ -156,7 +156,7 @@ def test_claims_end_with_their_transaction() -> None:
             change(unit, c, 1, n=3)
             unit.commit()
         assert not transaction.is_open
-        assert c.claims is None
+        assert c.intents is None
         with pytest.raises(MongoError, match="aborted"):
             transaction.commit("commitTransaction", SESSION, 1)
         assert len(engine.transactions) == engine.versions.view_count == 0

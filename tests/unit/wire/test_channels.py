@@ -40,7 +40,7 @@ class Node:
         self.connections.append(connection.id)
         reply = {"ok": 1.0, "name": name}
         if name == "hello":
-            connection.greeted()
+            connection.set_peer_kind()
         elif name == "wait":
             self.running += 1
             try:
@@ -496,7 +496,7 @@ def test_connections_idle_for_long_are_closed(world):
 def test_large_messages_both_ways(world):
     async def run():
         async def handler(connection, message):
-            connection.greeted()
+            connection.set_peer_kind()
             reply = encode({"ok": 1.0, "size": len(message.raw), "data": bytes(5_000_000)})
             return build_op_msg(1, message.request_id, reply)
 

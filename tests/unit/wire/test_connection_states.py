@@ -48,7 +48,7 @@ def test_each_phase_can_be_reached_and_left() -> None:
 def test_a_server_stays_one() -> None:
     connection = Connection(1)
     for kind in (PeerKind.CLIENT, PeerKind.SERVER, PeerKind.CLIENT):
-        connection.greeted(kind)
+        connection.set_peer_kind(kind)
     assert connection.kind is PeerKind.SERVER
 
 

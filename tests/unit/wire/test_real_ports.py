@@ -355,7 +355,7 @@ def test_the_import_is_lean():
 
 def test_a_nameless_file_leaves_nothing(tmp_path, monkeypatch):
     monkeypatch.setenv("TMPDIR", str(tmp_path))
-    file = RealDisk().open_nameless()
+    file = RealDisk().open_temporary()
     assert list(tmp_path.iterdir()) == []
     file.write(b"abc")
     file.write(b"def")

@@ -376,7 +376,7 @@ def test_before_hello_only_small_messages_are_taken(world, attach, ping, log):
         assert transport.closing
 
         connection, transport = attach(Server(world, echo))
-        connection.greeted()
+        connection.set_peer_kind()
         transport.protocol.data_received(ping(2, size=PRE_HELLO_MESSAGE_BYTES_MAX * 2))
         assert ids(transport) == [2]
 
@@ -387,8 +387,8 @@ def test_before_hello_only_small_messages_are_taken(world, attach, ping, log):
 def test_a_router_may_add_to_the_largest_message(world, attach, ping, kind):
     async def run():
         connection, transport = attach(Server(world, echo))
-        connection.greeted(kind)
-        connection.greeted()
+        connection.set_peer_kind(kind)
+        connection.set_peer_kind()
         head = ping(1)
         longer = (MESSAGE_BYTES_MAX + 124).to_bytes(4, "little") + head[4:16]
         transport.protocol.data_received(longer)

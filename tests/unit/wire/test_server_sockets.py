@@ -24,7 +24,7 @@ class Echo:
         self.seen = []
 
     async def __call__(self, connection, message):
-        connection.greeted()
+        connection.set_peer_kind()
         if self.pause:
             await asyncio.sleep(self.pause)
         self.seen.append(message.request_id)

@@ -12,7 +12,7 @@ from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import MISSING, Document
 from psdb_query.context import CompileContext, make_env
-from psdb_query.filters.plain import compile_plain
+from psdb_query.filters.plain import compile_restricted
 from psdb_query.stages.diagnostics import check_read_concern
 from psdb_router.server import Router
 from psdb_server.arguments.fields import Field
@@ -34,7 +34,7 @@ from psdb_server.dispatch.command import Command, RawReply, Reply, Request
 async def list_databases(request: Request[Router]) -> Reply:
     """List the databases of all shards and of the config server."""
     router = request.node
-    matcher = compile_plain(request.args.get("filter", {}), CompileContext())
+    matcher = compile_restricted(request.args.get("filter", {}), CompileContext())
     env = make_env(DatetimeMS(router.world.clock.now_ms()))
     rows: dict[str, Document] = {}
     command: Document = {"listDatabases": 1}

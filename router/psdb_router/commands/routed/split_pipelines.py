@@ -9,7 +9,7 @@ from psdb_base.limits import MONGODB_VERSION
 from psdb_base.values import Document
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.pipeline_split import split_pipeline
-from psdb_query.query_shapes import WHOLE_SHAPE, hash_of, shape_of_command
+from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH, hash_of, shape_of_command
 from psdb_query.stages.output import check_level
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import Target
@@ -80,7 +80,7 @@ async def explain(
         "pipeline": split.shard_pipeline,
         "cursor": {},
         "fromRouter": True,
-        WHOLE_SHAPE: hash_of(shape_of_command(body, body["$db"])),
+        ORIGINAL_SHAPE_HASH: hash_of(shape_of_command(body, body["$db"])),
     } | {name: body[name] for name in ("collation", "let", "hint") if name in body}
     parts: Document = {}
     for shard in shards:

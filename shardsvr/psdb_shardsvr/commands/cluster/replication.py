@@ -203,7 +203,7 @@ async def resize_oplog(request: Request[Member]) -> Reply:
         raise MongoError(
             Code.INVALID_OPTIONS, f"BSON field 'size' value must be >= 990, actual value '{size}'"
         )
-    member.engine.keep_log(
+    member.engine.set_oplog_retention(
         None if size is None else int(size) * 1024 * 1024,
         None if hours is None else int(float(hours) * 3_600_000),
     )

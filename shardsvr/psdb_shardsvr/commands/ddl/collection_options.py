@@ -9,7 +9,7 @@ from psdb_base.values import Document
 from psdb_query.context import CompileContext
 from psdb_query.describe import text_of
 from psdb_query.filters import compile_filter
-from psdb_query.filters.plain import compile_plain
+from psdb_query.filters.plain import compile_restricted
 from psdb_server.arguments.time_series import time_series_options
 from psdb_server.dispatch.command import Request
 from psdb_shardsvr.catalog.capped import capped_options, resized_options
@@ -219,7 +219,7 @@ def check_validator(request: Request[Member]) -> None:
             f"Document validators not allowed on system collection {request.db}.{request.target}",
         )
     # Compile with scripts first, so that `$where` gets the error for a disallowed context.
-    compile_plain(args["validator"], request.node.contexts.context(scripts=True))
+    compile_restricted(args["validator"], request.node.contexts.context(scripts=True))
     try:
         # Validators run without scripts, randomness or a clock.
         compile_filter(args["validator"], CompileContext())

@@ -11,7 +11,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.limits import NAMESPACE_BYTES_MAX
 from psdb_base.namespaces import check_database_name, check_new_namespace
 from psdb_base.values import Document
-from psdb_query.filters.plain import compile_plain
+from psdb_query.filters.plain import compile_restricted
 from psdb_query.stages.namespaces import foreign_names
 from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import OUT_PREFIX, check_new_collection_name
@@ -291,7 +291,7 @@ def describe_collection(collection: Collection, *, name_only: bool) -> Document:
 async def list_collections(request: Request[Member]) -> Reply:
     """List a database's collections, filtered."""
     args, member = request.args, request.node
-    chosen = compile_plain(args.get("filter", {}), member.contexts.context())
+    chosen = compile_restricted(args.get("filter", {}), member.contexts.context())
     env = member.contexts.env()
     env.pop("CLUSTER_TIME", None)  # as in MongoDB
     found = member.collections.of_database(request.op, request.db)
@@ -338,7 +338,7 @@ async def _once(raws: list[bytes]) -> Any:
 async def list_databases(request: Request[Member]) -> Reply:
     """List databases with sizes."""
     args, member = request.args, request.node
-    chosen = compile_plain(args.get("filter", {}), member.contexts.context())
+    chosen = compile_restricted(args.get("filter", {}), member.contexts.context())
     env = member.contexts.env()
     env.pop("CLUSTER_TIME", None)  # as in MongoDB
     rows: list[Document] = []

@@ -11,7 +11,7 @@ from psdb_base.errors import MongoError
 from psdb_base.limits import DOCUMENT_BYTES_MAX, YIELD_DOCUMENTS
 from psdb_base.values import MISSING, Document
 from psdb_query.filters import compile_filter
-from psdb_query.filters.plain import refuse_near
+from psdb_query.filters.plain import reject_near
 from psdb_server.arguments.numbers import count_limit
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
 from psdb_server.dispatch.replies import document_elements
@@ -33,7 +33,7 @@ def query_plan(request: Request[Member], collection: Collection) -> Plan:
     context = member.contexts.context(collation, scripts=True)
     scope = member.versions.scope(request, request.target)
     if collection.is_timeseries:
-        refuse_near(args.get("query"))
+        reject_near(args.get("query"))
     chosen = scope.guarded(compile_filter(args.get("query", {}), context))
     env = member.contexts.env(op=request.op)
     # As in MongoDB, `$$CLUSTER_TIME` is unavailable here, and so is `$$NOW` in `distinct`.

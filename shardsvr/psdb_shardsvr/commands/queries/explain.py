@@ -11,7 +11,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.limits import MONGODB_VERSION, YIELD_DOCUMENTS
 from psdb_base.values import Document
 from psdb_query.filters import compile_filter
-from psdb_query.query_shapes import WHOLE_SHAPE, hash_of, shape_of_command
+from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH, hash_of, shape_of_command
 from psdb_server.arguments.numbers import count_limit
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.nested import explained_request
@@ -20,7 +20,7 @@ from psdb_shardsvr.commands.queries import count_distinct, explain_writes, find
 from psdb_shardsvr.commands.queries.explain_pipeline import as_find
 from psdb_shardsvr.commands.targets import find_collection, name_of
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.planning import next_records, put_aside, whole_count
+from psdb_shardsvr.planning import bypass_plan_cache, fast_count_plan, next_records
 from psdb_store.records.collection import Collection
 
 VERBOSITIES: Final = ("allPlansExecution", "executionStats", "queryPlanner")
@@ -66,7 +66,7 @@ async def _explain_plan(
         nested = replace(request, args={"pipeline": spec, "cursor": {}})
         return await explain_aggregate(nested, nested.args, verbosity)
     else:
-        with put_aside():
+        with bypass_plan_cache():
             plan = planner(request, collection)
         document = plan.explain(verbosity, await _execution(request, plan, verbosity))
     return _finish(request, document)
@@ -98,7 +98,7 @@ def _finish(request: Request[Member], document: Document) -> Document:
     sort_memory = request.node.parameters[find.SORT_MEMORY]
     if request.command.name in KINDS:
         shape_command = {request.command.name: request.target, **request.args}
-        whole = request.args.get(WHOLE_SHAPE)
+        whole = request.args.get(ORIGINAL_SHAPE_HASH)
         document["queryShapeHash"] = whole or hash_of(shape_of_command(shape_command, request.db))
     return {
         "explainVersion": "1",
@@ -169,7 +169,7 @@ class _CountPlan:
 def _plan_count(request: Request[Member], collection: Collection) -> _CountPlan:
     plan = count_distinct.query_plan(request, collection)
     if count_distinct.is_whole(request):
-        plan = whole_count(plan)
+        plan = fast_count_plan(plan)
     return _CountPlan(plan, request.args)
 
 
@@ -192,11 +192,11 @@ async def explain_aggregate(request: Request[Member], args: Document, verbosity:
         document, done = _nothing(request, verbosity), 0
     elif found_as is not None:
         shared: Document = {option: args[option] for option in _SHARED if option in args}
-        with put_aside():
+        with bypass_plan_cache():
             plan = _plan_find(replace(request, args={**found_as, **shared}), collection)
         document, done = plan.explain(verbosity, await _execution(request, plan, verbosity)), None
     else:
-        with put_aside():
+        with bypass_plan_cache():
             found = plan_source(
                 collection, pipeline, aggregation.env, args.get("hint"), aggregation.ports.scope
             )

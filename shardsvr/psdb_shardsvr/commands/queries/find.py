@@ -12,7 +12,7 @@ from psdb_base.limits import FIRST_BATCH_COUNT, REPLY_BATCH_BYTES_MAX, YIELD_BYT
 from psdb_base.values import MISSING, Document
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import compile_filter
-from psdb_query.filters.plain import refuse_near
+from psdb_query.filters.plain import reject_near
 from psdb_query.projection import Projection, compile_projection
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
 from psdb_server.dispatch.operations import Operation
@@ -202,7 +202,7 @@ def compile_find(request: Request[Member], collection: Collection | None) -> tup
     env = member.contexts.env(let, request.op)
     scope = member.versions.scope(request, request.target)
     if collection is not None and collection.is_timeseries:
-        refuse_near(args.get("filter"))
+        reject_near(args.get("filter"))
     chosen = scope.guarded(compile_filter(args.get("filter", {}), context))
     sorter = None
     sort, _hint = split_natural(args.get("sort"), args.get("hint"))

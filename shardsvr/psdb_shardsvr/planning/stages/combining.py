@@ -11,7 +11,7 @@ from psdb_query.bounds.keys import component_ends
 from psdb_query.context import Env
 from psdb_query.sorting import Sorter
 from psdb_query.stages.meta import META
-from psdb_query.stages.spilling import refuse_spilling
+from psdb_query.stages.spilling import memory_limit_error
 from psdb_shardsvr.planning.stages.scanning import Selector, Stage
 from psdb_store.records.record import Record
 from psdb_store.records.states import State
@@ -130,7 +130,7 @@ class SortOverflowError(MongoError):
     """QueryExceededMemoryLimitNoDiskUseAllowed (292): the sort must spill to disk to continue."""
 
     def __init__(self, memory_bytes: int) -> None:
-        error = refuse_spilling("Sort", memory_bytes)
+        error = memory_limit_error("Sort", memory_bytes)
         super().__init__(error.code, error.message)
 
 

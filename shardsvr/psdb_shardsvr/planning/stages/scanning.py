@@ -16,7 +16,7 @@ from psdb_base.values import Document
 from psdb_query.bounds.ranges import KeyRanges
 from psdb_query.context import Env
 from psdb_query.filters import Filter
-from psdb_query.filters.batch import Batch, Scan, Sieve
+from psdb_query.filters.batch import Batch, ColumnarFilter, Scan
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.records.blocks import BLOCK_BITS
 from psdb_store.records.collection import Collection
@@ -109,9 +109,9 @@ class CollectionScan(Stage):
     def pull(self, want: int) -> list[Record]:
         check_collection(self._collection)
         if want >> BLOCK_BITS and self._filter is not None and self._can_scan_blocks():
-            sieve = self._filter.scan.sieve
-            if sieve is not None:
-                return self._pull_blocks(self._filter, sieve, want >> BLOCK_BITS)
+            columnar = self._filter.scan.columnar
+            if columnar is not None:
+                return self._pull_blocks(self._filter, columnar, want >> BLOCK_BITS)
         records = self._collection.scan(self._after, want, self._reverse)
         if self._after is not None and self._collection.collection.is_capped:
             self._check_capped_position()
@@ -137,19 +137,21 @@ class CollectionScan(Stage):
             and not self._reverse
         )
 
-    def _pull_blocks(self, selector: Selector, sieve: Sieve, count: int) -> list[Record]:
+    def _pull_blocks(
+        self, selector: Selector, columnar: ColumnarFilter, count: int
+    ) -> list[Record]:
         collection, found = self._collection.collection, []
         for _ in range(count):
             after = self._after or 0
-            next_block = collection.block_after(after, sieve.paths)
+            next_block = collection.block_after(after, columnar.paths)
             if next_block is None:
                 self.done = True
                 break
             block, self._after = next_block
-            records, positions = block.records, block.places_after(after)
+            records, positions = block.records, block.positions_after(after)
             self.works += len(positions)
             self.docs_examined += len(positions)
-            found += [records[at] for at in sieve.narrow(block.columns, positions)]
+            found += [records[at] for at in columnar.narrow(block.columns, positions)]
         collection.warm(found)
         found = selector.finish(found, collection)
         self.advanced += len(found)

@@ -12,7 +12,7 @@ from collections import deque
 from typing import Protocol
 
 from psdb_raft.messages import InstallSnapshot
-from psdb_raft.values import Install, StorageOrder, Store, Truncate
+from psdb_raft.values import Install, StorageOperation, Store, Truncate
 from psdb_store.engine import Engine
 
 
@@ -39,14 +39,14 @@ class StorageQueue:
         self.generation = 0
         self.working: asyncio.Task[None] | None = None
         self._driver = driver
-        self._operations: deque[StorageOrder] = deque()
+        self._operations: deque[StorageOperation] = deque()
 
     @property
     def is_busy(self) -> bool:
         """Whether an operation is waiting for the disk."""
         return self.working is not None
 
-    def put(self, operation: StorageOrder) -> None:
+    def put(self, operation: StorageOperation) -> None:
         """Run an operation now, or queue it behind the pending ones."""
         if self.working is None and not self._operations and type(operation) is Store:
             self._store(operation)

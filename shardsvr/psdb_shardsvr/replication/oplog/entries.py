@@ -19,7 +19,7 @@ from psdb_server.auth.client_login import LOGINS
 from psdb_shardsvr.catalog.settings import OPLOG_NOTE
 from psdb_store.log.entry import Effect, LogEntry
 from psdb_store.transactions.prepared import OUTCOME
-from psdb_world.hybrid_clock import number_of, time_of
+from psdb_world.hybrid_clock import int_to_timestamp, number_of
 
 _MOVES: Final = ("migration", "rangeDeletion")
 """The writers whose effects only move documents between shards, shown as `fromMigrate`."""
@@ -36,7 +36,10 @@ def documents_of(entry: LogEntry) -> list[Document]:
     operations = _operations(entry)
     first = number_of(entry.time)
     written = {"t": Int64(entry.term), "v": Int64(2), "wall": DatetimeMS(entry.wall)}
-    return [{**shown, "ts": time_of(first + at), **written} for at, shown in enumerate(operations)]
+    return [
+        {**shown, "ts": int_to_timestamp(first + at), **written}
+        for at, shown in enumerate(operations)
+    ]
 
 
 def _operations(entry: LogEntry) -> list[Document]:

@@ -46,8 +46,8 @@ class LocalCollections:
         if c is None:
             return
         for record in c.scan(None, 2):
-            c.take_out(record, b"config", 0)
-            c.forget_tombstone(record.rid)
+            c.mark_deleted(record, b"config", 0)
+            c.purge_tombstone(record.rid)
         c.put(Record(c.next_rid, encode(document), 0), b"config", None)
         c.dirty.clear()
 
