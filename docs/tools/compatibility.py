@@ -43,8 +43,8 @@ SECTIONS: Final = {
 
 PARTIAL: Final[dict[str, dict[str, str]]] = {
     "stages": {
-        "$rankFusion": "not on views",
-        "$scoreFusion": "not on views",
+        "$rankFusion": "not on views of sharded collections",
+        "$scoreFusion": "not on views of sharded collections",
         "$queryStats": "always empty, as with MongoDB's default `internalQueryStatsRateLimit` of 0",
     },
     "auth": {},
@@ -68,7 +68,7 @@ PARTIAL: Final[dict[str, dict[str, str]]] = {
         "setParameter": "the [listed parameters](parameters.md) only",
         "updateSearchIndex": "fails as on a server without Atlas Search",
     },
-    "expressions": {"$meta": "`sortKey` in `find` only; `indexKey` not for multikey indexes"},
+    "expressions": {"$meta": "`indexKey` not for multikey indexes"},
     "index_options": {
         "commitQuorum": "validated; each member builds the index when it applies the log entry",
         "storageEngine": "must be an object; has no effect",

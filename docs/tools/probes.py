@@ -338,6 +338,7 @@ PROBES: Final[dict[str, dict[str, Probe]]] = {
             {"$project": {"x": {"$function": {"body": IDENTITY, "args": ["$n"], "lang": "js"}}}}
         ),
         "$$USER_ROLES": pipeline({"$project": {"x": "$$USER_ROLES"}}),
+        "$$IDX": pipeline({"$project": {"x": {"$map": {"input": [1], "in": "$$IDX"}}}}),
         "$$DESCEND": pipeline({"$redact": "$$DESCEND"}),
         "$$PRUNE": pipeline({"$redact": "$$PRUNE"}),
         "$$KEEP": pipeline({"$redact": "$$KEEP"}),
