@@ -58,7 +58,7 @@ _CLIENT: Final = b"client"
 _SERVER: Final = b"server"
 
 
-def as_client(hello: Document) -> Greeting:
+def client_handshake(hello: Document) -> Greeting:
     """Return the handshake of an ordinary client. `hello` is the command, without `$db`."""
 
     def greet() -> Exchange:

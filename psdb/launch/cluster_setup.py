@@ -16,7 +16,7 @@ from psdb.launch.layout import Layout, Process
 from psdb_base.addresses import split_address
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
-from psdb_wire.handshake import Greeting, as_client
+from psdb_wire.handshake import Greeting, client_handshake
 from psdb_wire.pool import ConnectionPool
 from psdb_world.ports import Network
 
@@ -26,7 +26,7 @@ RunCommand: TypeAlias = Callable[[str, Document], Awaitable[Document]]
 
 POLL_SECONDS: Final = 0.05
 _HELLO: Final[Document] = {"hello": 1}
-AS_CLIENT: Final = as_client(_HELLO)
+AS_CLIENT: Final = client_handshake(_HELLO)
 _CONNECT_SECONDS: Final = 5.0
 
 

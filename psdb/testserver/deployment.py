@@ -21,7 +21,7 @@ from psdb.testserver.ports import Ports
 from psdb_base.addresses import split_address
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
-from psdb_wire.handshake import as_client
+from psdb_wire.handshake import client_handshake
 from psdb_wire.pool import ConnectionPool
 from psdb_world.real import real_world
 
@@ -254,7 +254,7 @@ class Deployment:
         pool = self._pools.get(address)
         if pool is None:
             pool = self._pools[address] = ConnectionPool(
-                self._network, *split_address(address), as_client({"hello": 1})
+                self._network, *split_address(address), client_handshake({"hello": 1})
             )
         return await pool.command(db, command, timeout_seconds=seconds)
 

@@ -63,7 +63,7 @@ from psdb_shardsvr.sharding import config_servers
 from psdb_shardsvr.sharding.documents import Records
 from psdb_shardsvr.sharding.state import ShardingState
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
-from psdb_shardsvr.transactions import describing
+from psdb_shardsvr.transactions import reporting
 from psdb_shardsvr.transactions.sessions import Transactions
 from psdb_shardsvr.transactions.snapshot_reads import WINDOW, History, SnapshotReads
 from psdb_shardsvr.transactions.two_phase_commit import CommitCoordinators
@@ -448,8 +448,8 @@ class Member(Node):
     def idle_session_rows(self) -> list[Document]:
         """Return the `currentOp` entries of open transactions that have no running command."""
         return [
-            describing.idle_row(self.host, self.world.clock, one)
-            for one in self.transactions.idle()
+            reporting.idle_row(self.host, self.world.clock, transaction)
+            for transaction in self.transactions.idle()
         ]
 
     async def end_session(self, lsid: SessionId) -> None:

@@ -277,13 +277,13 @@ class _Generator:
         return {"type": shape, "coordinates": coordinates}
 
     def region(self) -> Document:
-        centre = [self.position(), self.one(NUMBERS)]
+        center = [self.position(), self.one(NUMBERS)]
         forms: list[Document] = [
             {"$geometry": self.geometry()},
             {"$box": [self.position(), self.position()]},
             {"$polygon": [self.position() for _ in range(4)]},
-            {"$center": centre},
-            {"$centerSphere": centre},
+            {"$center": center},
+            {"$centerSphere": center},
         ]
         return self.one(forms)
 

@@ -73,7 +73,7 @@ def leaf_of(p: Vector) -> Cell:
     return face, LEVEL_MAX, i, j
 
 
-def centre_of(cell: Cell) -> Vector:
+def center_of(cell: Cell) -> Vector:
     face, level, i, j = cell
     size = 1 << level
     u = math.tan(((2 * i + 1) / size - 1) / _TO_UNIT)

@@ -16,7 +16,7 @@ from itertools import pairwise
 from typing import Any, Final, TypeAlias
 
 from psdb_query.geo import sphere
-from psdb_query.geo.cells import CELL_RADII, ROOTS, Cell, centre_of, children_of
+from psdb_query.geo.cells import CELL_RADII, ROOTS, Cell, center_of, children_of
 from psdb_query.geo.loops import Arc, Polygon
 from psdb_query.geo.regions import Cap
 from psdb_query.geo.shapes import Geometry
@@ -72,7 +72,7 @@ def _boundary_cells(
     """Return the cells that may cross the shape's boundary; append interior ones to `inside`."""
     found = []
     for cell in cells:
-        kept = clip(centre_of(cell), CELL_RADII[cell[1]], part)
+        kept = clip(center_of(cell), CELL_RADII[cell[1]], part)
         if kept is INSIDE:
             inside.append(cell)
         elif kept is not None:
@@ -82,10 +82,10 @@ def _boundary_cells(
 
 def cover_cap(cap: Cap, cells_max: int = CELLS_MAX) -> list[Cell]:
     """Cover a spherical cap."""
-    middle, reach = cap.centre, cap.radius + _SLACK
+    middle, reach = cap.center, cap.radius + _SLACK
 
-    def clip(centre: Vector, radius: float, part: ClippedShape) -> ClippedShape:
-        distance = sphere.angle(middle, centre)
+    def clip(center: Vector, radius: float, part: ClippedShape) -> ClippedShape:
+        distance = sphere.angle(middle, center)
         if distance > reach + radius:
             return None
         return INSIDE if distance + radius <= reach else part
@@ -111,28 +111,28 @@ def cover_geometry(geometry: Geometry, cells_max: int = CELLS_MAX) -> list[Cell]
     )
     bound = _bounding_cap(geometry)
 
-    def clip(centre: Vector, radius: float, part: ClippedShape) -> ClippedShape:
+    def clip(center: Vector, radius: float, part: ClippedShape) -> ClippedShape:
         if bound is not None:
-            if sphere.angle(bound[0], centre) > bound[1] + radius:
+            if sphere.angle(bound[0], center) > bound[1] + radius:
                 return None
             if radius > 4 * bound[1]:
                 return part  # the shape is much smaller than the cell
-        return _clip_primitives(part, centre, radius + _SLACK)
+        return _clip_primitives(part, center, radius + _SLACK)
 
     return cover(clip, primitives, cells_max)
 
 
-def _clip_primitives(primitives: _Primitives, centre: Vector, reach: float) -> ClippedShape:
+def _clip_primitives(primitives: _Primitives, center: Vector, reach: float) -> ClippedShape:
     near = _Primitives()
     for polygon, arcs in primitives.polygons:
-        edges = [arc for arc in arcs if sphere.distance_to_arc(centre, *arc) <= reach]
+        edges = [arc for arc in arcs if sphere.distance_to_arc(center, *arc) <= reach]
         if edges:
             near.polygons.append((polygon, edges))
-        elif polygon.contains_point(centre):
+        elif polygon.contains_point(center):
             return INSIDE
     distance = sphere.distance_to_arc
-    near.points = [point for point in primitives.points if sphere.angle(centre, point) <= reach]
-    near.arcs = [arc for arc in primitives.arcs if distance(centre, *arc) <= reach]
+    near.points = [point for point in primitives.points if sphere.angle(center, point) <= reach]
+    near.arcs = [arc for arc in primitives.arcs if distance(center, *arc) <= reach]
     return near if near.points or near.arcs or near.polygons else None
 
 
@@ -147,7 +147,7 @@ def _bounding_cap(geometry: Geometry) -> tuple[Vector, float] | None:
         total = sphere.linear_combination(total, 1, vertex, 1)
     if sphere.length(total) < len(vertices) / 2:
         return None
-    centre = sphere.unit(total)
-    reach = max(sphere.angle(centre, vertex) for vertex in vertices)
+    center = sphere.unit(total)
+    reach = max(sphere.angle(center, vertex) for vertex in vertices)
     # A cap smaller than a hemisphere is convex, so it also contains the edges and interiors.
-    return (centre, reach + _SLACK) if reach < math.pi / 3 else None
+    return (center, reach + _SLACK) if reach < math.pi / 3 else None

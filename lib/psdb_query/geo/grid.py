@@ -96,9 +96,9 @@ def may_touch(region: FlatRegion, box: tuple[float, float, float, float]) -> boo
         (low_x, low_y), (high_x, high_y) = region.low, region.high
         return low_x <= x2 and high_x >= x1 and low_y <= y2 and high_y >= y1
     if isinstance(region, Circle):
-        return flat_distance(region.centre, box) <= region.radius * (1 + _SLACK)
+        return flat_distance(region.center, box) <= region.radius * (1 + _SLACK)
     if isinstance(region, Cap):
-        return sphere_distance(region.centre, box) <= region.radius + _SLACK
+        return sphere_distance(region.center, box) <= region.radius + _SLACK
     middle = ((x1 + x2) / 2, (y1 + y2) / 2)
     if region.contains_flat(middle):
         return True
@@ -138,12 +138,12 @@ def _bounding_cap(box: tuple[float, float, float, float]) -> tuple[sphere.Vector
     x1, x2, y1, y2 = max(x1, -180.0), min(x2, 180.0), max(y1, -90.0), min(y2, 90.0)
     if x1 > x2 or y1 > y2:
         return None
-    centre = sphere.from_degrees((x1 + x2) / 2, (y1 + y2) / 2)
+    center = sphere.from_degrees((x1 + x2) / 2, (y1 + y2) / 2)
     if max(x2 - x1, y2 - y1) > _CORNERS_DEGREES:
         # An upper bound: the length of a path along a meridian and then along a parallel.
-        return centre, math.radians((x2 - x1 + y2 - y1) / 2)
+        return center, math.radians((x2 - x1 + y2 - y1) / 2)
     corners = sphere.from_degrees(x2, y1), sphere.from_degrees(x2, y2)
-    return centre, max(sphere.angle(centre, corner) for corner in corners) + _SLACK
+    return center, max(sphere.angle(center, corner) for corner in corners) + _SLACK
 
 
 def sphere_distance(p: sphere.Vector, box: tuple[float, float, float, float]) -> float:

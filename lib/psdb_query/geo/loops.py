@@ -69,9 +69,9 @@ class Loop:
             total = sphere.linear_combination(total, 1, vertex, 1)
         if sphere.length(total) < _PARALLEL:
             return None
-        centre = sphere.unit(total)
-        cosine = min(sphere.dot(centre, vertex) for vertex in self.vertices)
-        return (centre, cosine - TOUCH * 4) if cosine > 0.01 else None
+        center = sphere.unit(total)
+        cosine = min(sphere.dot(center, vertex) for vertex in self.vertices)
+        return (center, cosine - TOUCH * 4) if cosine > 0.01 else None
 
     def contains(self, p: Vector) -> bool:
         """Return whether a point is inside or on an edge."""

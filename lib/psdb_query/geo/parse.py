@@ -34,12 +34,12 @@ def _polygon(value: Any) -> Region:
 
 def _circle(value: Any) -> tuple[tuple[float, float], float]:
     items = [*_items(value), None, None]
-    centre = flat_point(items[0])
+    center = flat_point(items[0])
     if not is_number(items[1]) or not number(items[1]) >= 0:
         raise bad("radius must be a non-negative number")
     if len(items) > 4:
         raise bad("Only 2 fields allowed for circular region")
-    return centre, number(items[1])
+    return center, number(items[1])
 
 
 def _center(value: Any) -> Region:
@@ -47,8 +47,8 @@ def _center(value: Any) -> Region:
 
 
 def _center_sphere(value: Any) -> Region:
-    centre, radius = _circle(value)
-    return Cap(geojson.to_sphere(*centre), radius)
+    center, radius = _circle(value)
+    return Cap(geojson.to_sphere(*center), radius)
 
 
 def _geometry(value: Any) -> Region:

@@ -28,11 +28,11 @@ class Box(Struct, frozen=True):
 class Circle(Struct, frozen=True):
     """`$center`: a disk in the plane, including its boundary."""
 
-    centre: Flat
+    center: Flat
     radius: float
 
     def contains_flat(self, point: Flat) -> bool:
-        return math.dist(self.centre, point) <= self.radius
+        return math.dist(self.center, point) <= self.radius
 
 
 class FlatPolygon(Struct, frozen=True):
@@ -64,14 +64,14 @@ class FlatPolygon(Struct, frozen=True):
 class Cap(Struct, frozen=True):
     """`$centerSphere`: a spherical cap, the points within an angle of a center."""
 
-    centre: Vector
+    center: Vector
     radius: float
 
     def contains(self, geometry: Geometry) -> bool:
-        return geometry.farthest(self.centre) <= self.radius + TOUCH
+        return geometry.farthest(self.center) <= self.radius + TOUCH
 
     def intersects(self, geometry: Geometry) -> bool:
-        return geometry.distance(self.centre) <= self.radius + TOUCH
+        return geometry.distance(self.center) <= self.radius + TOUCH
 
 
 Region: TypeAlias = Box | Cap | Circle | FlatPolygon | Geometry

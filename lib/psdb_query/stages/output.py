@@ -373,7 +373,7 @@ def not_updated(error: MongoError) -> MongoError:
     )
 
 
-def check_level(level: Any, stage: str) -> None:
+def check_output_read_concern(level: Any, stage: str) -> None:
     """Reject read concern `linearizable` for a pipeline that writes, as MongoDB does."""
     if level == "linearizable":
         raise MongoError(

@@ -48,7 +48,7 @@ THREAD: Final = "snapshot"
 
 
 @dataclass(slots=True)
-class Pinned:
+class PinnedSnapshot:
     """A snapshot whose files can be read until it is released.
 
     Attributes:
@@ -91,7 +91,7 @@ class Pinned:
         self._release()
 
 
-async def pin(engine: Engine) -> Pinned:
+async def pin(engine: Engine) -> PinnedSnapshot:
     """Pin the latest checkpoint, running one first if there is none."""
     checkpointer = engine.checkpointer
     if checkpointer.position.index == 0:
@@ -110,7 +110,7 @@ async def pin(engine: Engine) -> Pinned:
         unpin_log()
 
     manifest = _parse(line)
-    return Pinned(line, manifest, position_of(manifest), engine, release_all)
+    return PinnedSnapshot(line, manifest, position_of(manifest), engine, release_all)
 
 
 class IncomingSnapshot:

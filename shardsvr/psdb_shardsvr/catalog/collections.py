@@ -29,7 +29,7 @@ def dropped(collection: Collection) -> MongoError:
     )
 
 
-def not_the_views(view: Collection) -> MongoError:
+def view_collation_error(view: Collection) -> MongoError:
     """Return the error for a pipeline whose collation differs from that of a view it reads."""
     return MongoError(
         Code.OPTION_NOT_SUPPORTED_ON_VIEW, f"Cannot override a view's default collation: {view.ns}"

@@ -30,7 +30,7 @@ _MARKS: Final = "$marks"
 """A pseudo-scope for streams that must also wake when only the cluster time advances."""
 
 
-class Read:
+class ParsedEntry:
     """A parsed log entry.
 
     Attributes:
@@ -70,7 +70,7 @@ class Feed:
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
-        self._kept: dict[int, Read] = {}
+        self._kept: dict[int, ParsedEntry] = {}
         self._kept_bytes = 0
         self._waiting: dict[str, dict[int, Callable[[], None]]] = {}
         self._next_number = 0
@@ -80,12 +80,12 @@ class Feed:
 
     # -- reading -----------------------------------------------------------------------------------
 
-    async def read(self, after: int) -> list[Read]:
+    async def read(self, after: int) -> list[ParsedEntry]:
         """Return the next committed entries after an index, which may be none.
 
         Raises ChangeStreamHistoryLost (286) if they are no longer in the log.
         """
-        found: list[Read] = []
+        found: list[ParsedEntry] = []
         while len(found) < READ_ENTRIES:
             known = self._kept.get(after + len(found) + 1)
             if known is None:
@@ -101,10 +101,10 @@ class Feed:
             raise history_lost() from None
         return [self._keep(entry) for entry in entries]
 
-    def _keep(self, entry: LogEntry) -> Read:
+    def _keep(self, entry: LogEntry) -> ParsedEntry:
         known = self._kept.get(entry.index)
         if known is None:
-            self._kept[entry.index] = known = Read(entry)
+            self._kept[entry.index] = known = ParsedEntry(entry)
             self._kept_bytes += known.size
             while len(self._kept) > _KEPT_ENTRIES or self._kept_bytes > _KEPT_BYTES:
                 oldest = self._kept.pop(next(iter(self._kept)))
@@ -164,8 +164,8 @@ class Feed:
         self._next_number += 1
         number = self._next_number
         scopes = (scope, _MARKS) if marks else (scope,)
-        for one in scopes:
-            self._waiting.setdefault(one, {})[number] = wake
+        for watched in scopes:
+            self._waiting.setdefault(watched, {})[number] = wake
         timer = loop.call_later(seconds, _time_out, woken)
         op.on_kill = wake
         try:
@@ -173,10 +173,10 @@ class Feed:
         finally:
             op.on_kill = None
             timer.cancel()
-            for one in scopes:
-                del self._waiting[one][number]
-                if not self._waiting[one]:
-                    del self._waiting[one]
+            for watched in scopes:
+                del self._waiting[watched][number]
+                if not self._waiting[watched]:
+                    del self._waiting[watched]
 
     def _follow(self) -> None:
         """Start the task that follows commits, unless it is running."""
@@ -206,7 +206,7 @@ class Feed:
                 self.seen, self.seen_time = entry.index, entry.time
                 self._wake(entry)
 
-    def _wake(self, entry: Read) -> None:
+    def _wake(self, entry: ParsedEntry) -> None:
         scopes = {scope: None for change in entry.changes for scope in change.scopes}
         scopes |= dict.fromkeys(sorted(entry.prepares))
         if entry.is_mark:

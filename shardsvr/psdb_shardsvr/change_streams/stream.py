@@ -17,7 +17,7 @@ from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog.settings import CHANGE_STREAM_OPTIONS, Settings
 from psdb_shardsvr.change_streams import images
 from psdb_shardsvr.change_streams.events import Change
-from psdb_shardsvr.change_streams.feed import Feed, Read
+from psdb_shardsvr.change_streams.feed import Feed, ParsedEntry
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.pipelines.ports import Ports
 from psdb_store.engine import Engine
@@ -165,7 +165,7 @@ class ChangeStreamSource:
             self._moved = False
         return found
 
-    async def _take(self, entries: list[Read]) -> None:
+    async def _take(self, entries: list[ParsedEntry]) -> None:
         """Convert entries to events, stopping at one that invalidates the stream."""
         changes: list[Change] = []
         for entry in entries:

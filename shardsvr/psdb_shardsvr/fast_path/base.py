@@ -82,29 +82,29 @@ class FastPathCommand:
     serves_sharded: ClassVar[bool] = False
 
     def __init__(
-        self, context: FastPathContext, known: RequestTemplate, routed: Routed | None
+        self, context: FastPathContext, template: RequestTemplate, routed: Routed | None
     ) -> None:
         self.context = context
         node = context.node
-        stack = context.stack if known.generic.autocommit is None else context.transaction_stack
-        self._per_request, self._per_epoch = stack.fast_path_conditions(node.table[known.name])
+        stack = context.stack if template.generic.autocommit is None else context.transaction_stack
+        self._per_request, self._per_epoch = stack.fast_path_conditions(node.table[template.name])
         self.is_unsharded = False
         self.ownership: Ownership | None = None
         self._routed = routed
-        self._router = None if known.node is node else known.node
+        self._router = None if template.node is node else template.node
         self._nodes = (node,) if self._router is None else (node, self._router)
         self._now = node.world.clock.monotonic
         self.wall_ms = node.world.clock.now_ms
         self._epoch = -1
         self._sent = b""
 
-    def execute(self, collection: Collection, known: RequestTemplate) -> bytes | None:
+    def execute(self, collection: Collection, template: RequestTemplate) -> bytes | None:
         """Return the reply's elements. If it returns None or raises, nothing has changed."""
         raise NotImplementedError
 
-    def answer(self, known: RequestTemplate, connection: Connection) -> Answer:
+    def answer(self, template: RequestTemplate, connection: Connection) -> Answer:
         """Execute a request, or return None if it must take the general path."""
-        context, lsid = self.context, known.lsid
+        context, lsid = self.context, template.lsid
         node, engine, epoch = context.node, context.storage.engine, context.epoch
         if node.fail_points.active or not (lsid is None or lsid in node.sessions.last_use):
             return None
@@ -114,20 +114,20 @@ class FastPathCommand:
         if journal.end is not epoch.end:
             epoch.begin(engine)
         for is_no_op in self._per_request:
-            if not is_no_op(known):
+            if not is_no_op(template):
                 return None
-        if self._epoch != epoch.number and not self._admit(known):
+        if self._epoch != epoch.number and not self._admit(template):
             return None
-        if self.writes and not self._is_plain_write(known):
+        if self.writes and not self._is_plain_write(template):
             return None
-        collection, started = engine.catalog.by_name[known.db][known.target], self._now()
+        collection, started = engine.catalog.by_name[template.db][template.target], self._now()
         if self.writes:
             journal.hold(connection.id)
         try:
-            elements = self.execute(collection, known)
+            elements = self.execute(collection, template)
         except MongoError as error:
             without_frames(error)
-            return self._failure(known, error) if self.writes and journal.failure else None
+            return self._failure(template, error) if self.writes and journal.failure else None
         finally:
             if self.writes:
                 journal.release()
@@ -137,40 +137,44 @@ class FastPathCommand:
             context.fsync_lock.entered += 1
             epoch.end = epoch.end and journal.end
             if context.replica_set is not None or journal.end.index > engine.versions.commit_index:
-                return self._when_committed(known, connection, elements, engine.writer.term)
+                return self._when_committed(template, connection, elements, engine.writer.term)
         reply, self._sent = self._sent, b""
         if not reply:
-            reply = node.success(known.request_id, elements)
-            if known.generic.autocommit is None:  # in a transaction, a router may extend the reply
-                known.send(reply)
-        self._count(known, connection, collection, started, reply)
-        return SENT if known.generic.autocommit is None else reply
+            reply = node.success(template.request_id, elements)
+            if (
+                template.generic.autocommit is None
+            ):  # in a transaction, a router may extend the reply
+                template.send(reply)
+        self._count(template, connection, collection, started, reply)
+        return SENT if template.generic.autocommit is None else reply
 
-    def acknowledge(self, known: RequestTemplate, elements: bytes, at: int) -> None:
+    def acknowledge(self, template: RequestTemplate, elements: bytes, at: int) -> None:
         """Reply to a write that committed at time `at` and takes effect in this loop iteration."""
-        self._sent = success(known.request_id, elements, at, at, self.context.node.proofs.prove(at))
-        known.send(self._sent)
+        self._sent = success(
+            template.request_id, elements, at, at, self.context.node.proofs.prove(at)
+        )
+        template.send(self._sent)
 
-    def _admit(self, known: RequestTemplate) -> bool:
+    def _admit(self, template: RequestTemplate) -> bool:
         """Run the checks whose results are valid for a whole metadata epoch."""
         context, routed = self.context, self._routed
         for step, is_no_op in self._per_epoch:
-            if not is_no_op(known, routed):
+            if not is_no_op(template, routed):
                 if step == "ownership":
                     # the router may have refreshed its routing by the next request
-                    known.fast_path = None
+                    template.fast_path = None
                 return False
-        collection = context.storage.engine.collection(known.db, known.target)
+        collection = context.storage.engine.collection(template.db, template.target)
         if collection is None or collection.options or collection.virtual:
             return False
         self.is_unsharded = self.writes and context.sharding.shard_key(collection) is None
-        self.ownership = None if routed is None else context.sharding.ownership(known.ns)
+        self.ownership = None if routed is None else context.sharding.ownership(template.ns)
         self._epoch = context.epoch.number
         return True
 
-    def _is_plain_write(self, known: RequestTemplate) -> bool:
+    def _is_plain_write(self, template: RequestTemplate) -> bool:
         """Return whether the handler would neither wait for log space nor treat this as a retry."""
-        context, lsid, number = self.context, known.lsid, known.txn_number
+        context, lsid, number = self.context, template.lsid, template.txn_number
         engine = context.storage.engine
         if engine.versions.tail_bytes > engine.options.uncommitted_bytes:
             return False
@@ -183,14 +187,14 @@ class FastPathCommand:
 
     def _count(
         self,
-        known: RequestTemplate,
+        template: RequestTemplate,
         connection: Connection,
         collection: Collection | None,
         started: float,
         reply: bytes,
     ) -> None:
         """Update the counters as `Node.finish` does, for the member and an in-process router."""
-        node, name = self.context.node, known.name
+        node, name = self.context.node, template.name
         micros = int((self._now() - started) * 1_000_000)
         for server in self._nodes:
             counters = server.operations.counters
@@ -198,42 +202,42 @@ class FastPathCommand:
             counters.micros[name] += micros
             if self.is_statement:
                 counters.statements[name] += 1
-            if known.lsid is not None:
-                server.sessions.last_use[known.lsid] = started
+            if template.lsid is not None:
+                server.sessions.last_use[template.lsid] = started
         counters, examined = node.operations.counters, self.looks_up
         if self.counted:
             counters.documents[self.counted] += 1
         account(counters, collection, name, micros, examined, examined, self.returns)
-        if micros >= node.slow_ms * 1000 or known.node.logs_all:
-            op = Operation(0, node.world.clock, connection, name, known.db)
-            op.ns, op.by_id, op.returned = known.ns, self.looks_up, self.returns
+        if micros >= node.slow_ms * 1000 or template.node.logs_all:
+            op = Operation(0, node.world.clock, connection, name, template.db)
+            op.ns, op.by_id, op.returned = template.ns, self.looks_up, self.returns
             node.log_if_slow(op, micros, reply[BODY_AT:], None)
 
     async def _when_committed(
-        self, known: RequestTemplate, connection: Connection, elements: bytes, term: int
+        self, template: RequestTemplate, connection: Connection, elements: bytes, term: int
     ) -> bytes | None:
         context, node = self.context, self.context.node
-        op = node.operations.show(connection, known.name, known.db)
-        op.ns, op.command, op.lsid = known.ns, known.body, known.lsid
+        op = node.operations.show(connection, template.name, template.db)
+        op.ns, op.command, op.lsid = template.ns, template.body, template.lsid
         try:
             if context.replica_set is None:
                 await context.storage.engine.committed(context.storage.engine.log_end)
             else:
-                concern = known.generic.write_concern
+                concern = template.generic.write_concern
                 failure = await replicated_writes.settle(context.replica_set, concern, term, None)
                 if failure is not None:
                     elements += document_elements({"writeConcernError": failure})
         except MongoError as error:
-            reply = self._failure(known, error)
+            reply = self._failure(template, error)
         else:
-            reply = node.success(known.request_id, elements)
+            reply = node.success(template.request_id, elements)
         finally:
             node.operations.end(op, 0)
-        collection = context.storage.engine.collection(known.db, known.target)
-        self._count(known, connection, collection, op.started, reply or b"")
+        collection = context.storage.engine.collection(template.db, template.target)
+        self._count(template, connection, collection, op.started, reply or b"")
         return reply
 
-    def _failure(self, known: RequestTemplate, error: MongoError) -> bytes | None:
-        self.context.node.operations.counters.failed[known.name] += 1
-        message = Message(b"", known.request_id, 0, OP_MSG, 0, b"")
-        return self.context.node.error_message(labeled(error, known.body), message)
+    def _failure(self, template: RequestTemplate, error: MongoError) -> bytes | None:
+        self.context.node.operations.counters.failed[template.name] += 1
+        message = Message(b"", template.request_id, 0, OP_MSG, 0, b"")
+        return self.context.node.error_message(labeled(error, template.body), message)

@@ -38,17 +38,17 @@ _ID_AT: Final = len(_BY_INT)
 _CURSOR: Final = struct.Struct("<8si12si3s")
 
 
-def _fields(known: RequestTemplate) -> Document:
+def _fields(template: RequestTemplate) -> Document:
     """Return the request's variable fields, or {} if their names differ from the template's."""
-    fields = bson_codec.decode(close_body(known.elements))
-    return fields if tuple(fields) == known.varying else {}
+    fields = bson_codec.decode(close_body(template.elements))
+    return fields if tuple(fields) == template.varying else {}
 
 
-def _session(known: RequestTemplate, result: bytes) -> SessionPart | None:
+def _session(template: RequestTemplate, result: bytes) -> SessionPart | None:
     """Return the retryable-write record for a single statement, if the request has a number."""
-    if known.lsid is None or known.txn_number is None:
+    if template.lsid is None or template.txn_number is None:
         return None
-    return SessionPart(known.lsid, known.txn_number, [(0, 0, result)])
+    return SessionPart(template.lsid, template.txn_number, [(0, 0, result)])
 
 
 def _record(collection: Collection, spec: Any) -> Record | None:
@@ -65,20 +65,20 @@ class Find(FastPathCommand):
     serves_sharded = True
 
     def __init__(
-        self, context: FastPathContext, known: RequestTemplate, routed: Routed | None
+        self, context: FastPathContext, template: RequestTemplate, routed: Routed | None
     ) -> None:
-        super().__init__(context, known, routed)
-        self._end = b"\0%b\0" % document_elements({"id": Int64(0), "ns": known.ns})
+        super().__init__(context, template, routed)
+        self._end = b"\0%b\0" % document_elements({"id": Int64(0), "ns": template.ns})
 
-    def execute(self, collection: Collection, known: RequestTemplate) -> bytes | None:
+    def execute(self, collection: Collection, template: RequestTemplate) -> bytes | None:
         """Look up the document, reading ObjectId and int keys directly from the request bytes."""
-        kind, value = known.elements[:_ID_AT], known.elements[_ID_AT:]
+        kind, value = template.elements[:_ID_AT], template.elements[_ID_AT:]
         if kind == _BY_OBJECT_ID and value[12:] == b"\0":
             record = collection.by_id(order.OBJECT_ID_LEAD + value[:12])
         elif kind == _BY_INT and value[4:] == b"\0":
             record = collection.by_id(order.key(int.from_bytes(value[:4], "little", signed=True)))
         elif kind.endswith(b"_id\0"):
-            record = _record(collection, _fields(known).get("filter"))
+            record = _record(collection, _fields(template).get("filter"))
         else:
             return None
         if record is None or not (self.ownership is None or self.ownership.owns(record.peek())):
@@ -100,16 +100,16 @@ class Insert(FastPathCommand):
     looks_up = False
     is_statement = True
 
-    def execute(self, collection: Collection, known: RequestTemplate) -> bytes | None:
-        raw = known.statement or known.only_element()
+    def execute(self, collection: Collection, template: RequestTemplate) -> bytes | None:
+        raw = template.statement or template.only_element()
         if raw is None:
             return None
         engine, session, wall_ms = (
             self.context.storage.engine,
-            _session(known, _ONE),
+            _session(template, _ONE),
             self.wall_ms(),
         )
-        acknowledge = partial(self.acknowledge, known, _INSERTED)
+        acknowledge = partial(self.acknowledge, template, _INSERTED)
         document, line = documents.try_plain_document(raw) or (None, b"")
         if document is None:
             raw, document = self.context.preparer.prepare_insert(raw)
@@ -142,19 +142,22 @@ class UpdateOne(FastPathCommand):
     is_statement = True
     _latest: tuple[bytes, Update] | None = None
 
-    def execute(self, collection: Collection, known: RequestTemplate) -> bytes | None:
-        raw = known.statement or known.only_element()
-        one = {} if raw is None else bson_codec.decode(raw)
-        if one.pop("multi", False) is not False or one.pop("upsert", False) is not False:
+    def execute(self, collection: Collection, template: RequestTemplate) -> bytes | None:
+        raw = template.statement or template.only_element()
+        statement = {} if raw is None else bson_codec.decode(raw)
+        if (
+            statement.pop("multi", False) is not False
+            or statement.pop("upsert", False) is not False
+        ):
             return None
-        if len(one) != 2:
+        if len(statement) != 2:
             return None
-        return self.modify(collection, known, one.get("q"), one.get("u"))
+        return self.modify(collection, template, statement.get("q"), statement.get("u"))
 
     def modify(
         self,
         collection: Collection,
-        known: RequestTemplate,
+        template: RequestTemplate,
         query: Any,
         spec: Any,
         *,
@@ -179,12 +182,14 @@ class UpdateOne(FastPathCommand):
             result = close_body(b"%b\x03before\0%b\x03after\0%b" % (elements, before, raw))
             elements = b"%b\x03value\0%b" % (_FOUND, raw if wants_new else before)
         unit = self.context.storage.engine.unit(
-            known.name, collection if self.is_unsharded else None
+            template.name, collection if self.is_unsharded else None
         )
         try:
             unit.update(collection, record, raw, new, old, kind=update.kind, along=update.along)
             unit.commit_statement(
-                _session(known, result), self.wall_ms(), partial(self.acknowledge, known, elements)
+                _session(template, result),
+                self.wall_ms(),
+                partial(self.acknowledge, template, elements),
             )
         except BaseException:
             unit.abort()
@@ -197,13 +202,13 @@ class FindAndModify(UpdateOne):
 
     is_statement = False
 
-    def execute(self, collection: Collection, known: RequestTemplate) -> bytes | None:
-        fields = _fields(known)
+    def execute(self, collection: Collection, template: RequestTemplate) -> bytes | None:
+        fields = _fields(template)
         wants_new = fields.get("new", False)
         if type(wants_new) is not bool or fields.get("upsert", False) is not False:
             return None
         query, spec = fields.get("query"), fields.get("update")
-        return self.modify(collection, known, query, spec, wants_new=wants_new)
+        return self.modify(collection, template, query, spec, wants_new=wants_new)
 
 
 _FAST_PATHS: Final[dict[str, type[FastPathCommand]]] = {
@@ -221,16 +226,16 @@ _IN_TRANSACTIONS: Final[dict[str, type[FastPathCommand]]] = {
 
 
 def open_fast_path(
-    context: FastPathContext, known: RequestTemplate, routed: Routed | None
+    context: FastPathContext, template: RequestTemplate, routed: Routed | None
 ) -> FastPath | None:
     """Return the fast path for a template, or None. Internal databases never have one."""
-    if known.db in ("admin", "config", "local") and known.name in _FAST_PATHS:
+    if template.db in ("admin", "config", "local") and template.name in _FAST_PATHS:
         return None
-    command = (_FAST_PATHS if known.generic.autocommit is None else _IN_TRANSACTIONS).get(
-        known.name
+    command = (_FAST_PATHS if template.generic.autocommit is None else _IN_TRANSACTIONS).get(
+        template.name
     )
     if command is None or not (
         routed is None or routed.shard is UNSHARDED or command.serves_sharded
     ):
         return None
-    return command(context, known, routed).answer
+    return command(context, template, routed).answer

@@ -36,15 +36,20 @@ class StagedInsert(FastPathCommand):
     writes = looks_up = False
     is_statement = serves_sharded = True
 
-    def answer(self, known: RequestTemplate, connection: Connection) -> Answer:
-        reply = super().answer(known, connection)
-        if reply is not None and known.lsid is not None:
-            self.context.transactions.latest[known.lsid].connection = connection
+    def answer(self, template: RequestTemplate, connection: Connection) -> Answer:
+        reply = super().answer(template, connection)
+        if reply is not None and template.lsid is not None:
+            self.context.transactions.latest[template.lsid].connection = connection
         return reply
 
-    def execute(self, collection: Collection, known: RequestTemplate) -> bytes | None:
+    def execute(self, collection: Collection, template: RequestTemplate) -> bytes | None:
         """Stage the insert if the general path would certainly accept it."""
-        context, lsid, number, raw = self.context, known.lsid, known.txn_number, known.statement
+        context, lsid, number, raw = (
+            self.context,
+            template.lsid,
+            template.txn_number,
+            template.statement,
+        )
         if lsid is None or number is None:
             return None
         document, _ = documents.try_plain_document(raw) or (None, None)
@@ -52,7 +57,7 @@ class StagedInsert(FastPathCommand):
             return None
         if not (self.ownership is None or self.ownership.owns(document)):
             return None
-        if not known.generic.start_transaction:
+        if not template.generic.start_transaction:
             transaction = _open(self, lsid, number)
             if transaction is None or "atClusterTime" in transaction.read_concern:
                 return None
@@ -63,7 +68,7 @@ class StagedInsert(FastPathCommand):
         transactions, earlier = context.transactions, context.transactions.latest.get(lsid)
         if transactions.active(lsid) >= number or (earlier is not None and earlier.is_open):
             return None
-        begun = transactions.begin(lsid, number, known.read_concern)
+        begun = transactions.begin(lsid, number, template.read_concern)
         try:
             begun.work.insert(collection, raw, document)
         except MongoError:
@@ -77,44 +82,44 @@ class Ending(FastPathCommand):
 
     looks_up = False
 
-    def end(self, known: RequestTemplate, lsid: SessionId, number: int) -> bytes | None:
+    def end(self, template: RequestTemplate, lsid: SessionId, number: int) -> bytes | None:
         """Return the reply's elements. None means that nothing changed; an error is final."""
         raise NotImplementedError
 
-    def answer(self, known: RequestTemplate, connection: Connection) -> Answer:
+    def answer(self, template: RequestTemplate, connection: Connection) -> Answer:
         """Execute a request, or return None if it must take the general path."""
-        context, lsid, number = self.context, known.lsid, known.txn_number
+        context, lsid, number = self.context, template.lsid, template.txn_number
         node, engine = context.node, context.storage.engine
         if lsid is None or number is None or node.fail_points.active:
             return None
         for is_no_op in self._per_request:
-            if not is_no_op(known):
+            if not is_no_op(template):
                 return None
         for _step, holds in self._per_epoch:  # not cached: each transaction ends the epoch
-            if not holds(known, None):
+            if not holds(template, None):
                 return None
         started, journal = self._now(), engine.journal
         journal.hold(connection.id)
         try:
-            elements = self.end(known, lsid, number)
+            elements = self.end(template, lsid, number)
         except MongoError as error:
-            return self._failure(known, error)
+            return self._failure(template, error)
         finally:
             journal.release()
         if elements is None:
             return None
         context.fsync_lock.entered += 1
         if context.replica_set is not None or journal.end.index > engine.versions.commit_index:
-            return self._when_committed(known, connection, elements, engine.writer.term)
-        reply = node.success(known.request_id, elements)
-        self._count(known, connection, None, started, reply)
+            return self._when_committed(template, connection, elements, engine.writer.term)
+        reply = node.success(template.request_id, elements)
+        self._count(template, connection, None, started, reply)
         return reply
 
 
 class Commit(Ending):
     """`commitTransaction`."""
 
-    def end(self, known: RequestTemplate, lsid: SessionId, number: int) -> bytes | None:  # noqa: ARG002
+    def end(self, template: RequestTemplate, lsid: SessionId, number: int) -> bytes | None:  # noqa: ARG002
         transaction = _open(self, lsid, number)
         if transaction is None or self.context.transactions.active(lsid) != number:
             return None
@@ -125,7 +130,7 @@ class Commit(Ending):
 class Prepare(Ending):
     """A participant's vote in a two-phase commit."""
 
-    def end(self, known: RequestTemplate, lsid: SessionId, number: int) -> bytes | None:  # noqa: ARG002
+    def end(self, template: RequestTemplate, lsid: SessionId, number: int) -> bytes | None:  # noqa: ARG002
         transaction = _open(self, lsid, number)
         if transaction is None or self.context.transactions.active(lsid) != number:
             return None
@@ -136,12 +141,12 @@ class Prepare(Ending):
 class Decide(Ending):
     """A coordinator's decision to commit."""
 
-    def end(self, known: RequestTemplate, lsid: SessionId, number: int) -> bytes | None:
+    def end(self, template: RequestTemplate, lsid: SessionId, number: int) -> bytes | None:
         """Commit the prepared transaction."""
         engine = self.context.storage.engine
         prepared = engine.state.prepared.get(lsid, number)
-        if prepared is None or known.elements[:-8] != _COMMIT_TIME:
+        if prepared is None or template.elements[:-8] != _COMMIT_TIME:
             return None
-        time = int_to_timestamp(int.from_bytes(known.elements[-8:], "little"))
+        time = int_to_timestamp(int.from_bytes(template.elements[-8:], "little"))
         engine.transactions.commit_prepared(prepared, time, _BY)
         return b""

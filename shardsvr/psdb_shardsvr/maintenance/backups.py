@@ -8,23 +8,23 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.limits import CURSOR_IDLE_SECONDS_MAX
 
 if TYPE_CHECKING:
-    from psdb_store.files.snapshot import Pinned
+    from psdb_store.files.snapshot import PinnedSnapshot
 
 
 class Backups:
     """A member's open backups, with the time of their last use."""
 
     def __init__(self) -> None:
-        self._open: dict[int, tuple[Pinned, float]] = {}
+        self._open: dict[int, tuple[PinnedSnapshot, float]] = {}
         self._last = 0
 
-    def add(self, pinned: Pinned, now: float) -> int:
+    def add(self, pinned: PinnedSnapshot, now: float) -> int:
         """Register a backup and return its id."""
         self._last += 1
         self._open[self._last] = pinned, now
         return self._last
 
-    def use(self, number: int, now: float) -> Pinned:
+    def use(self, number: int, now: float) -> PinnedSnapshot:
         """Return a backup's checkpoint. Raises KeyNotFound (211) for an unknown id."""
         found = self._open.get(number)
         if found is None:

@@ -91,7 +91,7 @@ class Profiler:
         self._look()
 
     def _look(self) -> None:
-        self.active = self._default > 0 or any(one.level for one in self._levels.values())
+        self.active = self._default > 0 or any(settings.level for settings in self._levels.values())
 
 
 class ProfileWriter:

@@ -6,8 +6,8 @@ from psdb_base.limits import SESSION_IDLE_MINUTES
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.concurrency.write_admission import WriteAdmission
 from psdb_shardsvr.core.storage import Storage
-from psdb_shardsvr.maintenance.awake import IdleTimeout
 from psdb_shardsvr.maintenance.backups import Backups
+from psdb_shardsvr.maintenance.idle_timeout import IdleTimeout
 from psdb_shardsvr.transactions.snapshot_reads import History
 from psdb_world.ports import Clock
 
@@ -28,7 +28,7 @@ class Reaper:
         self._admission = admission
         self._history = history
         self._backups = backups
-        self._awake = IdleTimeout(clock, SESSION_IDLE_MINUTES * 60)
+        self._idle_timeout = IdleTimeout(clock, SESSION_IDLE_MINUTES * 60)
 
     async def reap(self) -> None:
         """Run one pass. A session's record is removed after 30 minutes without a write."""
@@ -38,7 +38,7 @@ class Reaper:
             if collection.scan_cache is not None:
                 await collection.scan_cache.tidy(collection.count)
         self._backups.expire(self._clock.monotonic())
-        horizon_ms = self._awake.horizon_ms()
+        horizon_ms = self._idle_timeout.horizon_ms()
         if horizon_ms is None or not self._admission.may_start():
             return
         idle = self._storage.engine.sessions.idle_since(horizon_ms)

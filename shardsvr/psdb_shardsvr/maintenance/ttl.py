@@ -25,7 +25,7 @@ SLEEP: Final = "ttlMonitorSleepSecs"
 UNIT_DOCUMENTS: Final = 128
 
 
-def _is_claimed(collection: Collection, rid: int) -> bool:
+def _has_write_intent(collection: Collection, rid: int) -> bool:
     """Return whether a transaction has a write intent on a record. The next pass retries it."""
     return collection.intents is not None and rid in collection.intents.records
 
@@ -141,7 +141,7 @@ class TtlMonitor:
             deleted = 0
             for rid in rids:
                 record = collection.get(rid)
-                if record is not None and not _is_claimed(collection, rid):
+                if record is not None and not _has_write_intent(collection, rid):
                     unit.delete(collection, record)
                     deleted += 1
             unit.commit()

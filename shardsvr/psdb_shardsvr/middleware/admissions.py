@@ -59,8 +59,8 @@ class Admissions:
         assert replica_set is not None
         return None if replica_set.admits(request.db) else replica_set.admit(request)
 
-    def is_stable_primary(self, known: RequestTemplate) -> bool:
-        return self._replica_set is None or self._replica_set.admits(known.db)
+    def is_stable_primary(self, template: RequestTemplate) -> bool:
+        return self._replica_set is None or self._replica_set.admits(template.db)
 
     def read_time(self, request: Request) -> Awaitable[None] | None:
         concern = request.generic.read_concern
@@ -92,9 +92,9 @@ class Admissions:
         if request.generic.autocommit is None:  # a transaction waits at its snapshot's time
             await decided(self._storage.engine, request, number_of(after))
 
-    def has_read_time(self, known: RequestTemplate) -> bool:
+    def has_read_time(self, template: RequestTemplate) -> bool:
         """Return whether `afterClusterTime` is committed and no transaction is prepared."""
-        after = known.after
+        after = template.after
         return after is None or (
             self._epoch.end is not None and 0 < after <= self._storage.engine.versions.committed_at
         )
@@ -104,7 +104,7 @@ class Admissions:
         if profiler.active and profiler.level(request.db).level:
             request.op.profiled = True
 
-    def is_unprofiled(self, _known: RequestTemplate) -> bool:
+    def is_unprofiled(self, _template: RequestTemplate) -> bool:
         return not self._profiler.active
 
     def ownership(self, request: Request) -> Awaitable[None] | None:
@@ -114,11 +114,11 @@ class Admissions:
             return None
         return versions.admit(request, routed, request.target)
 
-    def has_no_critical_section(self, _known: RequestTemplate) -> bool:
+    def has_no_critical_section(self, _template: RequestTemplate) -> bool:
         return not self._sections.closed
 
-    def has_version(self, known: RequestTemplate, routed: Routed | None) -> bool:
-        return routed is None or self._versions.mismatch(known.ns, routed) is None
+    def has_version(self, template: RequestTemplate, routed: Routed | None) -> bool:
+        return routed is None or self._versions.mismatch(template.ns, routed) is None
 
     def raw_data(self, request: Request) -> None:
         if not request.generic.raw_data:
@@ -147,7 +147,7 @@ class Admissions:
     def write_block(self, request: Request) -> None:
         check_write_block(self._settings, request)
 
-    def has_no_settings(self, _known: RequestTemplate, _routed: Routed | None) -> bool:
+    def has_no_settings(self, _template: RequestTemplate, _routed: Routed | None) -> bool:
         """Return whether no default concern, cluster parameter or write block is set."""
         return not self._settings.any_set
 
@@ -156,7 +156,7 @@ class Admissions:
         seconds = self._storage.engine.versions.pause_seconds
         return asyncio.sleep(seconds) if seconds else None
 
-    def is_unthrottled(self, _known: RequestTemplate) -> bool:
+    def is_unthrottled(self, _template: RequestTemplate) -> bool:
         versions = self._storage.engine.versions
         return not (versions.history_ms and versions.pause_seconds)
 

@@ -25,7 +25,7 @@ from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.replication.states import not_primary
 from psdb_shardsvr.sharding.critical_sections import CriticalSections
-from psdb_shardsvr.transactions import describing
+from psdb_shardsvr.transactions import reporting
 from psdb_shardsvr.transactions.sessions import Transactions
 from psdb_shardsvr.transactions.waiting import check_out_session, decided
 from psdb_world.ports import Clock
@@ -67,7 +67,7 @@ class StatementSteps:
                 "Transaction numbers are only allowed on a replica set member or mongos",
             )
 
-    def has_transactions(self, _known: RequestTemplate, _routed: Routed | None) -> bool:
+    def has_transactions(self, _template: RequestTemplate, _routed: Routed | None) -> bool:
         return self._role.is_replicated or self._identity.shard_name is not None
 
     def ownership(self, ask: AdmissionCheck) -> AdmissionCheck:
@@ -107,8 +107,8 @@ class StatementSteps:
 
         return with_session
 
-    def is_session_free(self, known: RequestTemplate) -> bool:
-        return known.lsid not in self._checkout
+    def is_session_free(self, template: RequestTemplate) -> bool:
+        return template.lsid not in self._checkout
 
     def as_part(self, run: Run) -> Run:
         """Run a statement within its transaction."""
@@ -120,7 +120,7 @@ class StatementSteps:
             request.op.snapshot = transaction.work
             metrics.running += 1
             transaction.running = True
-            request.op.report = lambda: describing.fields(
+            request.op.report = lambda: reporting.fields(
                 self._clock, transaction, request.op.elapsed_seconds() - started
             )
             try:
@@ -139,6 +139,6 @@ class StatementSteps:
 
         return part
 
-    def has_nothing_prepared(self, _known: RequestTemplate) -> bool:
+    def has_nothing_prepared(self, _template: RequestTemplate) -> bool:
         """Return whether a statement cannot have to wait for a prepared transaction."""
         return self._epoch.end is not None

@@ -80,7 +80,7 @@ class WriteLayers:
 
         return entered
 
-    def may_write(self, _known: RequestTemplate) -> bool:
+    def may_write(self, _template: RequestTemplate) -> bool:
         return self._admission.may_start()
 
     def with_session(self, run: Run) -> Run:
@@ -101,10 +101,10 @@ class WriteLayers:
 
         return write
 
-    def is_session_free(self, known: RequestTemplate) -> bool:
+    def is_session_free(self, template: RequestTemplate) -> bool:
         """Return whether a write need not wait for its session or for a prepared transaction."""
-        return known.txn_number is None or (
-            known.lsid not in self._checkout and self._epoch.end is not None
+        return template.txn_number is None or (
+            template.lsid not in self._checkout and self._epoch.end is not None
         )
 
     async def write_through(

@@ -20,7 +20,7 @@ from psdb_world.ports import World
 
 
 @dataclass(slots=True)
-class Incoming:
+class IncomingMigration:
     """A chunk migration to this shard that is in progress.
 
     Attributes:
@@ -112,7 +112,7 @@ class Migrations:
         self.cursors = cursors
         self.clock = clock
         self.world = world
-        self.incoming: dict[bytes, Incoming] = {}
+        self.incoming: dict[bytes, IncomingMigration] = {}
         self.arrivals = IncomingDatabases()
         self.successors: dict[bytes, ReshardingTarget] = {}
         self.wake = asyncio.Event()

@@ -270,8 +270,8 @@ class MigrationSource(SectionHolder):
             if self._part.collection.is_timeseries:  # measurements are identified by record id
                 fields["origins"] = list(islice(rids, len(raws)))
             await self._send_one(**fields)
-        removals = [{"_id": one} for one in removed]
-        for removal in _by_size(removals, lambda one: len(bson_codec.encode(one))):
+        removals = [{"_id": key} for key in removed]
+        for removal in _by_size(removals, lambda key: len(bson_codec.encode(key))):
             await self._send_one(removed=removal)
         for rows in _by_size(sessions, _session_bytes):
             await self._send_one(sessions=[_session_document(*row) for row in rows])

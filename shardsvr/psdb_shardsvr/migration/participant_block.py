@@ -32,7 +32,7 @@ _SILENT_SECONDS: Final = 20.0
 
 async def close(migrations: Migrations, identifier: Any, ns: str) -> None:
     """Enter the critical section, after running multi-document writes have finished."""
-    running = [one for one in migrations.coordinators.running if one.document["_id"] == identifier]
+    running = [c for c in migrations.coordinators.running if c.document["_id"] == identifier]
     change = (
         running[0]
         if running

@@ -77,11 +77,11 @@ class Readers:
             )
         cursors, operations = noted
         if cursors is None:
-            if any(one in self._operations.running for one in operations):
+            if any(opid in self._operations.running for opid in operations):
                 return True
             cursors = [c.id for c in self._cursors.open.values() if c.ns == task["nss"]]
             self._noted[identifier] = (cursors, operations)
-        if any(one in self._cursors.open for one in cursors):
+        if any(cursor_id in self._cursors.open for cursor_id in cursors):
             return True
         del self._noted[identifier]
         return False

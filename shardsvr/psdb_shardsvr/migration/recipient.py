@@ -21,7 +21,7 @@ from psdb_base.values import Document
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.migration import outcomes
-from psdb_shardsvr.migration.context import Incoming, Migrations
+from psdb_shardsvr.migration.context import IncomingMigration, Migrations
 from psdb_shardsvr.migration.copies import Copies, insert_copies
 from psdb_shardsvr.sharding import documents as names
 from psdb_shardsvr.sharding.state import ShardingState
@@ -53,7 +53,7 @@ async def start(migrations: Migrations, args: Document) -> None:
             Code.CONFLICTING_OPERATION_IN_PROGRESS, "another migration is in progress on this shard"
         )
     now = migrations.world.clock.monotonic()
-    migrations.incoming[bytes(identifier)] = Incoming(ns, args["fromShard"], now)
+    migrations.incoming[bytes(identifier)] = IncomingMigration(ns, args["fromShard"], now)
     try:
         await _prepare(migrations, args)
     except BaseException:

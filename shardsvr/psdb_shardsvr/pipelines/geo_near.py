@@ -52,7 +52,7 @@ def nearest_first(collection: Collection, pipeline: Pipeline, env: Env) -> NearS
     path = geo_index(collection, collection.ns, stage.key)
     condition = stage.point(env)
     near = tree.Near(path, condition, {"$geoNear": stage.spec["near"]})
-    matches = [one.filter.tree for one in (ahead, stage.match) if one is not None]
+    matches = [match.filter.tree for match in (ahead, stage.match) if match is not None]
     whole = tree.And((*matches, near))
     spec = {"$geoNear": stage.spec}
     chosen = Filter(spec, whole, pipeline.context.expressions)

@@ -24,7 +24,7 @@ from psdb_server.dispatch.operations import Operation
 from psdb_server.execution.scripting import Scripts
 from psdb_server.parameters import Parameters
 from psdb_shardsvr.catalog.access import CollectionAccess
-from psdb_shardsvr.catalog.collections import not_the_views
+from psdb_shardsvr.catalog.collections import view_collation_error
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.core.storage import Storage
@@ -140,7 +140,7 @@ class Ports:
     def foreign(self, database: str, collection: str) -> Foreign:
         """Open another collection or view, which must be stored entirely on this member."""
         if self.scope is not None and self.scope.routed is not None:
-            self.runner.versions.refuse_sharded(f"{database}.{collection}")
+            self.runner.versions.require_unsharded(f"{database}.{collection}")
         return Foreign(self, database, collection)
 
     async def source(
@@ -201,7 +201,7 @@ class Foreign:
                 ports.runner.contexts.context(collation).collation,
                 pipeline.context.expressions.collation,
             ):
-                raise not_the_views(collection)
+                raise view_collation_error(collection)
             collection = ports.runner.collections.get(ports.op, self._db, name)
             pipeline = compile_pipeline(
                 [*prefix, *pipeline.spec],

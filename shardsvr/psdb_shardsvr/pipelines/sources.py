@@ -47,7 +47,7 @@ def group_keys(
     sparse and partial indexes, which omit documents. The planner may still choose another plan.
     """
     context = pipeline.context.expressions
-    stage = next((one for one in pipeline.stages if one.name != "$match"), None)
+    stage = next((stage for stage in pipeline.stages if stage.name != "$match"), None)
     if not isinstance(stage, GroupStage) or stage.accumulators or stage.merging:
         return None
     path = stage.key.path

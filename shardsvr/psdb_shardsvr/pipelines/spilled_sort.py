@@ -101,7 +101,7 @@ class SpilledSort:
             if query.filter.guard is not None:
                 query.filter.guard.verify()
             found = [query.state.get(row["r"]) for _, row in batch]
-            yield [one for one in found if one is not None and execution.matches(one)]
+            yield [record for record in found if record is not None and execution.matches(record)]
 
     async def close(self) -> None:
         """Delete the temporary files."""

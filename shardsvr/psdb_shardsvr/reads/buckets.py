@@ -114,12 +114,12 @@ class Packer:
     def add(self, measurements: Iterable[Document]) -> list[Document]:
         """Add measurements, and return the buckets that became full."""
         full = []
-        for one in measurements:
-            meta = one.get(self._meta, MISSING) if self._meta else MISSING
+        for measurement in measurements:
+            meta = measurement.get(self._meta, MISSING) if self._meta else MISSING
             known = b"" if meta is MISSING else bson_codec.encode({"": meta})
-            key = known, int(one[self._time]) // self._span_ms
-            self._open.setdefault(key, []).append(one)
-            size = self._bytes.get(key, 0) + len(bson_codec.encode(one))
+            key = known, int(measurement[self._time]) // self._span_ms
+            self._open.setdefault(key, []).append(measurement)
+            size = self._bytes.get(key, 0) + len(bson_codec.encode(measurement))
             self._bytes[key] = size
             if len(self._open[key]) == COUNT_MAX or size > BYTES_MAX:
                 full.append(self._close(key))

@@ -149,7 +149,7 @@ class Link:
             self._connection.abort()
 
 
-class Parts:
+class Reassembler:
     """Reassembles the fragmented messages of one connection."""
 
     def __init__(self) -> None:

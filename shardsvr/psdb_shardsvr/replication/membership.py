@@ -240,7 +240,7 @@ async def _known_ids(
     """Fill in the member ids, and mark new members and new voters as `newly_added`."""
     rows: list[MemberConfig] = []
     for row in new.members:
-        before = next((one for one in old.members if one.id == row.id), None)
+        before = next((other for other in old.members if other.id == row.id), None)
         if before is not None and before.host == row.host:
             learns = before.newly_added or (row.votes == 1 and not before.is_voter)
             rows.append(
@@ -264,7 +264,7 @@ async def _known_ids(
         if view.healthy:
             _check_joins(replica_set, new, row, view)
             member_id = view.member_id
-        if any(one.member_id == member_id for one in rows if member_id):
+        if any(other.member_id == member_id for other in rows if member_id):
             raise _invalid(f"two members of the new configuration are the same server: {row.host}")
         rows.append(msgspec.structs.replace(row, member_id=member_id, newly_added=row.votes == 1))
     return msgspec.structs.replace(new, members=tuple(rows))

@@ -145,7 +145,7 @@ class Snapshots:
     async def _ask(self, host: str, command: Document) -> None:
         await self._transport.peers.request(host, command, _REPLY_SECONDS)
 
-    def _message(self, member_id: str, pinned: snapshot.Pinned) -> InstallSnapshot:
+    def _message(self, member_id: str, pinned: snapshot.PinnedSnapshot) -> InstallSnapshot:
         driver = self._set.driver
         assert driver is not None
         membership = membership_of(pinned.manifest)

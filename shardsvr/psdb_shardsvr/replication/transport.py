@@ -19,7 +19,7 @@ from psdb_server.failpoints.registry import FailPoints
 from psdb_server.node import Node
 from psdb_shardsvr.replication import log_format
 from psdb_shardsvr.replication.consensus.driver import Driver
-from psdb_shardsvr.replication.links import Parts, Peers, with_binary
+from psdb_shardsvr.replication.links import Peers, Reassembler, with_binary
 from psdb_shardsvr.replication.set_state import ReplicaSetState
 from psdb_wire.connection import Connection, Result
 from psdb_wire.frames import MORE_TO_COME, build_op_msg
@@ -193,9 +193,9 @@ class Transport:
             driver.schedule()
 
 
-def parts_of(connection: Connection) -> Parts:
+def parts_of(connection: Connection) -> Reassembler:
     """Return the connection's buffer for reassembling fragmented messages."""
-    parts: Parts = connection.state.setdefault("replicationParts", Parts())
+    parts: Reassembler = connection.state.setdefault("replicationParts", Reassembler())
     return parts
 
 

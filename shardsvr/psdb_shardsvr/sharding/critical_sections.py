@@ -89,7 +89,7 @@ class CriticalSections:
         try:
             async with asyncio.timeout(seconds):
                 await prepared.settled(ns)
-                while any(ns in (one, one.partition(".")[0]) for one in list(self.multi_writes)):
+                while any(ns in (name, name.partition(".")[0]) for name in list(self.multi_writes)):
                     self._idle.clear()
                     await self._idle.wait()
         except TimeoutError:

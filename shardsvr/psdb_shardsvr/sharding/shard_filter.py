@@ -116,6 +116,8 @@ class ShardFilter:
         if self.hides_nothing:
             return documents
         for pattern, ranges in self._former:
-            documents = [one for one in documents if ranges.contains(pattern.key(one))]
+            documents = [
+                document for document in documents if ranges.contains(pattern.key(document))
+            ]
         key, contains = self.ownership.pattern.key, self._own.contains
         return [document for document in documents if contains(key(document))]

@@ -32,7 +32,7 @@ _APPLY_SECONDS: Final = 0.025
 _ADMITTED_MAX: Final = 10_000
 
 
-class Admitted:
+class CachedVersionCheck:
     """A cached successful version check for an unsharded collection."""
 
     __slots__ = ("collections", "databases", "db_key", "ns_key", "record", "version")
@@ -76,7 +76,7 @@ class ShardVersionCheck:
         self._role = role
         self._identity = identity
         self.attempts = Attempts()
-        self._admitted: dict[str, Admitted] = {}
+        self._admitted: dict[str, CachedVersionCheck] = {}
 
     def admits(self, request: Request, routed: Routed) -> bool:
         """Return whether a request on one unsharded collection can start without `admit`.
@@ -102,7 +102,7 @@ class ShardVersionCheck:
         if len(self._admitted) > _ADMITTED_MAX:
             self._admitted.clear()
         db_key = order.key(db)
-        self._admitted[ns] = Admitted(
+        self._admitted[ns] = CachedVersionCheck(
             collections, order.key(ns), databases, db_key, databases.by_id(db_key), routed.database
         )
         return True
@@ -235,7 +235,7 @@ class ShardVersionCheck:
                 "operation",
             )
 
-    def refuse_sharded(self, ns: str) -> None:
+    def require_unsharded(self, ns: str) -> None:
         """Raise StaleConfig (13388) if the collection is sharded, contrary to the router's view."""
         own = self._state.ownership(ns)
         if own is not None:
@@ -247,7 +247,7 @@ class ShardVersionCheck:
         while closed := [ns for ns in namespaces if ns in sections.closed]:
             await sections.wait(request, closed[0])
         for ns in namespaces:
-            self.refuse_sharded(ns)
+            self.require_unsharded(ns)
 
 
 def _source_versions(row: Document) -> Routed:

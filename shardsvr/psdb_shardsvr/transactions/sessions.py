@@ -22,7 +22,7 @@ from psdb_server.parameters import Parameters
 from psdb_server.sessions.cursors import Cursors
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.core.tasks import BackgroundTasks
-from psdb_shardsvr.transactions import describing
+from psdb_shardsvr.transactions import reporting
 from psdb_shardsvr.transactions.metrics import TransactionMetrics
 from psdb_shardsvr.transactions.session_transaction import SessionTransaction
 from psdb_shardsvr.transactions.snapshot_reads import History
@@ -255,7 +255,7 @@ class Transactions:
 
     def _count(self, transaction: SessionTransaction) -> None:
         """Count a finished transaction, and log it if it was slow."""
-        describing.log_slow(self._log, self._world.clock, self._slow_ms(), transaction)
+        reporting.log_slow(self._log, self._world.clock, self._slow_ms(), transaction)
         self.metrics.ended(
             committed=transaction.is_committed, prepared=transaction.work.prepared is not None
         )
@@ -273,7 +273,7 @@ class Transactions:
 
     def idle(self) -> list[SessionTransaction]:
         """Return the open transactions that have no running command."""
-        return [one for one in self.latest.values() if one.is_open and not one.running]
+        return [txn for txn in self.latest.values() if txn.is_open and not txn.running]
 
     def end_part(self, lsid: SessionId, number: int) -> None:
         """Abort this shard's part of a transaction, if it is open and not prepared."""

@@ -51,7 +51,7 @@ def _dollar_name(value: Any) -> str | None:
 
     A DBRef starts with `$ref` (a string) and `$id`, optionally followed by `$db` (a string).
     """
-    items = list(value.items()) if type(value) is dict else [("", one) for one in value]
+    items = list(value.items()) if type(value) is dict else [("", item) for item in value]
     names = [name for name, _ in items[:2]]
     if names == ["$ref", "$id"] and type(value["$ref"]) is str:
         del items[:2]

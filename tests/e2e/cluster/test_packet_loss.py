@@ -13,7 +13,7 @@ from pymongo.errors import PyMongoError
 
 from e2e.cluster.namespaces import Network, why_not
 from psdb_base.errors import Code, MongoError
-from psdb_wire.handshake import as_client
+from psdb_wire.handshake import client_handshake
 from psdb_wire.pool import ConnectionPool
 from psdb_world.keepalive import SILENT_SECONDS_MAX
 from psdb_world.real import RealNetwork
@@ -41,7 +41,7 @@ RECOVERY_SECONDS_MAX = 12
 @pytest.mark.long
 def test_a_request_into_silence_ends_within_seconds(tmp_path: Path) -> None:
     async def ask(address: str, cut_off: object) -> float:
-        greeting = as_client({"hello": 1})
+        greeting = client_handshake({"hello": 1})
         pool = ConnectionPool(RealNetwork(), address, 27018, greeting, connect_seconds=2)
         await pool.command("admin", {"ping": 1})
         cut_off()  # type: ignore[operator]

@@ -30,7 +30,9 @@ async def _follower(world: World) -> tuple[Engine, Driver]:
     return engine, Driver(world, engine, "g")
 
 
-async def _send(receiver: snapshots.Snapshots, pinned: snapshot.Pinned, number: int) -> None:
+async def _send(
+    receiver: snapshots.Snapshots, pinned: snapshot.PinnedSnapshot, number: int
+) -> None:
     """Bring a snapshot piece by piece, as `Snapshots._transfer` does."""
     await receiver.take("a", number, snapshots.MANIFEST, 0, pinned.line)
     for place, file in enumerate(pinned.files):

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
 from psdb_query.geo import sphere
-from psdb_query.geo.cells import CELL_RADII, ancestor_of, centre_of, leaf_of, number_of, span_of
+from psdb_query.geo.cells import CELL_RADII, ancestor_of, center_of, leaf_of, number_of, span_of
 from psdb_query.geo.cover import cover_cap, cover_geometry
 from psdb_query.geo.geojson import parse_geometry
 from psdb_query.geo.regions import Cap
@@ -222,7 +222,7 @@ def test_cells_enclose_their_points_and_numbers_nest() -> None:
         leaf = leaf_of(point)
         for level in range(31):
             cell = ancestor_of(leaf, level)
-            assert sphere.angle(centre_of(cell), point) <= CELL_RADII[level]
+            assert sphere.angle(center_of(cell), point) <= CELL_RADII[level]
             low, high = span_of(cell)
             assert low <= number_of(leaf) <= high
             assert low <= number_of(cell) <= high
@@ -237,8 +237,8 @@ def test_a_covering_leaves_nothing_out_and_is_not_much_larger(radius: float) -> 
         assert len(spans) <= 24
         for _ in range(50):
             near = sphere.unit(sphere.linear_combination(
-                cap.centre, 1, random_point(chance), chance.uniform(-1, 1) * radius))  # fmt: skip
-            if sphere.angle(cap.centre, near) <= radius:
+                cap.center, 1, random_point(chance), chance.uniform(-1, 1) * radius))  # fmt: skip
+            if sphere.angle(cap.center, near) <= radius:
                 number = number_of(leaf_of(near))
                 assert any(low <= number <= high for low, high in spans)
         area = sum((high - low) / 2**61 * 4 * math.pi / 6 for low, high in spans)

@@ -15,12 +15,12 @@ from psdb_base.errors import MongoError
 from psdb_wire.channel import LocalChannel
 from psdb_wire.client_connection import open_connection
 from psdb_wire.frames import MORE_TO_COME, build_op_msg, parse
-from psdb_wire.handshake import as_client
+from psdb_wire.handshake import client_handshake
 from psdb_wire.pool import ConnectionPool, Priority
 from psdb_wire.server import Server
 from psdb_wire.states import PeerKind
 
-HELLO = as_client({"hello": 1})
+HELLO = client_handshake({"hello": 1})
 
 
 class Node:

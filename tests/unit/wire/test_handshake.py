@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from psdb_base.bson_codec import decode, encode
 from psdb_base.errors import MongoError
 from psdb_wire.frames import build_op_msg, parse
-from psdb_wire.handshake import NONCE_BYTES, as_client, as_server, check_proofs
+from psdb_wire.handshake import NONCE_BYTES, as_server, check_proofs, client_handshake
 
 OLD, NEW = b"the old key", b"the new key"
 
@@ -115,5 +115,5 @@ def test_members_of_an_earlier_release_are_greeted_without_a_key(world: Any) -> 
 
 def test_a_client_claims_nothing(world: Any) -> None:
     acceptor = Acceptor(world, ())
-    assert greet(as_client({"hello": 1}), acceptor)["name"] == "acceptor"
+    assert greet(client_handshake({"hello": 1}), acceptor)["name"] == "acceptor"
     assert acceptor.heard == [{"hello": 1, "$db": "admin"}]

@@ -10,7 +10,7 @@ from psdb_base.values import Document
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.pipeline_split import split_pipeline
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH, hash_of, shape_of_command
-from psdb_query.stages.output import check_level
+from psdb_query.stages.output import check_output_read_concern
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import Target
 from psdb_router.passthrough import Passthrough
@@ -53,7 +53,7 @@ async def aggregate(request: Request[Router], placement: ChunkMap | Target) -> A
     batches = await open_pipeline(ports, body, placement, shards, split, env)
     source = RoutedSource(ports, batches)
     if compiled.writes is not None:
-        check_level(request.generic.read_concern.get("level"), compiled.writes.name)
+        check_output_read_concern(request.generic.read_concern.get("level"), compiled.writes.name)
         size = max(size, 1)
     return await first_batch(router.cursors, request, source, ns, size)
 

@@ -30,7 +30,7 @@ async def merge(request: Request[Member]) -> Reply:
         )
     for kind, documents in given.items():
         collection = await store.ready(kind)
-        present = {one["_id"]: one for one in store.all(kind, args["db"] or None)}
+        present = {stored["_id"]: stored for stored in store.all(kind, args["db"] or None)}
         with store.unit() as unit:
             for key in present if args.get("drop") else ():
                 if key not in documents:
@@ -49,17 +49,17 @@ def _read(request: Request[Member], ns: str, word: str) -> dict[str, Document]:
     collection = request.node.collections.latest(request.op, db, name)
     found = {}
     for record in [] if collection is None else collection.scan(None, collection.count):
-        one = record.document()
-        account = Name(*(CHECKS["string"](one.get(field), field) for field in ("db", word)))
-        for role in CHECKS["array"](one.get("roles"), "roles"):
+        document = record.document()
+        account = Name(*(CHECKS["string"](document.get(field), field) for field in ("db", word)))
+        for role in CHECKS["array"](document.get("roles"), "roles"):
             read_name(CHECKS["object"](role, "roles"), "role", account.db)
         if word == "user":
-            CHECKS["object"](one.get("credentials"), "credentials")
+            CHECKS["object"](document.get("credentials"), "credentials")
         else:
-            read_privileges(CHECKS["array"](one.get("privileges"), "privileges"))
-        check_restrictions(one.get("authenticationRestrictions"))
+            read_privileges(CHECKS["array"](document.get("privileges"), "privileges"))
+        check_restrictions(document.get("authenticationRestrictions"))
         if request.args["db"] in ("", account.db):
-            found[account.identifier] = {**one, "_id": account.identifier}
+            found[account.identifier] = {**document, "_id": account.identifier}
     return found
 
 

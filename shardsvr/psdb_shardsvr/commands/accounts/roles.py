@@ -128,7 +128,7 @@ async def change_roles(request: Request[Member]) -> Reply:
     collection = await store.ready(ROLES)
     document = _existing(store, role)
     changed = read_roles(request, request.args["roles"], store)
-    kept = [one for one in names_in(document) if one not in changed]
+    kept = [name for name in names_in(document) if name not in changed]
     if kind == "grantRolesToRole":
         _check_reach(role, {}, changed)
         _check_cycle(store, role, changed)
@@ -152,8 +152,8 @@ async def change_privileges(request: Request[Member]) -> Reply:
         _check_reach(role, changed, [])
         own = merge((own, changed))
     else:
-        left = {one: own[one] - changed.get(one, frozenset()) for one in own}
-        own = {one: actions for one, actions in left.items() if actions}
+        left = {resource: own[resource] - changed.get(resource, frozenset()) for resource in own}
+        own = {resource: actions for resource, actions in left.items() if actions}
     document["privileges"] = describe(own)
     with store.unit() as unit:
         unit.put(collection, document)
@@ -171,7 +171,7 @@ async def drop_role(request: Request[Member]) -> Reply:
 async def drop_all_roles(request: Request[Member]) -> Reply:
     """Drop all user-defined roles of a database."""
     store = store_of(request)
-    gone = [Name(one["db"], one["role"]) for one in store.all(ROLES, request.db)]
+    gone = [Name(document["db"], document["role"]) for document in store.all(ROLES, request.db)]
     await _remove(store, gone)
     return {"n": len(gone)}
 
@@ -211,7 +211,7 @@ async def roles_info(request: Request[Member]) -> Reply:
     if names is None:
         everywhere = type(request.target) is dict
         made = store.all(ROLES, None if everywhere else request.db)
-        names = [Name(one["db"], one["role"]) for one in made]
+        names = [Name(document["db"], document["role"]) for document in made]
         if args.get("showBuiltinRoles"):
             names += [Name(request.db, name) for name in names_of(request.db)]
     rows = [_shown(store, name, args) for name in dict.fromkeys(names)]

@@ -71,13 +71,15 @@ def _credentials(node: Node, name: Name, args: Document) -> Document:
             )
         raise MongoError(Code.BAD_VALUE, "Password cannot be empty")
     stored: Document = {}
-    for one in _mechanisms(args):
-        mechanism = scram.MECHANISMS[one]
+    for mechanism_name in _mechanisms(args):
+        mechanism = scram.MECHANISMS[mechanism_name]
         secret = scram.prepared(
             mechanism, name.name, password, digested=not args.get("digestPassword", True)
         )
         iterations = node.parameters[mechanism.parameter]
-        stored[one] = scram.credentials(mechanism, secret, iterations, node.world.secrets)
+        stored[mechanism_name] = scram.credentials(
+            mechanism, secret, iterations, node.world.secrets
+        )
     return stored
 
 
@@ -169,7 +171,7 @@ def _keep_only(store: AccountStore, name: Name, mechanisms: list[str]) -> Docume
         raise MongoError(
             Code.BAD_VALUE, "mechanisms field must be a subset of previously set mechanisms"
         )
-    return {one: stored[one] for one in stored if one in mechanisms}
+    return {mechanism: stored[mechanism] for mechanism in stored if mechanism in mechanisms}
 
 
 def _existing(store: AccountStore, name: Name, message: str) -> Document:
@@ -231,7 +233,7 @@ async def users_info(request: Request[Member]) -> Reply:
         everywhere = type(target) is dict and "forAllDBs" in target
         found = store.all(USERS, None if everywhere else request.db)
     else:
-        found = [one for one in (store.get(USERS, name) for name in sorted(names)) if one]
+        found = [user for user in (store.get(USERS, name) for name in sorted(names)) if user]
     rows = [await _shown(store, document, args) for document in found]
     if "filter" in args:
         member = request.node

@@ -45,7 +45,7 @@ async def may_leave(request: Request[Member]) -> Reply:
         or request.node.migrations.incoming
         or state.records.all(documents.COORDINATORS)
     )
-    filled = any(one.name.startswith(PREFIX) for one in request.node.engine.catalog.all())
+    filled = any(c.name.startswith(PREFIX) for c in request.node.engine.catalog.all())
     return {"mayLeave": not busy and not filled}
 
 
@@ -67,8 +67,8 @@ async def clear_identity(request: Request[Member]) -> Reply:
         for name in documents.ALL:
             owned = member.engine.collection("config", name)
             if owned is not None:
-                for one in owned.scan(None, owned.count):
-                    unit.delete(owned, one)
+                for record in owned.scan(None, owned.count):
+                    unit.delete(owned, record)
         unit.commit()
     return {}
 

@@ -335,7 +335,7 @@ def check_change(request: Request[Member], collection: Collection) -> None:
         )
 
 
-ASKED: Final = (
+COLL_MOD_FIELDS: Final = (
     "validator",
     "validationLevel",
     "validationAction",

@@ -23,7 +23,7 @@ from psdb_shardsvr.catalog import timeseries
 from psdb_shardsvr.catalog.collections import PROFILE, VIEW_DEPTH_MAX, dropped
 from psdb_shardsvr.commands.ddl import in_transactions
 from psdb_shardsvr.commands.ddl.collection_options import (
-    ASKED,
+    COLL_MOD_FIELDS,
     changed_options,
     check_change,
     check_validator,
@@ -216,10 +216,10 @@ async def rename_collection(request: Request[Member]) -> Reply:
     if (source_db, source_name) == (to_db, to_name):
         raise MongoError(Code.ILLEGAL_OPERATION, "Can't rename a collection to itself")
     target = member.collections.latest(request.op, to_db, to_name)
-    in_the_way = target is not None and (
+    is_blocked = target is not None and (
         target.is_view or (target.is_timeseries and not by_out) or not drop_target
     )
-    if in_the_way:
+    if is_blocked:
         raise MongoError(Code.NAMESPACE_EXISTS, "target namespace exists")
     member.catalog.check_database_case(to_db)
     change = member.engine.rename_collection(collection, to_db, to_name, drop_target=drop_target)
@@ -260,14 +260,14 @@ async def coll_mod(request: Request[Member]) -> Reply:
         reply |= await modify_index(request, collection, args["index"])
         if args.get("dryRun"):
             return reply
-    asked: Document = {name: args[name] for name in ASKED if name in args}
-    if "index" in args and not asked:
+    requested: Document = {name: args[name] for name in COLL_MOD_FIELDS if name in args}
+    if "index" in args and not requested:
         return reply
     while True:
         options = changed_options(request, collection)
         if "viewOn" in options:
             _check_view(request, options)
-        changed = member.engine.set_options(collection, options, asked)
+        changed = member.engine.set_options(collection, options, requested)
         if await member.catalog.change(changed, request.op):
             return reply
 

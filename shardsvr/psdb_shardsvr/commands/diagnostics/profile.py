@@ -60,7 +60,7 @@ async def top(request: Request[Member]) -> Reply:
     """Return the operation counts and times of each collection, in microseconds."""
     member = request.node
     totals: Document = {"note": "all times in microseconds"}
-    for collection in sorted(member.engine.catalog.all(), key=lambda one: one.ns):
+    for collection in sorted(member.engine.catalog.all(), key=lambda c: c.ns):
         if collection.usage is not None:
             totals[collection.ns] = collection.usage.top()
     return {"totals": totals}

@@ -46,11 +46,11 @@ def _check_options(request: Request[Member]) -> None:
             "Running the validate command with { metadata: true } is not supported with any "
             "other options",
         )
-    for one, other in _INCOMPATIBLE:
-        if args.get(one) and args.get(other):
+    for option, other in _INCOMPATIBLE:
+        if args.get(option) and args.get(other):
             raise MongoError(
                 Code.INVALID_OPTIONS,
-                f"Running the validate command with both {{ {one}: true }} and "
+                f"Running the validate command with both {{ {option}: true }} and "
                 f"{{ {other}: true }} is not supported.",
             )
 

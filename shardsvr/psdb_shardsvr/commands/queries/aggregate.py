@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
 from psdb_query.stages.change_stream import is_change_stream
-from psdb_query.stages.output import check_level
+from psdb_query.stages.output import check_output_read_concern
 from psdb_server.arguments.fields import is_number
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
 from psdb_server.sessions.cursors import Cursor, batch_size_of
@@ -51,7 +51,7 @@ async def aggregate(request: Request[Member]) -> Reply:
     writing = aggregation.pipeline.writes
     if writing is None:
         return await first_batch(request, source, ns, size, writes=False)
-    check_level(request.generic.read_concern.get("level"), writing.name)
+    check_output_read_concern(request.generic.read_concern.get("level"), writing.name)
     return await _write(request, lambda: first_batch(request, source, ns, size, writes=True))
 
 

@@ -17,7 +17,7 @@ from psdb_query.stages.table import STAGES
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
 from psdb_server.sessions.cursors import BatchSource
-from psdb_shardsvr.catalog.collections import VIEW_DEPTH_MAX, not_the_views
+from psdb_shardsvr.catalog.collections import VIEW_DEPTH_MAX, view_collation_error
 from psdb_shardsvr.commands.queries.pipeline_ports import ports_for
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.pipelines.encoding import encode_batches
@@ -61,14 +61,14 @@ class Aggregation:
         )
         collation = args.get("collation")
         given, compiled_name = spec, name
-        if collection is not None and collection.is_view and not _tells_of_itself(spec):
+        if collection is not None and collection.is_view and not _reads_statistics(spec):
             of_view = collection
             name, prefix, view_collation = member.collections.resolve_view(request.op, of_view)
             if collation is not None and not same_collation(
                 member.contexts.context(collation).collation,
                 member.contexts.context(view_collation).collation,
             ):
-                raise not_the_views(of_view)
+                raise view_collation_error(of_view)
             collation = view_collation
             _check_local(request, of_view, name, prefix, view_collation)
             _check_joined(request, spec)
@@ -126,7 +126,7 @@ def _check_local(
         return
     member, db = request.node, request.db
     touched = [(db, name), *foreign_names(pipeline, db)]
-    if not any(_is_spread(member, *pair) for pair in touched):
+    if not any(_reads_sharded(member, *pair) for pair in touched):
         return
     resolved: Document = {"ns": f"{db}.{name}", "pipeline": pipeline}
     if collation is not None:
@@ -166,7 +166,7 @@ def _check_time_series_collations(
         if found is None or not found.is_timeseries:
             continue
         if not same_collation(found.collation, collation):
-            raise not_the_views(found)
+            raise view_collation_error(found)
 
 
 def _reads_by_name(spec: list[Any]) -> bool:
@@ -183,7 +183,7 @@ def _check_joined(request: Request[Member], spec: list[Any]) -> None:
     member = request.node
     for db, name in names:
         collection = member.collections.latest(request.op, db, name)
-        if collection is not None and collection.is_view and _is_spread(member, db, name):
+        if collection is not None and collection.is_view and _reads_sharded(member, db, name):
             raise MongoError(
                 Code.COMMAND_ON_SHARDED_VIEW_NOT_SUPPORTED_ON_MONGOD,
                 f"Command on view must be executed by a router: {db}.{name}",
@@ -191,12 +191,12 @@ def _check_joined(request: Request[Member], spec: list[Any]) -> None:
             )
 
 
-def _tells_of_itself(spec: list[Any]) -> bool:
+def _reads_statistics(spec: list[Any]) -> bool:
     """Return whether a pipeline reads a view's statistics rather than its documents."""
     return bool(spec) and type(spec[0]) is dict and "$collStats" in spec[0]
 
 
-def _is_spread(member: Member, db: str, name: str, depth: int = 0) -> bool:
+def _reads_sharded(member: Member, db: str, name: str, depth: int = 0) -> bool:
     """Return whether a namespace is a sharded collection or a view that reads one."""
     if member.sharding.ownership(f"{db}.{name}") is not None:
         return True
@@ -205,5 +205,6 @@ def _is_spread(member: Member, db: str, name: str, depth: int = 0) -> bool:
         return False
     base, pipeline, _collation = member.catalog.resolve_view(db, collection)
     return any(
-        _is_spread(member, *pair, depth + 1) for pair in [(db, base), *foreign_names(pipeline, db)]
+        _reads_sharded(member, *pair, depth + 1)
+        for pair in [(db, base), *foreign_names(pipeline, db)]
     )

@@ -33,7 +33,7 @@ async def map_reduce(request: Request[Member]) -> Reply:
     job = Job(scripts, request.op, args, collation)
     if output.kind == "inline":
         await job.take_all(source.run())
-        return {"results": [one async for batch in job.results() for one in batch]}
+        return {"results": [result async for batch in job.results() for result in batch]}
     member.write_admission.check_primary()
     return await member.write_layers.write_through(request, lambda: _write(source, job, output))
 

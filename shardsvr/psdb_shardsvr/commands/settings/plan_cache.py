@@ -113,10 +113,10 @@ def _checked_indexes(indexes: Any) -> list[Any]:
         raise MongoError(Code.BAD_VALUE, "required field indexes must be an array")
     if not indexes:
         raise MongoError(Code.BAD_VALUE, "required field indexes must contain at least one index")
-    for one in indexes:
-        if type(one) not in (dict, str):
+    for index in indexes:
+        if type(index) not in (dict, str):
             raise MongoError(Code.BAD_VALUE, "each item in indexes must be an object or a string")
-        if one == {}:
+        if index == {}:
             raise MongoError(Code.BAD_VALUE, "index specification cannot be empty")
     return indexes
 

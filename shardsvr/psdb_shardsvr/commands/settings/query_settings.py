@@ -97,8 +97,8 @@ def _hints(value: Any, path: str) -> list[Document]:
         for name, code in (("db", 8727500), ("coll", 8727501)):
             if not hint["ns"].get(name):
                 raise MongoError(code, f"index hint specifications need a namespace with '{name}'")
-        for one in hint["allowedIndexes"]:
-            if type(one) not in (dict, str) or not one:
+        for index in hint["allowedIndexes"]:
+            if type(index) not in (dict, str) or not index:
                 raise MongoError(
                     Code.FAILED_TO_PARSE, "Hint must be a string or an object that is not empty"
                 )

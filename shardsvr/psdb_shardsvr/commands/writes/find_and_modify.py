@@ -1,4 +1,4 @@
-"""`findAndModify`."""
+"""The `findAndModify` command."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _EXECUTION: Final = "Plan executor error during findAndModify"
 
 
 def _check(args: Document) -> None:
-    """Refuse combinations that MongoDB refuses."""
+    """Reject the option combinations that MongoDB rejects."""
     remove, update = args.get("remove", False), "update" in args
     if remove and update:
         raise MongoError(Code.FAILED_TO_PARSE, "Cannot specify both an update and remove=true")
@@ -42,7 +42,7 @@ def _check(args: Document) -> None:
 
 
 async def find_and_modify(request: Request[Member]) -> Reply:
-    """Update or remove one document and return it as it was, or as it became (`new`)."""
+    """Update or remove one document, and return its old version or, with `new`, its new one."""
     args = request.args
     name = name_of(request)
     _check(args)

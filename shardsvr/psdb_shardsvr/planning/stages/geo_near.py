@@ -81,11 +81,11 @@ class OnSphere:
         self._point, self._unit = near.point, near.unit
 
     def nearest(self, cell: cells.Cell) -> float:
-        angle = sphere.angle(self._point, cells.centre_of(cell))
+        angle = sphere.angle(self._point, cells.center_of(cell))
         return max(0.0, angle - cells.CELL_RADII[cell[1]] - sphere.TOUCH) * self._unit
 
     def farthest(self, cell: cells.Cell) -> float:
-        angle = sphere.angle(self._point, cells.centre_of(cell))
+        angle = sphere.angle(self._point, cells.center_of(cell))
         return (angle + cells.CELL_RADII[cell[1]] + sphere.TOUCH) * self._unit
 
     def children(self, cell: cells.Cell) -> Iterable[cells.Cell]:
