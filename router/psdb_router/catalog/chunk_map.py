@@ -14,6 +14,7 @@ from bson.timestamp import Timestamp
 from psdb_base.shard_keys import KeyPattern, Range
 from psdb_base.shard_versions import Routed, ShardVersion
 from psdb_base.values import Document
+from psdb_query.measurements import with_sorted_metadata
 
 ChunkRange = tuple[bytes, bytes, Document, Document]
 """A range of shard keys: its lower and upper bound as sortable bytes, then as documents."""
@@ -86,6 +87,11 @@ class ChunkMap:
         lows += self.lows[at:]
         chunks += self.chunks[at:]
         return ChunkMap(row, chunks, (lows, {s: owned for s, owned in totals.items() if owned[0]}))
+
+    def insert_key(self, document: Document) -> bytes:
+        """Return the encoded shard key that a document has once it is inserted."""
+        options = self.row.get("timeseriesFields")
+        return self.pattern.key(with_sorted_metadata(document, options) if options else document)
 
     def shard_of(self, key: bytes) -> str:
         """Return the shard that owns a key."""

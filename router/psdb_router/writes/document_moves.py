@@ -99,7 +99,7 @@ class DocumentMover:
         async def attempt() -> None:
             placement = await self._routing.find(db, name, create=False)
             if isinstance(placement, ChunkMap):
-                shard = placement.shard_of(placement.pattern.key(document))
+                shard = placement.shard_of(placement.insert_key(document))
                 channel = await self._routing.shard(shard)
                 routed: Routed | None = placement.routed(shard)
             else:

@@ -181,7 +181,7 @@ class WriteBatch:
             return [placement.shard]
         pattern = placement.pattern
         if write.kind == "insert":
-            return [placement.shard_of(pattern.key(write.document))]
+            return [placement.shard_of(placement.insert_key(write.document))]
         spec = write.document.get("q", {})
         if type(spec) is not dict:
             return placement.owners[:1]

@@ -12,9 +12,11 @@ from typing import Any, Final
 from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 
+from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_query.describe import text_of
+from psdb_query.measurements import with_sorted_metadata
 from psdb_query.updates import Update
 from psdb_server.arguments.namespaces import BUCKETS
 from psdb_server.arguments.time_series import bucketing
@@ -34,13 +36,21 @@ def coarser(was: Document, change: Document) -> Document:
     return {name: was[name] for name in ("timeField", "metaField") if name in was} | changed
 
 
-def check_measurement(collection: Collection, document: Document) -> None:
-    """Raise 2 for a document without a date in the time field."""
-    name = collection.options["timeseries"]["timeField"]
+def prepare_measurement(
+    collection: Collection, raw: bytes, document: Document
+) -> tuple[bytes, Document]:
+    """Return a measurement as it is stored, encoded and decoded.
+
+    Raises BadValue (2) if its time field is not a date.
+    """
+    options = collection.options["timeseries"]
+    name = options["timeField"]
     if type(document.get(name)) is not DatetimeMS:
         raise MongoError(
             Code.BAD_VALUE, f"'{name}' must be present and contain a valid BSON UTC datetime value"
         )
+    stored = with_sorted_metadata(document, options)
+    return (raw if stored is document else bson_codec.encode(stored)), stored
 
 
 def check_update(

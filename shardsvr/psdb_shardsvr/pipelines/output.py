@@ -24,7 +24,7 @@ from psdb_server.auth.grants import Access
 from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.catalog.collections import not_on_view
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
-from psdb_shardsvr.catalog.timeseries import check_measurement
+from psdb_shardsvr.catalog.timeseries import prepare_measurement
 from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.planning import Query, plan_query
@@ -113,7 +113,7 @@ class OutputStages:
                 for document in batch[start : start + UNIT_DOCUMENTS]:
                     raw, whole = self.preparer.prepare_insert(bson_codec.encode(document))
                     if collection.is_timeseries:
-                        check_measurement(collection, whole)
+                        raw, whole = prepare_measurement(collection, raw, whole)
                     if validates:
                         self.validators.check(collection, whole, env)
                     unit.insert(collection, raw, whole)

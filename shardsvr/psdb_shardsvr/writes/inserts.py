@@ -12,8 +12,8 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import INTERRUPTION_CODES
-from psdb_shardsvr.catalog import timeseries
 from psdb_shardsvr.catalog.access import CollectionAccess
+from psdb_shardsvr.catalog.timeseries import prepare_measurement
 from psdb_shardsvr.concurrency.write_timeout import waiting
 from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.core.storage import Storage
@@ -128,12 +128,12 @@ class InsertRun:
                         self.count += 1
                     else:
                         raw, document = executor.preparer.prepare_insert(raw, fills=self.fills)
+                        if collection.is_timeseries:
+                            raw, document = prepare_measurement(collection, raw, document)
                         if owned is not None and not owned.owns(document):
                             raise not_owned(owned.ns)
                         if env is not None:
                             executor.validators.check(collection, document, env)
-                        if collection.is_timeseries:
-                            timeseries.check_measurement(collection, document)
                         unit.insert(collection, raw, document)
                         writer.record(unit, self.first + position, {"n": 1})
                         self.count += 1

@@ -78,7 +78,7 @@ CASES = [
         {"let": None, "whenNotMatched": None}, [{"_id": 1}], [{"_id": 1, "a": 1}, {"_id": 2}],
     ),
     Merge(
-        "fields are added in their order", [{"_id": 1, "z": 1, "a": 2}], {}, [],
+        "fields are added in sorted order", [{"_id": 1, "z": 1, "a": 2}], {}, [{"_id": 1}],
         [{"_id": 1, "a": 2, "z": 1}],
     ),
     Merge(

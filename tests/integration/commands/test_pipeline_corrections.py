@@ -7,7 +7,6 @@ from typing import Any
 
 import pytest
 from bson.binary import Binary
-from bson.int64 import Int64
 from bson.objectid import ObjectId
 
 from support.errors import code_of
@@ -136,10 +135,7 @@ def test_find_and_modify_on_a_time_series(db: Any) -> None:
     series = db.create_collection("s", timeseries={"timeField": "t", "metaField": "m"})
     series.insert_one({"_id": 1, "t": datetime.datetime(2026, 1, 1)})
     remove = {"findAndModify": "s", "query": {"_id": 1}, "remove": True}
-    upsert = {"findAndModify": "s", "query": {}, "update": {"$set": {"m": 1}}, "upsert": True}
-    with db.client.start_session() as session:
-        for number, (command, code) in enumerate([(remove, 7308305), (upsert, 7314600)], 1):
-            retryable = {**command, "txnNumber": Int64(number)}
-            assert code_of(db.command, retryable, session=session) == code
+    assert code_of(series.find_one_and_delete, {"_id": 1}) == 7308305
+    assert code_of(series.find_one_and_update, {}, {"$set": {"m": 1}}, upsert=True) == 7314600
     assert code_of(db.command, {**remove, "sort": {"t": 1}}) == 72
     assert db.command(remove)["value"]["_id"] == 1

@@ -86,11 +86,12 @@ def test_updates_touch_metadata_only(weather: Any) -> None:
         (weather.update_many, {"m.sensor": 1}, {"$set": {"c": 1}}),
         (weather.update_many, {"m.sensor": 1}, [{"$set": {"m.x": 1}}]),
         (weather.replace_one, {"m.sensor": 1}, {"t": START}),
-        (weather.find_one_and_update, {"m.sensor": 1}, {"$set": {"m.x": 1}}),
     ]
     for call, query, change in refused:
         assert code_of(call, query, change) == 72
     assert code_of(weather.update_many, {"m": 9}, {"$set": {"m.x": 1}}, upsert=True) == 72
+    modify = {"findAndModify": "weather", "query": {"m.sensor": 1}, "update": {"$set": {"m.x": 1}}}
+    assert code_of(weather.database.command, modify) == 72
 
 
 def test_deletes_of_any_kind(weather: Any) -> None:
@@ -243,3 +244,18 @@ def test_buckets_for_dumps(db: Any) -> None:
     assert code_of(db["system.buckets.restored"].insert_one, {"x": 1}) == 121
     compressed = {**found[0], "control": {**found[0]["control"], "version": 2}}
     assert code_of(db["system.buckets.restored"].insert_one, compressed) == 115
+
+
+def test_metadata_fields_are_sorted_on_insert(db: Any) -> None:
+    series = db.create_collection("s", timeseries={"timeField": "t", "metaField": "m"})
+    meta = {"z": 1, "b": [{"q": 1, "c": 2}], "B": 1, "9": 1, "10": 1}
+    series.insert_many(
+        {"t": START, "m": m, "v": meta} for m in (meta, dict(reversed(meta.items())))
+    )
+    (group,) = series.aggregate([{"$sortByCount": "$m"}])
+    assert repr(group) == repr(
+        {"_id": {"10": 1, "9": 1, "B": 1, "b": [{"c": 2, "q": 1}], "z": 1}, "count": 2}
+    )
+    assert repr(series.find_one()["v"]) == repr(meta)
+    series.update_many({}, {"$set": {"m": {"y": 1, "c": 1}}})
+    assert list(series.find_one()["m"]) == ["y", "c"]

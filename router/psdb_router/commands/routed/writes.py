@@ -110,7 +110,7 @@ def _only_shard(chunk_map: ChunkMap, writes: list[Write]) -> str | None:
             if "_id" not in statement.document and "_id" in pattern.names:
                 return None
             try:
-                key: bytes | None = pattern.key(statement.document)
+                key: bytes | None = chunk_map.insert_key(statement.document)
             except MongoError:
                 return None
         elif statement.multi:
