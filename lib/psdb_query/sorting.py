@@ -437,7 +437,7 @@ def _expand_into(entries: list[tuple[Any, ...]], fields: list[_PathCursor]) -> N
     for element in array or [_EMPTY]:
         branch = [_PathCursor(p.value, p.rest, p.path) for p in fields]
         for at in traversing:
-            branch[at] = _enter(element, fields[at])
+            branch[at] = _enter(array, element, fields[at])
         _expand_into(entries, branch)
 
 
@@ -450,41 +450,43 @@ def _is_final(pending: _PathCursor) -> bool:
     return pending.rest is _END
 
 
-def _enter(element: Any, field: _PathCursor) -> _PathCursor:
-    """Descend into one array element. A nested array is a value and is not traversed."""
+def _enter(array: list[Any], element: Any, field: _PathCursor) -> _PathCursor:
+    """Descend into one array element, or into the element that the path selects by position.
+
+    A nested array at the end of the path is a value and is not traversed.
+    """
     if not field.rest:
         return _PathCursor(UNDEFINED if element is _EMPTY else element, _END, field.path)
-    if type(element) is dict:
-        return _PathCursor(element, field.rest, field.path)
-    return _PathCursor(None, _END, field.path)
+    name, rest = field.rest[0], field.rest[1:]
+    position = array_index(name)
+    if position is None or position >= len(array):
+        if type(element) is dict:
+            return _PathCursor(element, field.rest, field.path)
+        return _PathCursor(None, _END, field.path)
+    if type(element) is dict and name in element:
+        raise MongoError(
+            16746,
+            "Ambiguous field name found in array (do not use numeric field names in embedded "
+            f"elements in an array), field: '{name}' for array: "
+            + text_of({str(index): item for index, item in enumerate(array)}),
+        )
+    value = array[position]
+    if rest:
+        return _PathCursor(value, rest, field.path)
+    return _PathCursor(UNDEFINED if value == [] else value, _END, field.path)
 
 
 def _advance(pending: _PathCursor) -> None:
-    """Follow subdocuments and array indexes up to an array that must be expanded."""
+    """Follow subdocuments up to an array or the end of the path."""
     value, rest = pending.value, pending.rest
     if rest is _END:
         return
-    while rest:
-        if type(value) is list:
-            position = _position(value, rest[0])
-            if position is None:
-                break
-            value, rest = value[position], rest[1:]
-        elif type(value) is dict:
+    while rest and type(value) is not list:
+        if type(value) is dict:
             value, rest = value.get(rest[0], MISSING), rest[1:]
         else:
             value, rest = None, ()
     pending.value, pending.rest = value, rest
-
-
-def _position(array: list[Any], name: str) -> int | None:
-    """Return the array index that a component denotes, or None if it names a field."""
-    position = array_index(name)
-    if position is None or position >= len(array):
-        return None
-    if any(type(element) is dict and name in element for element in array):
-        return None
-    return position
 
 
 def _entry_value(value: Any) -> Any:

@@ -106,8 +106,18 @@ class Predicates:
                     covers = whole and part is node
                     self._add(prefix + path, _Predicate(part, number, scopes, covers))
 
+    def has_positive(self, path: str) -> bool:
+        """Return whether a path has a predicate that MongoDB can answer from a sparse index."""
+        return any(_is_positive(predicate.node) for predicate in self.by_path.get(path, ()))
+
     def _add(self, path: str, predicate: _Predicate) -> None:
         self.by_path.setdefault(path, []).append(predicate)
+
+
+def _is_positive(node: tree.Node | ExprComparison) -> bool:
+    if isinstance(node, tree.ElemMatchValue):
+        return any(map(_is_positive, node.children))
+    return not isinstance(node, (tree.Bits, tree.Nor, tree.Not, tree.Size))
 
 
 def conjuncts(node: tree.Node) -> list[tree.Node]:

@@ -127,7 +127,7 @@ class Filter:
     def without_scripts(self) -> Filter:
         """Return a filter without scripts that matches a superset of this filter's documents."""
         parts = self.tree.children if isinstance(self.tree, tree.And) else (self.tree,)
-        plain = tuple(part for part in parts if not any(map(_is_scripted, walk(part))))
+        plain = tuple(weaker for part in parts if (weaker := _unscripted(part)) is not None)
         return Filter(self.spec, plain[0] if len(plain) == 1 else tree.And(plain), self._ctx)
 
     def guarded(self, rule: tree.GuardRule) -> Filter:
@@ -215,6 +215,21 @@ def _is_scripted(node: tree.Node) -> bool:
     if isinstance(node, tree.ExprNode):
         return SCRIPT in node.expression.variables
     return _is_costly(node)
+
+
+_MATCHABLE_TYPES: Final = (2, 11, 14)
+"""The type codes of the values that a regular expression can match: string, regex and symbol."""
+
+
+def _unscripted(node: tree.Node) -> tree.Node | None:
+    """Return a condition without scripts that a node implies, so that indexes stay eligible."""
+    if not any(map(_is_scripted, walk(node))):
+        return node
+    if isinstance(node, tree.Regex):
+        return tree.Type(node.path, _MATCHABLE_TYPES)
+    if isinstance(node, tree.In):
+        return tree.Or((replace(node, regexes=()), tree.Type(node.path, _MATCHABLE_TYPES)))
+    return None
 
 
 _INDEX_ONLY_NODES: Final = (tree.Near, tree.Text)

@@ -112,6 +112,8 @@ def _ring(value: Any) -> list[Vector]:
         raise bad(f"Loop has no vertices: {text_of(value)}")
     if points[0] != points[-1]:
         raise bad(f"Loop is not closed: {text_of(value)}")
+    if {number(item[0]) for item in value} == {-180, 180}:
+        points = _antimeridian_sliver(value)
     _check_antipodes(points, "Loop is not valid", value)
     points = _without_repeats(points)[:-1]
     if len(points) < 3:
@@ -123,6 +125,19 @@ def _ring(value: Any) -> list[Vector]:
         first, second = crossing
         raise bad(f"Loop is not valid: {text_of(value)} Edges {first} and {second} cross.")
     return points
+
+
+def _antimeridian_sliver(ring: list[Any]) -> list[Vector]:
+    """Widen a ring that lies on the antimeridian, such as the bounding box of a world map.
+
+    Edges take the shortest path, so the ring has no area. MongoDB accepts it because the longitudes
+    180 and -180 round to different points. The sliver is about two meters wide, and it ends one
+    degree from the poles so that its corners stay distinct.
+    """
+    return [
+        to_sphere(math.copysign(179.99999, number(item[0])), max(-89, min(89, number(item[1]))))
+        for item in ring
+    ]
 
 
 def _polygon(value: Any) -> Polygon:

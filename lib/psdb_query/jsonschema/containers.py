@@ -5,11 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, TypeAlias
 
+from bson.int64 import Int64
+
+from psdb_base import paths
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import MISSING, Document
 from psdb_query.describe import type_name
 from psdb_query.jsonschema import operands
-from psdb_query.jsonschema.rules import Rule, Schema, simple_rule
+from psdb_query.jsonschema.rules import Rule, Schema
 
 Parse: TypeAlias = Callable[[Document], Schema]
 
@@ -25,29 +28,42 @@ def _nested(value: Any, keyword: str, name: str, parse: Parse) -> Schema:
     return parse(value)
 
 
+def _values(document: Document, name: str) -> list[Any]:
+    """Return the values of a property. As in a filter, a dotted name is a path."""
+    found = paths.values_along(document, paths.split(name), expand_leaf=False)
+    return [value for value in found if value is not MISSING]
+
+
+def _has(document: Document, name: str) -> bool:
+    return bool(_values(document, name)) if "." in name else name in document
+
+
 def properties_rule(spec: Document, keyword: str, parse: Parse) -> Rule:
     """Compile `properties`, whose schemas apply only to fields that are present."""
     schemas = {
         name: _nested(value, keyword, name, parse)
         for name, value in operands.document(spec, keyword).items()
     }
-    pairs = list(schemas.items())
+    plain = [(name, schema) for name, schema in schemas.items() if "." not in name]
+    dotted = [(name, schema) for name, schema in schemas.items() if "." in name]
 
     def check(value: Any) -> bool:
         if value.__class__ is not dict:
             return True
-        for name, schema in pairs:
+        for name, schema in plain:
             item = value.get(name, MISSING)
             if item is not MISSING and not schema.validates(item):
                 return False
-        return True
+        return not dotted or not any(
+            schema.violations_among(_values(value, name)) for name, schema in dotted
+        )
 
     def explain(value: Any) -> Document:
         return {
             "propertiesNotSatisfied": [
-                {"propertyName": name, **schema.labels(), "details": schema.violations(value[name])}
-                for name, schema in pairs
-                if name in value and not schema.validates(value[name])
+                {"propertyName": name, **schema.labels(), "details": details}
+                for name, schema in schemas.items()
+                if (details := schema.violations_among(_values(value, name)))
             ]
         }
 
@@ -58,10 +74,10 @@ def required_rule(spec: Document, keyword: str) -> Rule:
     names = operands.strings(spec[keyword], keyword)
 
     def check(value: Any) -> bool:
-        return value.__class__ is not dict or all(name in value for name in names)
+        return value.__class__ is not dict or all(_has(value, name) for name in names)
 
     def explain(value: Any) -> Document:
-        missing = sorted(name for name in names if name not in value)
+        missing = sorted(name for name in names if not _has(value, name))
         return {"specifiedAs": {keyword: names}, "missingProperties": missing}
 
     return Rule(keyword, check, explain)
@@ -109,12 +125,14 @@ class _Patterns:
                 self.patterns.append((pattern, _finder(pattern), schema))
 
     def failures(self, value: Document) -> list[tuple[str, str, Schema]]:
-        return [
-            (name, pattern, schema)
-            for name, item in value.items()
-            for pattern, found, schema in self.patterns
-            if found(name) and not schema.validates(item)
-        ]
+        """Return, for each pattern, the first matching field that violates its schema."""
+        failures = []
+        for pattern, found, schema in self.patterns:
+            for name, item in value.items():
+                if found(name) and not schema.validates(item):
+                    failures.append((name, pattern, schema))
+                    break
+        return failures
 
     def additional(self, value: Document) -> list[str]:
         return [
@@ -136,8 +154,8 @@ def pattern_properties_rule(spec: Document, keyword: str, parse: Parse) -> Rule:
             "details": [
                 {
                     "propertyName": name,
-                    "regexMatched": pattern,
                     **schema.labels(),
+                    "regexMatched": pattern,
                     "details": schema.violations(value[name]),
                 }
                 for name, pattern, schema in patterns.failures(value)
@@ -179,6 +197,7 @@ def additional_properties_rule(spec: Document, keyword: str, parse: Parse) -> Ru
         name = failing(value)
         assert name is not None
         return {
+            **schema.labels(),
             "reason": "at least one additional property did not match the subschema",
             "failingProperty": name,
             "details": schema.violations(value[name]),
@@ -205,13 +224,13 @@ def dependencies_rule(spec: Document, keyword: str, parse: Parse) -> Rule:
     def failing(value: Document) -> list[Document]:
         out: list[Document] = []
         for name, need in needs:
-            if name not in value:
+            if not _has(value, name):
                 continue
             if isinstance(need, Schema):
                 if not need.validates(value):
                     out.append({"conditionalProperty": name, "details": need.violations(value)})
             else:
-                missing = [other for other in need if other not in value]
+                missing = [other for other in need if not _has(value, other)]
                 if missing:
                     out.append({"conditionalProperty": name, "missingProperties": missing})
         return out
@@ -254,8 +273,15 @@ def item_count_rule(spec: Document, keyword: str) -> Rule:
             return True
         return len(value) >= limit if least else len(value) <= limit
 
-    reason = "array did not match specified length"
-    return simple_rule(keyword, {keyword: spec[keyword]}, check, reason, (4,), ("array",))
+    def explain(value: Any) -> Document:
+        return {
+            "specifiedAs": {keyword: spec[keyword]},
+            "reason": "array did not match specified length",
+            "consideredValue": value,
+            "numberOfItems": len(value),
+        }
+
+    return Rule(keyword, check, explain)
 
 
 def unique_rule(spec: Document, keyword: str) -> Rule | None:
@@ -307,9 +333,9 @@ def _each_rule(keyword: str, schema: Schema, start: int, reason_text: str) -> Ru
         index = failing(value)
         assert index is not None
         return {
+            **schema.labels(),
             "reason": reason_text,
             "itemIndex": index,
-            **schema.labels(),
             "details": schema.violations(value[index]),
         }
 
@@ -338,11 +364,7 @@ def _tuple_rule(operand: list[Any], keyword: str, parse: Parse) -> Rule:
     def explain(value: Any) -> Document:
         return {
             "details": [
-                {
-                    "itemIndex": index,
-                    **schemas[index].labels(),
-                    "details": schemas[index].violations(value[index]),
-                }
+                {"itemIndex": Int64(index), "details": schemas[index].violations(value[index])}
                 for index in failing(value)
             ]
         }

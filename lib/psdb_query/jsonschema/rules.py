@@ -3,16 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from msgspec import Struct
 
 from psdb_base.values import Document
-from psdb_query.describe import type_name
-from psdb_query.filters.types import type_code
+from psdb_query.filters.types import NUMBER_CODES, type_code
 
 Check: TypeAlias = Callable[[Any], bool]
 Explain: TypeAlias = Callable[[Any], Document]
+
+_APPLICABLE_TYPES: Final[dict[str, tuple[int, ...]]] = {
+    **dict.fromkeys(("maximum", "minimum", "multipleOf"), NUMBER_CODES),
+    **dict.fromkeys(("maxLength", "minLength", "pattern"), (2,)),
+    **dict.fromkeys(("additionalProperties", "patternProperties", "properties"), (3,)),
+    **dict.fromkeys(("dependencies", "maxProperties", "minProperties", "required"), (3,)),
+    **dict.fromkeys(("additionalItems", "items", "maxItems", "minItems", "uniqueItems"), (4,)),
+}
+"""The type codes to which a keyword applies. Other keywords apply to all types."""
 
 
 class Rule(Struct, frozen=True):
@@ -22,16 +30,11 @@ class Rule(Struct, frozen=True):
         name: The keyword, reported as `operatorName`.
         check: Returns whether a value is valid. Values of inapplicable types are valid.
         explain: Returns the error details for an invalid value, without `operatorName`.
-        applies: The type codes to which the rule applies, or an empty tuple for all types.
-        mismatch: Returns the error details for a value of another type, for use when the schema
-            declares one of the types in `applies`.
     """
 
     name: str
     check: Check
     explain: Explain
-    applies: tuple[int, ...] = ()
-    mismatch: Explain | None = None
 
     def details(self, value: Any) -> Document:
         """Return the error details for an invalid value."""
@@ -55,20 +58,20 @@ class Schema(Struct, frozen=True):
 
     def violations(self, value: Any) -> list[Document]:
         """Return the error details of each rule that a value violates."""
-        out = []
-        for rule in self.rules:
-            if not rule.check(value):
-                out.append(rule.details(value))
-            elif self._mismatched(rule, value):
-                assert rule.mismatch is not None
-                out.append({"operatorName": rule.name, **rule.mismatch(value)})
-        return out
+        return [rule.details(value) for rule in self.rules if not rule.check(value)]
 
-    def _mismatched(self, rule: Rule, value: Any) -> bool:
-        """Return whether a rule for the declared type received a value of another type."""
-        if rule.mismatch is None or self.declared_type not in rule.applies:
-            return False
-        return type_code(value) not in rule.applies
+    def violations_among(self, values: list[Any]) -> list[Document]:
+        """Return the error details for the values that a dotted name reaches through arrays.
+
+        As in a filter, a rule is satisfied if any of the values to which it applies satisfies it.
+        """
+        found = []
+        for rule in self.rules:
+            codes = _APPLICABLE_TYPES.get(rule.name)
+            tested = [value for value in values if codes is None or type_code(value) in codes]
+            if tested and not any(map(rule.check, tested)):
+                found.append(rule.details(tested[0]))
+        return found
 
     def labels(self) -> Document:
         """Return the title and description, if present."""
@@ -88,30 +91,10 @@ class Schema(Struct, frozen=True):
         }
 
 
-def simple_rule(
-    name: str,
-    specified: Document,
-    check: Check,
-    reason: str,
-    applies: tuple[int, ...] = (),
-    expected: tuple[str, ...] = (),
-) -> Rule:
-    """Build a rule whose error details are a fixed reason and the offending value.
-
-    `expected` lists the type names to report if the value has a different type.
-    """
+def simple_rule(name: str, specified: Document, check: Check, reason: str) -> Rule:
+    """Build a rule whose error details are a fixed reason and the offending value."""
 
     def explain(value: Any) -> Document:
         return {"specifiedAs": specified, "reason": reason, "consideredValue": value}
 
-    def mismatch(value: Any) -> Document:
-        many = len(expected) > 1
-        return {
-            "specifiedAs": specified,
-            "reason": "type did not match",
-            "consideredType": type_name(value),
-            ("expectedTypes" if many else "expectedType"): list(expected) if many else expected[0],
-            "consideredValue": value,
-        }
-
-    return Rule(name, check, explain, applies, mismatch if expected else explain)
+    return Rule(name, check, explain)

@@ -34,9 +34,6 @@ _BSON_TYPES: Final[dict[str, tuple[int, ...]]] = {
 }
 
 
-_NUMBER_NAMES: Final = ("decimal", "double", "int", "long")
-
-
 def first_declared_type(spec: Document) -> int | None:
     """Return the first type code that a schema declares, or None."""
     for keyword in ("type", "bsonType"):
@@ -100,7 +97,7 @@ def limit_rule(spec: Document, keyword: str) -> Rule:
     def check(value: Any) -> bool:
         return value.__class__ not in NUMBERS or test(value)
 
-    return simple_rule(keyword, specified, check, "comparison failed", NUMBER_CODES)
+    return simple_rule(keyword, specified, check, "comparison failed")
 
 
 def exclusive_check(spec: Document, keyword: str) -> None:
@@ -126,7 +123,7 @@ def multiple_rule(spec: Document, keyword: str) -> Rule:
         return number is not None and number % step == 0
 
     reason = "considered value is not a multiple of the specified value"
-    return simple_rule(keyword, {keyword: divisor}, check, reason, NUMBER_CODES, _NUMBER_NAMES)
+    return simple_rule(keyword, {keyword: divisor}, check, reason)
 
 
 def _fraction(value: Any) -> Fraction | None:
@@ -152,7 +149,7 @@ def length_rule(spec: Document, keyword: str) -> Rule:
         return len(value) >= limit if least else len(value) <= limit
 
     reason = "specified string length was not satisfied"
-    return simple_rule(keyword, {keyword: spec[keyword]}, check, reason, (2,), ("string",))
+    return simple_rule(keyword, {keyword: spec[keyword]}, check, reason)
 
 
 def pattern_rule(spec: Document, keyword: str) -> Rule:
@@ -164,8 +161,7 @@ def pattern_rule(spec: Document, keyword: str) -> Rule:
         return value.__class__ is not str or found(value)
 
     reason = "regular expression did not match"
-    expected = ("regex", "string", "symbol")
-    return simple_rule(keyword, {keyword: spec[keyword]}, check, reason, (2,), expected)
+    return simple_rule(keyword, {keyword: spec[keyword]}, check, reason)
 
 
 def enum_rule(spec: Document, keyword: str) -> Rule:

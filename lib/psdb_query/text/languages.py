@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import cache, lru_cache
+from importlib import import_module
 from typing import Any, Final
 
 from msgspec import Struct
@@ -49,8 +50,7 @@ NAMES: Final[dict[str, str]] = {
 """Maps each accepted name, in lowercase, to the canonical one. `none` disables stemming."""
 
 _STEM_CACHE_MAX: Final = 50_000
-_ALGORITHMS: Final = {"dutch": "dutch_porter"}
-"""Languages for which MongoDB uses an older algorithm than the stemmer library's default."""
+_HUNGARIAN_VOWELS: Final = str.maketrans("őűõû", "õûőű")
 
 
 class Language(Struct, frozen=True):
@@ -83,7 +83,16 @@ def find_language(name: Any, version: int = 3) -> Language | None:
 def _language(name: str, version: int) -> Language:
     if name == "none":
         return Language(name, frozenset(), lambda word: word, version)
-    import snowballstemmer
+    stem = lru_cache(maxsize=_STEM_CACHE_MAX)(_stemmer(name))
+    return Language(name, stop_words(name), stem, version)
 
-    stem = snowballstemmer.stemmer(_ALGORITHMS.get(name, name)).stemWord
-    return Language(name, stop_words(name), lru_cache(maxsize=_STEM_CACHE_MAX)(stem), version)
+
+def _stemmer(name: str) -> Callable[[str], str]:
+    """Return the Snowball 2 stemmer of a language. Snowball 3 produces other stems than MongoDB."""
+    # `snowballstemmer.stemmer` would use PyStemmer, of any version, if that is installed.
+    module = import_module(f"snowballstemmer.{name}_stemmer")
+    stem: Callable[[str], str] = getattr(module, f"{name.title()}Stemmer")().stemWord
+    if name != "hungarian":
+        return stem
+    # MongoDB's Hungarian rules spell the vowels ő and ű as õ and û.
+    return lambda word: stem(word.translate(_HUNGARIAN_VOWELS)).translate(_HUNGARIAN_VOWELS)

@@ -17,7 +17,7 @@ from psdb_base.errors import MongoError
 from psdb_base.values import Document
 from psdb_query.text.languages import Language, find_language
 from psdb_query.text.search import Search
-from psdb_query.text.words import fold, terms
+from psdb_query.text.words import fold, searchable, terms
 
 WILDCARD: Final = "$**"
 _UNKNOWN_OVERRIDE: Final = 17262
@@ -63,7 +63,7 @@ class TextFields(Struct, frozen=True):
     ) -> Iterator[tuple[str, Language, float]]:
         if type(value) is str:
             if weight:
-                yield value, language, weight
+                yield searchable(value, language), language, weight
         elif type(value) is dict:
             if has_indexed_children:
                 yield from self._walk(value, f"{path}.", language)

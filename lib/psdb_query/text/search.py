@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from psdb_query.text.languages import Language
-from psdb_query.text.words import fold, is_delimiter, strip_diacritics, terms
+from psdb_query.text.words import fold, is_delimiter, searchable, strip_diacritics, terms
 
 
 @dataclass(slots=True)
@@ -59,7 +59,7 @@ def parse_search(
 ) -> Search:
     """Parse a `$search` string."""
     search = Search(language, case_sensitive, diacritic_sensitive)
-    for part, is_phrase, is_negated in _parts(text, language.version):
+    for part, is_phrase, is_negated in _parts(searchable(text, language), language.version):
         if is_phrase:
             (search.negated_phrases if is_negated else search.phrases).append(part)
             if not is_negated:

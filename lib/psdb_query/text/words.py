@@ -12,11 +12,20 @@ import regex
 
 from psdb_query.text.languages import Language
 
-_LETTERS = r"[^\p{C}\p{P}\p{S}\p{Z}]"
-_WORD: Callable[[str], list[str]] = regex.compile(rf"(?:{_LETTERS}|_)+").findall
-_ENGLISH_WORD: Callable[[str], list[str]] = regex.compile(rf"(?:{_LETTERS}|[_'])+").findall
-"""Punctuation, symbols and whitespace separate words, but English words may have apostrophes."""
-
+_DELIMITERS: Final = (
+    r"[\p{Dash}\p{Hyphen}\p{Pattern_Syntax}\p{Quotation_Mark}\p{Terminal_Punctuation}"
+    r"\p{White_Space}\u0836\u166d]"
+)
+_NEWER_DELIMITERS: Final = (
+    r"[\u061d\u061e\u1b4e\u1b4f\u1b7d-\u1b7f\u2cf9-\u2cfb\ufe12\ufe15\ufe16\U00010d6e"
+    r"\U00010ead\U00010f55-\U00010f89\U000113d4-\U0001145b\U00011944-\U00011f44"
+    r"\U00016d6e-\U00016e98]"
+)
+"""Ranges that gained one of those properties after Unicode 8, the version that MongoDB uses."""
+_LETTER: Final = f"[[^{_DELIMITERS}]{_NEWER_DELIMITERS}]"
+_WORD: Callable[[str], list[str]] = regex.compile(f"(?V1){_LETTER}+").findall
+_ENGLISH_WORD: Callable[[str], list[str]] = regex.compile(f"(?V1)[{_LETTER}']+").findall
+"""English words may contain apostrophes."""
 
 _ASCII_DELIMITERS: Final = r" \f\v\t\r\n~`!@#$%^&*()\-=+\[\]{}|\\;:\"<>,./?"
 _ASCII_WORD: Callable[[str], list[str]] = regex.compile(f"[^{_ASCII_DELIMITERS}']+").findall
@@ -35,6 +44,11 @@ def words(text: str, language: Language) -> list[str]:
     if is_ascii_only(language.version):
         return (_ASCII_ENGLISH_WORD if language.name == "english" else _ASCII_WORD)(text)
     return (_ENGLISH_WORD if language.name == "english" else _WORD)(text)
+
+
+def searchable(text: str, language: Language) -> str:
+    """Return the part of a string that text search uses. In version 3, a NUL character ends it."""
+    return text if is_ascii_only(language.version) else text.partition("\0")[0]
 
 
 def is_ascii_only(version: int) -> bool:

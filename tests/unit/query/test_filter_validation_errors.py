@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 from bson.binary import Binary
+from bson.int64 import Int64
 from bson.regex import Regex
 
 from psdb_query.filters import compile_filter
@@ -404,16 +405,7 @@ SCHEMAS: list[Case] = [
     (
         {"properties": {"p": {"type": "string", "maxLength": 4}}},
         {"p": 1},
-        of_p(
-            rule(
-                {"maxLength": 4},
-                MISMATCH,
-                consideredType="int",
-                expectedType="string",
-                consideredValue=1,
-            ),
-            rule({"type": "string"}, MISMATCH, consideredValue=1, consideredType="int"),
-        ),
+        of_p(rule({"type": "string"}, MISMATCH, consideredValue=1, consideredType="int")),
     ),
     (
         {"properties": {"p": {"pattern": "^S"}}},
@@ -439,7 +431,14 @@ SCHEMAS: list[Case] = [
     (
         {"properties": {"p": {"minItems": 2}}},
         {"p": [1]},
-        of_p(rule({"minItems": 2}, "array did not match specified length", consideredValue=[1])),
+        of_p(
+            rule(
+                {"minItems": 2},
+                "array did not match specified length",
+                consideredValue=[1],
+                numberOfItems=1,
+            )
+        ),
     ),
     (
         {"properties": {"p": {"uniqueItems": True}}},
@@ -476,7 +475,10 @@ SCHEMAS: list[Case] = [
             {
                 "operatorName": "items",
                 "details": [
-                    {"itemIndex": 0, "details": [rule({"minimum": 5}, FAILED, consideredValue=1)]}
+                    {
+                        "itemIndex": Int64(0),
+                        "details": [rule({"minimum": 5}, FAILED, consideredValue=1)],
+                    }
                 ],
             }
         ),

@@ -739,7 +739,7 @@ CASES: list[Case] = [
         "update/push",
         {"_id": 1, "a": [{"a": 2}, {"a": 1}, 3]},
         {"$push": {"a": {"$each": [], "$sort": Int64(-1)}}},
-        SAME,
+        {"_id": 1, "a": [{"a": 2}, {"a": 1}, 3]},
     ),
     case(
         "update/push",

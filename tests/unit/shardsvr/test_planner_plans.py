@@ -111,7 +111,7 @@ STAGES: list[tuple[Document, dict[str, Any], list[str]]] = [
     ({"a": 5}, {"distinct": "b"}, ["PROJECTION_COVERED", "DISTINCT_SCAN"]),
     ({"a": {"$gt": 5}}, {"distinct": "a"}, ["PROJECTION_COVERED", "DISTINCT_SCAN"]),
     ({"a": {"$gt": 5}}, {"distinct": "b"}, IXSCAN),
-    ({}, {"distinct": "c"}, COLLSCAN),
+    ({}, {"distinct": "c"}, ["PROJECTION_COVERED", "DISTINCT_SCAN"]),
     ({}, {"distinct": "p"}, COLLSCAN),
     ({"x": 1}, {"hint": {"b": -1}}, IXSCAN),
     ({"x": 1}, {"hint": "b_-1"}, IXSCAN),

@@ -9,7 +9,7 @@ from bson.int64 import Int64
 from psdb_base import bson_codec, order, paths
 from psdb_base.errors import MongoError
 from psdb_base.limits import DOCUMENT_BYTES_MAX, YIELD_DOCUMENTS
-from psdb_base.values import MISSING, Document
+from psdb_base.values import Document
 from psdb_query.filters import compile_filter
 from psdb_query.filters.plain import reject_near
 from psdb_server.arguments.numbers import count_limit
@@ -19,6 +19,7 @@ from psdb_shardsvr.catalog.query_settings import apply_query_settings
 from psdb_shardsvr.commands.targets import find_collection
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.planning import Plan, Query, next_records, plan_query
+from psdb_shardsvr.planning.distinct_values import reads_index_keys, values_at
 from psdb_shardsvr.planning.indexes import natural_direction
 from psdb_shardsvr.reads import buckets
 from psdb_shardsvr.replication.oplog.local_collections import is_log
@@ -114,12 +115,15 @@ async def distinct(request: Request[Member]) -> Reply:
         return _of_view(collection, {"values": await _distinct_on_view(request, collection)})
     collation = args.get("collation") or collection.options.get("collation")
     context = request.node.contexts.context(collation)
-    execution = query_plan(request, collection).open()
+    plan = query_plan(request, collection)
+    as_keys = reads_index_keys(plan.winner)
+    execution = plan.open()
     request.op.ran(execution)
     found: dict[bytes, Any] = {}
     while True:
         records = await next_records(execution, request.op, YIELD_DOCUMENTS)
-        _collect(found, (record.document() for record in records), key, context.collation)
+        documents = (record.document() for record in records)
+        _collect(found, documents, key, context.collation, as_keys=as_keys)
         if execution.done:
             break
         await request.op.checkpoint(YIELD_DOCUMENTS)
@@ -147,19 +151,16 @@ async def _distinct_on_view(request: Request[Member], view: Collection) -> list[
     return [found[key] for key in sorted(found)]
 
 
-def _collect(found: dict[bytes, Any], documents: Any, key: str, collation: Any) -> None:
+def _collect(
+    found: dict[bytes, Any], documents: Any, key: str, collation: Any, *, as_keys: bool = False
+) -> None:
     """Add the documents' values at `key`, unwinding arrays by one level.
 
     Multiple values of one document are added in sorted order, ignoring the collation.
     """
     parts = paths.split(key)
     for document in documents:
-        values = [
-            item
-            for value in paths.values_along(document, parts, expand_leaf=False)
-            for item in (value if type(value) is list else (value,))
-            if item is not MISSING
-        ]
+        values = values_at(document, parts, as_keys=as_keys)
         if len(values) > 1:
             values.sort(key=order.key)
         for item in values:

@@ -44,6 +44,8 @@ def candidates(query: Query, predicates: Predicates) -> list[Candidate] | None:
     index = hinted_index(query.collection, query.hint)
     if query.min or query.max:
         return [_min_max_candidate(query, index, predicates)]
+    if index.kind == "text":
+        return [_range_candidate(query, index, predicates, b"", b"\xff", ordered=False)]
     if index.kind == "wildcard":
         plans = enumeration.wildcard_candidates(query, index, predicates)
         if plans:
@@ -92,12 +94,19 @@ def _min_max_candidate(query: Query, index: Index, predicates: Predicates) -> Ca
         raise MongoError(
             Code.BAD_VALUE, "min() and max() need a hint of an ascending or descending index"
         )
-    low = b"" if not query.min else _index_key(index, query.min, "min")
-    high = b"\xff" if not query.max else _index_key(index, query.max, "max")
+    low = b"" if not query.min else _index_key(query, index, query.min, "min")
+    high = b"\xff" if not query.max else _index_key(query, index, query.max, "max")
     if query.min and query.max and low >= high:
         raise MongoError(
             51175, "The value provided for min() does not come before the value provided for max()"
         )
+    return _range_candidate(query, index, predicates, low, high, ordered=True)
+
+
+def _range_candidate(
+    query: Query, index: Index, predicates: Predicates, low: bytes, high: bytes, *, ordered: bool
+) -> Candidate:
+    """Scan a range of encoded keys. If `ordered`, the index may provide the sort order."""
     fields = tuple(FieldBounds(intervals.ALL) for _ in index.key_pattern)
     bounds = IndexBounds(fields, frozenset(), present=False)
     ranges = KeyRanges(((low, high),), None, 0)
@@ -111,19 +120,24 @@ def _min_max_candidate(query: Query, index: Index, predicates: Predicates) -> Ca
         same_collation=same,
         pattern=index.key_pattern,
     )
-    direction = enumeration.sort_direction(query.sort, found) if query.sort is not None else None
+    direction = None
+    if ordered and query.sort is not None:
+        direction = enumeration.sort_direction(query.sort, found)
     scan = found.scan(reverse=direction == "backward")
     node = enumeration.with_fetch(found, scan, predicates)
     return Candidate(node, direction is not None, found)
 
 
-def _index_key(index: Index, values: Document, name: str) -> bytes:
+def _index_key(query: Query, index: Index, values: Document, name: str) -> bytes:
     if list(values) != list(index.key_pattern):
         raise MongoError(
             51174,
             f"The index chosen is not compatible with min/max: the fields of {name}() are not "
             "those of the hinted index, in its order",
         )
+    is_collatable = any(type(value) in (str, dict, list) for value in values.values())
+    if is_collatable and not same_collation(index.collation, query.collation):
+        raise MongoError(51174, "The index chosen is not compatible with min/max")
     return b"".join(
         component(value, _sign(direction), index.collation)
         for value, direction in zip(values.values(), index.key_pattern.values(), strict=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from psdb_query.bounds import intervals
 from psdb_query.bounds.index import Predicates
 from psdb_query.projection import Projection
 from psdb_shardsvr.planning import nodes
@@ -74,11 +75,15 @@ def _distinct(query: Query, access: Access) -> nodes.Node | None:
     assert query.distinct is not None
     index = access.index
     position = list(index.key_pattern).index(query.distinct)
-    if (
-        any(field.mask for field in fields_of(index))
-        or access.columns[position].point_key is not None
-    ):
+    if access.columns[position].point_key is not None:
         return None
+    # With a filter, a skipped document could have further array elements that are needed.
+    is_whole_field = query.filter.is_trivial and "." not in query.distinct
+    if any(field.mask for field in fields_of(index)) and not is_whole_field:
+        return None
+    values = access.bounds.fields[position]
+    if values.is_points and intervals.contains(values.intervals, intervals.NULL_KEY):
+        return None  # MongoDB fetches the documents to compare with null
     if index.partial is not None and not access.is_useful:
         return None
     if access.ranges.check is not None or index.collation is not None:

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+import sys
 from functools import partial
 from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
 from psdb_query.bounds.index import Predicates
+from psdb_query.describe import text_of
 from psdb_shardsvr.planning import nodes
 from psdb_shardsvr.planning.access_paths import enumeration
 from psdb_shardsvr.planning.access_paths.enumeration import Candidate
 from psdb_shardsvr.planning.indexes import (
-    PLANNER_ERROR_PREFIX,
     Access,
     access_of,
     is_identified_by,
@@ -44,11 +45,23 @@ def candidates(query: Query, predicates: Predicates) -> list[Candidate] | None:
         for index_access in _near_accesses(query, predicates)
     ]
     if not found:
-        raise MongoError(
-            Code.NO_QUERY_EXECUTION_PLANS,
-            PLANNER_ERROR_PREFIX + "unable to find index for $geoNear query",
-        )
+        raise _no_index_error(query)
     return found
+
+
+def _no_index_error(query: Query) -> MongoError:
+    """Return the error in MongoDB 8.0's format, from which Parse Server extracts the field name."""
+    near = query.filter.near
+    assert near is not None
+    sort = {} if query.sort is None else query.sort.spec
+    projection = {} if query.projection is None else query.projection.spec
+    return MongoError(
+        Code.NO_QUERY_EXECUTION_PLANS,
+        f"error processing query: ns={query.collection.ns}Tree: GEONEAR  field={near.path} "
+        f"maxdist={min(near.max_distance, sys.float_info.max):g} "
+        f"isNearSphere={int(near.spherical)}\nSort: {text_of(sort)}\nProj: {text_of(projection)}\n"
+        " planner returned error :: caused by :: unable to find index for $geoNear query",
+    )
 
 
 def _near_accesses(query: Query, predicates: Predicates) -> list[Access]:
@@ -62,7 +75,7 @@ def _near_accesses(query: Query, predicates: Predicates) -> list[Access]:
         ):
             continue
         leading = next(iter(index.key_pattern))
-        if leading != near.path and leading not in predicates.by_path:
+        if leading != near.path and not predicates.has_positive(leading):
             continue
         index_access = access_of(query, index, predicates, forced=True)
         if index_access is not None and satisfies_partial_filter(query, index, predicates):

@@ -47,6 +47,8 @@ def accesses(query: Query, index: Index, predicates: Predicates) -> Iterator[Acc
     is_served = False
     for path in predicates.by_path:
         root = _without_positions(path)
+        if not predicates.has_positive(path):
+            continue
         if path not in names and root and covers(index.spec, names[wildcard_position], root):
             found = _access(index, predicates, names, wildcard_position, path)
             if found is not None:

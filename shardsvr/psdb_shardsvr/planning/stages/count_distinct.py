@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Final
-
-from psdb_base import order
 from psdb_base.values import Document
 from psdb_query.bounds.keys import component_ends
 from psdb_query.bounds.ranges import BEHIND, KeyRanges
@@ -12,8 +9,6 @@ from psdb_shardsvr.planning.stages.scanning import IndexScan, Stage, check_index
 from psdb_store.indexes.index import Index
 from psdb_store.records.record import Record
 from psdb_store.records.states import State
-
-_NULLS: Final = (order.key(None), order.descending(order.key(None)))
 
 
 class CountKeys(IndexScan):
@@ -33,7 +28,6 @@ class DistinctKeys(Stage):
     """
 
     __slots__ = (
-        "_after",
         "_bound",
         "_collection",
         "_descending",
@@ -53,7 +47,6 @@ class DistinctKeys(Stage):
         self._descending = descending
         self._range_index = 0
         self._bound = b""
-        self._after: tuple[bytes, int] | None = None
         self.seeks = 0
         self.done = not self._ranges
 
@@ -67,17 +60,11 @@ class DistinctKeys(Stage):
             entry = self._first(max(low, self._bound), high)
             if entry is None:
                 self._range_index += 1
-                self._after = None
                 self.done = self._range_index >= len(self._ranges)
                 continue
             key, rid = entry
             ends = component_ends(key, self._descending)
-            if key[ends[-2] if len(ends) > 1 else 0 : ends[-1]] in _NULLS:
-                # Missing fields share the key of null, so every entry with that key must be
-                # visited.
-                self._after = entry
-            else:
-                self._bound, self._after = key[: ends[-1]] + BEHIND, None
+            self._bound = key[: ends[-1]] + BEHIND
             record = self._collection.get(rid)
             if record is not None:
                 found.append(record)
@@ -90,7 +77,7 @@ class DistinctKeys(Stage):
         if low >= high:
             return None
         pairs = self._collection.index_scan(
-            self._index, low, high, high_inclusive=False, after=self._after, limit=1
+            self._index, low, high, high_inclusive=False, after=None, limit=1
         )
         self.keys_examined += len(pairs)
         return pairs[0] if pairs else None

@@ -1,0 +1,45 @@
+"""The values that a document contributes to the result of `distinct`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from psdb_base import paths
+from psdb_base.values import MISSING, UNDEFINED, Document
+from psdb_shardsvr.planning import nodes
+
+
+def reads_index_keys(node: nodes.Node) -> bool:
+    """Return whether a plan contains a distinct scan."""
+    return isinstance(node, nodes.DistinctScan) or any(map(reads_index_keys, node.children))
+
+
+def values_at(document: Document, parts: tuple[str, ...], *, as_keys: bool) -> list[Any]:
+    """Return the values at a path, with a final array replaced by its elements.
+
+    With `as_keys`, a missing field yields null and an empty array yields undefined. MongoDB returns
+    these values from a distinct scan, because it reads them from the index.
+    """
+    found = list(_follow(document, parts))
+    values = [item for value in found for item in (value if type(value) is list else (value,))]
+    if as_keys and not values:
+        return [UNDEFINED if found else None]
+    return values
+
+
+def _follow(value: Any, parts: tuple[str, ...]) -> Iterator[Any]:
+    """Follow a path. Unlike in a filter, a number after an array is only ever a position."""
+    if not parts:
+        if value is not MISSING:
+            yield value
+    elif type(value) is dict:
+        yield from _follow(value.get(parts[0], MISSING), parts[1:])
+    elif type(value) is list and parts[0].isascii() and parts[0].isdigit():
+        position = paths.array_index(parts[0])
+        if position is not None and position < len(value):
+            yield from _follow(value[position], parts[1:])
+    elif type(value) is list:
+        for element in value:
+            if type(element) is dict:
+                yield from _follow(element, parts)
