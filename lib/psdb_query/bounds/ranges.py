@@ -22,7 +22,7 @@ from psdb_query.bounds.keys import component_ends
 
 Range: TypeAlias = tuple[bytes, bytes]
 
-BEHIND: Final = b"\xff"
+PREFIX_END: Final = b"\xff"
 RANGES_MAX: Final = 100_000
 """Above this number of ranges, one enclosing range and a per-key check are used instead."""
 
@@ -70,7 +70,7 @@ def key_ranges(bounds: Sequence[FieldBounds], columns: Sequence[Column]) -> KeyR
         ranges = [(prefix + low, prefix + high) for prefix in prefixes for low, high in fields[at]]
         at += 1
     else:
-        ranges = [(prefix, prefix + BEHIND) for prefix in prefixes]
+        ranges = [(prefix, prefix + PREFIX_END) for prefix in prefixes]
     rest = range(at, len(fields))
     checked = [number for number in rest if not bounds[number].is_full]
     check = KeyCheck(fields, columns, checked) if checked else None
@@ -80,10 +80,10 @@ def key_ranges(bounds: Sequence[FieldBounds], columns: Sequence[Column]) -> KeyR
 def _byte_intervals(bounds: FieldBounds, column: Column) -> list[Range]:
     if column.point_key is not None:
         if not bounds.is_points:
-            return [(b"", BEHIND)]
+            return [(b"", PREFIX_END)]
         make = column.point_key
         keys = {make(interval.low_value) for interval in bounds.intervals}
-        return [(key, key + BEHIND) for key in sorted(keys)]
+        return [(key, key + PREFIX_END) for key in sorted(keys)]
     if column.descending:
         return [_inverted(interval) for interval in reversed(bounds.intervals)]
     return [(_cut_key(interval.low), _cut_key(interval.high)) for interval in bounds.intervals]
@@ -91,7 +91,7 @@ def _byte_intervals(bounds: FieldBounds, column: Column) -> list[Range]:
 
 def _cut_key(cut: Cut) -> bytes:
     key, side = cut
-    return key + BEHIND if side else key
+    return key + PREFIX_END if side else key
 
 
 def _inverted(interval: Interval) -> Range:
@@ -133,7 +133,7 @@ class KeyCheck:
             if at and part < highs[at - 1]:
                 continue
             prefix = key[:start]
-            return prefix + lows[at] if at < len(lows) else prefix + BEHIND
+            return prefix + lows[at] if at < len(lows) else prefix + PREFIX_END
         return None
 
     def behind(self, key: bytes) -> bytes | None:

@@ -32,7 +32,7 @@ class ColumnarFilter(Struct, frozen=True):
     narrow: Narrow
 
 
-class Scan(Struct, frozen=True):
+class BatchFilter(Struct, frozen=True):
     """A filter split into a columnar part and a per-document remainder. Either may be None."""
 
     columnar: ColumnarFilter | None
@@ -50,7 +50,7 @@ class Scan(Struct, frozen=True):
         return documents if self.rest is None else self.rest(documents, env)
 
 
-def compile_scan(node: tree.Node, ctx: CompileContext) -> Scan:
+def compile_scan(node: tree.Node, ctx: CompileContext) -> BatchFilter:
     parts = [(part, _compile_columnar(part, ctx)) for part in _conjuncts(node)]
     cheap_first = sorted(parts, key=lambda pair: isinstance(pair[0], tree.Regex))
     columnar_filters = [columnar for _, columnar in cheap_first if columnar is not None]
@@ -62,7 +62,7 @@ def compile_scan(node: tree.Node, ctx: CompileContext) -> Scan:
             documents = scan(documents, env)
         return documents
 
-    return Scan(
+    return BatchFilter(
         _all_of(columnar_filters) if columnar_filters else None, all_of_rest if rest else None
     )
 

@@ -11,9 +11,9 @@ from psdb_base.errors import MongoError
 from psdb_base.values import Document
 from psdb_query.context import SCRIPT, CompileContext, Env
 from psdb_query.filters import tree
-from psdb_query.filters.batch import Scan, compile_scan
+from psdb_query.filters.batch import BatchFilter, compile_scan
 from psdb_query.filters.build import Match, compile_match
-from psdb_query.filters.normal_order import in_normal_order
+from psdb_query.filters.normalization import normalize_filter
 from psdb_query.filters.operands import bad_value
 from psdb_query.filters.parse import parse_filter
 from psdb_query.filters.positions import NO_INDEX, Position, compile_position
@@ -62,7 +62,7 @@ class Filter:
         self.tree = node
         self._ctx = ctx
         self.matches: Match = compile_match(node, ctx)
-        self._scan: Scan | None = None
+        self._scan: BatchFilter | None = None
         self.paths: frozenset[str] = frozenset(_paths(node))
         self.is_trivial = _is_trivial(node)
         nodes = list(walk(node))
@@ -85,7 +85,7 @@ class Filter:
         self._position: Position | None = None
 
     @property
-    def scan(self) -> Scan:
+    def scan(self) -> BatchFilter:
         """The batch evaluator, compiled on first use."""
         if self._scan is None:
             self._scan = compile_scan(self.tree, self._ctx)
@@ -103,7 +103,7 @@ class Filter:
         The result is None if the document does not match or the match involved no array.
         """
         if self._position is None:
-            self._position = compile_position(in_normal_order(self.tree), self._ctx)
+            self._position = compile_position(normalize_filter(self.tree), self._ctx)
         found = self._position(document, env)
         return None if found is False or found == NO_INDEX else str(int(found))
 

@@ -362,7 +362,7 @@ def _when_matched(value: Any) -> tuple[str, list[Document] | None]:
     return value, None
 
 
-def not_updated(error: MongoError) -> MongoError:
+def merge_update_error(error: MongoError) -> MongoError:
     """Add MongoDB's hint about `_id` and the shard key to an ImmutableField (66) error."""
     if error.code != Code.IMMUTABLE_FIELD:
         return error

@@ -14,7 +14,7 @@ from psdb_query.context import CompileContext
 from psdb_query.describe import type_name
 from psdb_query.filters import compile_filter, tree
 from psdb_query.filters.filter import walk
-from psdb_query.filters.normal_order import fold_constants, in_normal_order
+from psdb_query.filters.normalization import fold_constants, normalize_filter
 from psdb_query.updates.nodes import Path
 
 
@@ -69,7 +69,7 @@ def check_id_fully_specified(filter_: Document | tree.Node, ctx: CompileContext)
 def equalities(filter_: Document | tree.Node, ctx: CompileContext) -> Iterator[tuple[str, Any]]:
     """Yield `(path, value)` for each equality that every matching document satisfies."""
     node = compile_filter(filter_, ctx).tree if isinstance(filter_, dict) else filter_
-    return _equalities(in_normal_order(fold_constants(node)), ctx)
+    return _equalities(normalize_filter(fold_constants(node)), ctx)
 
 
 def _equalities(node: tree.Node, ctx: CompileContext) -> Iterator[tuple[str, Any]]:

@@ -27,7 +27,7 @@ def with_current_time(document: Document, clock: HybridClock) -> Document:
     return {**document, **{name: clock.tick() for name in empty}} if empty else document
 
 
-def filled_update(statement: Document, args: Document, clock: HybridClock) -> Document:
+def update_with_current_time(statement: Document, args: Document, clock: HybridClock) -> Document:
     """Replace empty timestamps in an update's replacement (`u`) or supplied upsert (`c.new`)."""
     update: Any = statement.get("u")
     if args.get("bypassEmptyTsReplacement"):

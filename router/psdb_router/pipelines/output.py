@@ -10,7 +10,13 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_query.collation.spec import Collation
 from psdb_query.context import Env
-from psdb_query.stages.output import MergeKey, MergeStatement, MergeTarget, OutTarget, not_updated
+from psdb_query.stages.output import (
+    MergeKey,
+    MergeStatement,
+    MergeTarget,
+    OutTarget,
+    merge_update_error,
+)
 from psdb_query.stages.ports import Batch
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import IndexCache, list_indexes, rename_tracked
@@ -152,7 +158,7 @@ class PipelineOutput:
             ]
         result = await self._run(target.database, target.collection, writes, ordered=False)
         for _index, error in result.errors:
-            return not_updated(error)
+            return merge_update_error(error)
         if statements[0].must_match and result.matched < len(statements):
             return MongoError(
                 Code.MERGE_STAGE_NO_MATCHING_DOCUMENT,

@@ -30,7 +30,7 @@ from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import RoutingTable
 from psdb_router.passthrough import Passthrough
 from psdb_router.query_context import QueryContexts
-from psdb_server.arguments.empty_timestamps import filled_update
+from psdb_server.arguments.empty_timestamps import update_with_current_time
 from psdb_server.execution.scripting import Scripts
 from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import Random
@@ -139,7 +139,7 @@ class WriteAttempt:
         Returns:
             The shard that owns the document, and routing information that includes the document.
         """
-        update = filled_update(update, options, self._writer.clock)
+        update = update_with_current_time(update, options, self._writer.clock)
         constants = update.get("c") or {}
         context, env = self._writer.contexts.for_command(self._statement, self._passthrough.op)
         compiled = compile_update(

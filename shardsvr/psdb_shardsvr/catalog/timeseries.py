@@ -1,8 +1,8 @@
-"""Time-series collections: what they take, and what may be done to them.
+"""Time series collections: validation of their options, measurements, updates and indexes.
 
-A measurement is a record of its own; there are no buckets inside (decision 0014). What clients
-see is MongoDB's view of measurements: the time is always a date, an `_id` need not be unique,
-updates touch the metadata only (manual: "Time Series Collection Limitations").
+Each measurement is stored as its own record, without buckets. Clients see MongoDB's behavior: the
+time field is always a date, `_id` need not be unique, and updates may change only the metadata
+(manual: "Time Series Collection Limitations").
 """
 
 from __future__ import annotations
@@ -56,16 +56,7 @@ def prepare_measurement(
 def check_update(
     collection: Collection, spec: Document, update: Update, *, multi: bool, upsert: bool
 ) -> None:
-    """Raise for an update that goes beyond the metadata.
-
-    Args:
-        collection: A time-series collection.
-        spec: The filter.
-        update: The compiled update.
-        multi: It is of all that match.
-        upsert: It may insert.
-
-    """
+    """Raise InvalidOptions (72) unless this is a multi-update that uses only the metadata."""
     if not multi:
         raise _refused("Cannot perform a non-multi update on a time-series collection")
     if upsert:
@@ -106,7 +97,7 @@ def check_find_and_modify(args: Document, *, retryable: bool) -> None:
 
 
 def _paths_of(spec: Any) -> list[str]:
-    """Return the paths that a filter names."""
+    """Return the paths that a filter refers to."""
     found: list[str] = []
     for name, value in spec.items():
         if name in ("$and", "$nor", "$or"):
@@ -124,7 +115,7 @@ def _refused(message: str) -> MongoError:
 
 
 def check_index(collection: Collection, spec: Document) -> None:
-    """Raise for an index that a time-series collection may not have."""
+    """Raise if a time series collection does not support an index."""
     if spec.get("unique"):
         raise _refused("Unique indexes are not supported on time-series collections")
     time_field = collection.options["timeseries"]["timeField"]
@@ -146,7 +137,7 @@ def check_index(collection: Collection, spec: Document) -> None:
 
 
 def _check_measured(spec: Document, name: str, kind: Any, time_field: str) -> None:
-    """Raise for a field of an index that is not of the metadata."""
+    """Validate an index key field that is not part of the metadata."""
     if name.endswith("$**"):
         raise MongoError(7246201, "Index Key can contain only one wildcard index field")
     if type(kind) is str and (name == time_field or kind != "2dsphere"):
@@ -166,16 +157,16 @@ def _check_measured(spec: Document, name: str, kind: Any, time_field: str) -> No
 
 
 def first_index(options: Document) -> Document | None:
-    """Return the index that a new collection with a metaField gets by itself."""
+    """Return the default index of a new collection that has a `metaField`."""
     meta = options["timeseries"].get("metaField")
-    if not meta or meta.startswith("$"):  # no index has such a field
+    if not meta or meta.startswith("$"):  # such a field cannot be indexed
         return None
     time_field = options["timeseries"]["timeField"]
     return {"v": 2, "key": {meta: 1, time_field: 1}, "name": f"{meta}_1_{time_field}_1"}
 
 
 def describe(collection: Collection) -> Document:
-    """Return the row that `listCollections` shows of the collection of buckets."""
+    """Return the `listCollections` entry of the virtual buckets collection."""
     return {
         "name": f"{BUCKETS}{collection.name}",
         "type": "collection",
@@ -218,7 +209,7 @@ EXPIRY_SECONDS_MAX: Final = 2**31 - 1
 
 
 def check_seconds(seconds: float, most: int = EXPIRY_SECONDS_MAX) -> None:
-    """Refuse an `expireAfterSeconds` out of range; that of a collection ends with 1970."""
+    """Reject an `expireAfterSeconds` out of range. A collection's may reach back only to 1970."""
     if seconds < 0:
         raise _refused("TTL index 'expireAfterSeconds' option cannot be less than 0")
     if seconds > most:

@@ -1,7 +1,7 @@
-"""What `$out` and `$merge` write.
+"""Execution of the output stages `$out` and `$merge`.
 
-`$out` fills a collection of its own and puts it in the target's place at the end, so that
-readers see the old documents or the new ones. `$merge` writes document by document.
+`$out` fills a temporary collection and renames it over the target, so readers see either the old
+documents or the new ones. `$merge` writes one document at a time.
 """
 
 from __future__ import annotations
@@ -14,10 +14,16 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import compile_filter
-from psdb_query.stages.output import MergeKey, MergeStatement, MergeTarget, OutTarget, not_updated
+from psdb_query.stages.output import (
+    MergeKey,
+    MergeStatement,
+    MergeTarget,
+    OutTarget,
+    merge_update_error,
+)
 from psdb_query.stages.ports import Batch
 from psdb_query.updates import Update, compile_update
-from psdb_server.arguments.empty_timestamps import filled_update
+from psdb_server.arguments.empty_timestamps import update_with_current_time
 from psdb_server.arguments.namespaces import OUT_PREFIX, check_new_collection_name
 from psdb_server.arguments.out_target import replacement_options
 from psdb_server.auth.grants import Access
@@ -74,7 +80,7 @@ class OutputStages:
     async def out(
         self, op: Operation, target: OutTarget, batches: AsyncIterator[Batch], *, validates: bool
     ) -> None:
-        """Replace the target by the documents of a pipeline."""
+        """Replace the target collection with a pipeline's results."""
         check_new_collection_name(target.database, target.collection)
         self.collections.check_granted(op, target.database, target.collection, Access.WRITE)
         old = self.collections.latest(op, target.database, target.collection)
@@ -122,7 +128,7 @@ class OutputStages:
             await op.checkpoint(UNIT_DOCUMENTS)
 
     def merge_key(self, op: Operation, target: MergeTarget) -> MergeKey:
-        """Find by what documents are the same; there has to be a unique index for it."""
+        """Return the key that `$merge` matches on, which a unique index must cover."""
         collection = self._check_target(op, target.database, target.collection)
         if collection is not None and collection.is_timeseries:
             raise not_on_view(collection)
@@ -151,7 +157,7 @@ class OutputStages:
         *,
         validates: bool,
     ) -> MongoError | None:
-        """Write a batch into the target as `$merge` says; return the first error of a statement."""
+        """Merge a batch into the target, and return the first error, if any."""
         failed: MongoError | None = None
         for statement in target.statements(batch, env, key):
             await self.storage.engine.throttle()
@@ -168,7 +174,7 @@ class OutputStages:
     async def _merged_into(
         self, op: Operation, target: MergeTarget, statement: MergeStatement
     ) -> Collection | None:
-        """Return the target as it is now, made if the statement may insert."""
+        """Return the current target collection, creating it if the statement may insert."""
         if statement.upsert or statement.kind == "insert":
             return await self.collections.for_write(op, target.database, target.collection)
         collection = await self.collections.ready(op, target.database, target.collection)
@@ -176,7 +182,7 @@ class OutputStages:
         return collection
 
     def _check_target(self, op: Operation, db: str, name: str) -> Collection | None:
-        """Return the target when it is there; refuse views."""
+        """Return the target collection if it exists. Raises if it is a view."""
         check_new_collection_name(db, name)
         collection = self.collections.latest(op, db, name)
         if collection is not None and collection.is_view:
@@ -185,7 +191,7 @@ class OutputStages:
 
 
 class _Merge:
-    """One statement of a `$merge`, carried out without an await."""
+    """The write for one document of a `$merge`, which matches and modifies without awaiting."""
 
     def __init__(
         self,
@@ -207,22 +213,22 @@ class _Merge:
         self._found: list[Record] = []
 
     async def attempt(self, op: Operation, collection: Collection | None) -> bool:
-        """Carry it out; False when it waited for something instead, and has to be tried again.
+        """Try the write. Return False if it had to wait and must be retried.
 
-        That is the outcome, where it takes long to work out, or the end of a transaction.
+        It waits for a conflicting transaction, or for an update that runs on the script thread.
         """
         try:
             if self.run(collection):
                 return True
-        except IntentConflictError as claimed:
-            await ended(op, claimed)
+        except IntentConflictError as conflict:
+            await ended(op, conflict)
             return False
         assert self._outcomes is not None
         await self._outcomes.prepare(op, self._found)
         return False
 
     def run(self, collection: Collection | None) -> bool:
-        """Carry it out; False when the outcome has to be prepared before."""
+        """Execute the write. Return False if the updated document must be computed first."""
         self.collection = collection
         statement = self.statement
         if statement.kind == "insert":
@@ -257,7 +263,7 @@ class _Merge:
 
     def _compiled(self, context: CompileContext) -> Update:
         statement = self.statement
-        spec = filled_update(
+        spec = update_with_current_time(
             {"u": statement.update, "c": statement.constants, "upsertSupplied": statement.supplied},
             {},
             self._stages.clock,
@@ -298,7 +304,7 @@ class _Merge:
                 return True
             raw, new = documents.prepare_update(new)
         except MongoError as error:
-            raise not_updated(error) from error
+            raise merge_update_error(error) from error
         if raw == record.raw:
             return True
         if self.validates:

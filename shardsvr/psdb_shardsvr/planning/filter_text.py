@@ -7,13 +7,13 @@ from typing import Any, Final
 
 from psdb_base.values import Document, RawRegex
 from psdb_query.filters import tree
-from psdb_query.filters.normal_order import in_normal_order
+from psdb_query.filters.normalization import normalize_filter
 from psdb_query.filters.types import TYPE_NAMES
 
 
 def filter_document(node: tree.Node) -> Document:
     """Return a node as a filter in MongoDB's canonical form, such as `{a: {$eq: 1}}`."""
-    return _serialize(in_normal_order(node))
+    return _serialize(normalize_filter(node))
 
 
 def _serialize(node: tree.Node) -> Document:

@@ -7,7 +7,7 @@ from typing import Any, Final
 from psdb_base.errors import Code, MongoError, error_context
 from psdb_base.values import MISSING, Document
 from psdb_query.projection import compile_projection
-from psdb_server.arguments.empty_timestamps import filled_update
+from psdb_server.arguments.empty_timestamps import update_with_current_time
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.operations import INTERRUPTION_CODES
 from psdb_shardsvr.catalog import timeseries
@@ -72,7 +72,7 @@ async def find_and_modify(request: Request[Member]) -> Reply:
             "upsert": args.get("upsert"),
         }
         update = updates.compile_update_statement(
-            filled_update(statement, args, request.node.clock), selection
+            update_with_current_time(statement, args, request.node.clock), selection
         )
         with error_context(_EXECUTION, but=INTERRUPTION_CODES):
             result = await request.node.updates.execute(

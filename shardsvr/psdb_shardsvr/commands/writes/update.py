@@ -6,7 +6,7 @@ from typing import Any
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import MISSING, Document
-from psdb_server.arguments.empty_timestamps import filled_update
+from psdb_server.arguments.empty_timestamps import update_with_current_time
 from psdb_server.arguments.writes import update_statements
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.operations import INTERRUPTION_CODES
@@ -120,7 +120,7 @@ async def run_statement(
     )
     selection.env.update(statement.get("c", {}))
     compiled = updates.compile_update_statement(
-        filled_update(statement, request.args, request.node.clock), selection
+        update_with_current_time(statement, request.args, request.node.clock), selection
     )
     if multi and compiled.kind == "replacement":
         raise MongoError(

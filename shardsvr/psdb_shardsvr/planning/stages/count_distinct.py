@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from psdb_base.values import Document
 from psdb_query.bounds.keys import component_ends
-from psdb_query.bounds.ranges import BEHIND, KeyRanges
+from psdb_query.bounds.ranges import PREFIX_END, KeyRanges
 from psdb_shardsvr.planning.stages.scanning import IndexScan, Stage, check_index
 from psdb_store.indexes.index import Index
 from psdb_store.records.record import Record
@@ -64,7 +64,7 @@ class DistinctKeys(Stage):
                 continue
             key, rid = entry
             ends = component_ends(key, self._descending)
-            self._bound = key[: ends[-1]] + BEHIND
+            self._bound = key[: ends[-1]] + PREFIX_END
             record = self._collection.get(rid)
             if record is not None:
                 found.append(record)

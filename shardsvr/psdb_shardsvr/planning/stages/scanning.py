@@ -16,7 +16,7 @@ from psdb_base.values import Document
 from psdb_query.bounds.ranges import KeyRanges
 from psdb_query.context import Env
 from psdb_query.filters import Filter
-from psdb_query.filters.batch import Batch, ColumnarFilter, Scan
+from psdb_query.filters.batch import Batch, BatchFilter, ColumnarFilter
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.records.blocks import BLOCK_BITS
 from psdb_store.records.collection import Collection
@@ -184,7 +184,7 @@ class Selector:
         self._filter = filter_
 
     @property
-    def scan(self) -> Scan:
+    def scan(self) -> BatchFilter:
         """The filter compiled for block scans."""
         return self._filter.scan
 

@@ -48,7 +48,7 @@ _KINDS: Final = (
 _RANKS: Final = {kind: rank for rank, kind in enumerate(_KINDS)}
 
 
-def in_normal_order(node: tree.Node) -> tree.Node:
+def normalize_filter(node: tree.Node) -> tree.Node:
     """Return the normalized form of a filter."""
     if isinstance(node, (tree.And, tree.Or)):
         children = sorted(_flattened_children(node), key=_rank)
@@ -57,9 +57,11 @@ def in_normal_order(node: tree.Node) -> tree.Node:
         same = _as_in(children) if isinstance(node, tree.Or) else None
         return same or replace(node, children=tuple(children))
     if isinstance(node, tree.Nor):
-        return replace(node, children=tuple(sorted(map(in_normal_order, node.children), key=_rank)))
+        return replace(
+            node, children=tuple(sorted(map(normalize_filter, node.children), key=_rank))
+        )
     if isinstance(node, (tree.ElemMatchObject, tree.Not)):
-        return replace(node, child=in_normal_order(node.child))
+        return replace(node, child=normalize_filter(node.child))
     return node
 
 
@@ -99,7 +101,7 @@ def _flattened_children(node: tree.And | tree.Or) -> list[tree.Node]:
     """Return the normalized children, followed by those of nested nodes of the same class."""
     direct: list[tree.Node] = []
     inner: list[tree.Node] = []
-    for child in map(in_normal_order, node.children):
+    for child in map(normalize_filter, node.children):
         if isinstance(child, (tree.And, tree.Or)) and type(child) is type(node):
             inner += child.children
         else:
