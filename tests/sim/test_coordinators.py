@@ -119,7 +119,7 @@ def test_phases_are_written_run_undone_and_repeated(
     ("phase", "attempts", "steps"),
     [("first", 2, ["undo", "first", "second"]), ("first", 1, ["undo"]), ("second", 1, ["second"])],
 )
-def test_a_new_primary_takes_up_what_it_finds(
+def test_a_new_primary_resumes_unfinished_changes(
     monkeypatch: pytest.MonkeyPatch, phase: str, attempts: int, steps: list[str]
 ) -> None:
     recorded = Recorded(attempts=attempts)
@@ -140,7 +140,7 @@ def test_a_new_primary_takes_up_what_it_finds(
     play(script)
 
 
-def test_who_asks_for_the_same_joins_and_who_asks_for_another_change_waits() -> None:
+def test_an_identical_request_joins_and_a_different_one_waits() -> None:
     recorded = Recorded(AWAY)
 
     async def script(cluster: SimCluster) -> None:
@@ -157,7 +157,7 @@ def test_who_asks_for_the_same_joins_and_who_asks_for_another_change_waits() -> 
     play(script)
 
 
-def test_those_who_wait_are_told_that_the_primary_stepped_down() -> None:
+def test_waiting_clients_get_an_error_on_step_down() -> None:
     async def script(cluster: SimCluster) -> None:
         recorded = Recorded(*[AWAY] * 100, attempts=None)
         waiting = asyncio.create_task(carry_out(cluster, recorded.kind))
@@ -189,7 +189,7 @@ async def prepare(cluster: SimCluster) -> None:
     ],
 )
 @pytest.mark.parametrize("step", ["_commit", "unblock"])
-def test_a_change_goes_on_after_a_crash(
+def test_a_change_resumes_after_a_crash(
     monkeypatch: pytest.MonkeyPatch, module: Any, command: Document, step: str
 ) -> None:
     """The config server dies before it commits, and when it has; nobody asks a second time."""
@@ -239,7 +239,7 @@ def test_a_change_goes_on_after_a_crash(
     play(script)
 
 
-def test_a_drop_that_takes_long_goes_on_without_its_client() -> None:
+def test_a_long_drop_continues_without_its_client() -> None:
     async def script(cluster: SimCluster) -> None:
         await prepare(cluster)
         cluster.shard.cut_power()
@@ -259,7 +259,7 @@ def test_a_drop_that_takes_long_goes_on_without_its_client() -> None:
 # -- documents of release c3f0074 ----------------------------------------------------------------
 
 
-def test_drops_that_an_earlier_release_began_are_ended() -> None:
+def test_drops_started_by_an_earlier_release_are_completed() -> None:
     async def script(cluster: SimCluster) -> None:
         await prepare(cluster)
         member = cluster.config.member
@@ -330,7 +330,9 @@ async def commit(cluster: SimCluster, document: Document) -> None:
     ("phase", "outcome"),
     [("cloning", None), ("section", None), ("section", "committed"), ("catalogue", None)],
 )
-def test_a_shard_ends_what_an_earlier_release_began(phase: str, outcome: str | None) -> None:
+def test_a_shard_completes_work_started_by_an_earlier_release(
+    phase: str, outcome: str | None
+) -> None:
     async def script(cluster: SimCluster) -> None:
         await prepare(cluster)
         config, shard = cluster.config.member, cluster.shard.member
@@ -367,7 +369,7 @@ def test_a_shard_ends_what_an_earlier_release_began(phase: str, outcome: str | N
 # -- what is shown of them -----------------------------------------------------------------------
 
 
-def test_current_op_shows_changes_under_way() -> None:
+def test_current_op_shows_changes_in_progress() -> None:
     async def script(cluster: SimCluster) -> None:
         await prepare(cluster)
         cluster.shard.hang_disk("journal", 5.0)

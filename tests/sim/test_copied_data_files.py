@@ -89,7 +89,7 @@ def test_a_new_member_begins_with_a_copy(*, original_is_up: bool) -> None:
     SimReplicas(3).run(script)
 
 
-def test_a_copy_of_a_set_of_one_is_no_second_primary() -> None:
+def test_a_copy_of_a_single_member_set_is_not_a_second_primary() -> None:
     async def script(replicas: SimReplicas) -> None:
         await _insert(replicas, 1)
         copy = replicas.add_machine()
@@ -101,7 +101,7 @@ def test_a_copy_of_a_set_of_one_is_no_second_primary() -> None:
     SimReplicas(1).run(script)
 
 
-def test_a_folder_that_comes_back_from_a_copy_goes_on_as_before() -> None:
+def test_a_data_directory_restored_in_place_works_as_before() -> None:
     """It is at its own address: nobody else has its id."""
 
     async def script(replicas: SimReplicas) -> None:

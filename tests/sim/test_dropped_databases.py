@@ -61,7 +61,7 @@ def before_the_end(
     monkeypatch.setattr(drop_database, "_commit", acting)
 
 
-def test_what_is_written_meanwhile_is_kept(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_concurrent_writes_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
     """An insert between the shard's drop and the removal of the database's row had no database."""
 
     async def script(cluster: SimCluster) -> None:
@@ -89,7 +89,7 @@ def test_what_is_written_meanwhile_is_kept(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 @pytest.mark.parametrize("lost", ["config", "shard"])
-def test_a_drop_goes_on_after_a_crash(monkeypatch: pytest.MonkeyPatch, lost: str) -> None:
+def test_a_drop_resumes_after_a_crash(monkeypatch: pytest.MonkeyPatch, lost: str) -> None:
     async def script(cluster: SimCluster) -> None:
         await prepare(cluster)
         node, there = getattr(cluster, lost), asyncio.Event()
@@ -117,7 +117,7 @@ def test_a_drop_goes_on_after_a_crash(monkeypatch: pytest.MonkeyPatch, lost: str
     play(script)
 
 
-def test_a_command_that_comes_late_leaves_the_next_database_alone(
+def test_a_delayed_command_does_not_affect_a_recreated_database(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     parts: list[Document] = []
@@ -142,7 +142,7 @@ def test_a_command_that_comes_late_leaves_the_next_database_alone(
     play(script)
 
 
-def test_zones_go_with_their_collection() -> None:
+def test_zones_are_dropped_with_their_collection() -> None:
     async def script(cluster: SimCluster) -> None:
         client = cluster.client()
         shard = (await client.command("admin", {"listShards": 1}))["shards"][0]["_id"]

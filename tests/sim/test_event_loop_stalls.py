@@ -136,7 +136,7 @@ BUSY: dict[str, tuple[Callable[[Trio], list[SimNode]], float]] = {
 
 
 @pytest.mark.parametrize("who", BUSY)
-def test_long_turns_cost_no_election(who: str) -> None:
+def test_event_loop_stalls_cause_no_election(who: str) -> None:
     who_is, turn_seconds = BUSY[who]
 
     async def busy(trio: Trio) -> None:
@@ -149,7 +149,7 @@ def test_long_turns_cost_no_election(who: str) -> None:
 
 
 @pytest.mark.parametrize("who", ["primary", "secondaries"])
-def test_without_signs_of_life_they_would(who: str) -> None:
+def test_stalls_cause_elections_without_liveness_signals(who: str) -> None:
     """The test above would notice."""
     who_is, turn_seconds = BUSY[who]
 
@@ -169,7 +169,7 @@ def test_a_stopped_primary_is_replaced() -> None:
     Trio().run(stop)
 
 
-def test_a_loop_that_does_not_come_back_is_replaced() -> None:
+def test_a_primary_whose_loop_hangs_is_replaced() -> None:
     async def stop(trio: Trio) -> None:
         primary = trio.primary()
         assert primary.owner is not None

@@ -63,7 +63,9 @@ FORBIDDEN = {
 
 
 @pytest.mark.parametrize(("history", "lists"), FORBIDDEN.values(), ids=FORBIDDEN)
-def test_what_is_forbidden_is_found(history: list[Appends], lists: dict[str, list[str]]) -> None:
+def test_forbidden_anomalies_are_detected(
+    history: list[Appends], lists: dict[str, list[str]]
+) -> None:
     with pytest.raises(Violation):
         check(history, lists)
 

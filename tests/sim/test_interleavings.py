@@ -115,7 +115,7 @@ def cut_off(trial: Scripted, node: SimNode, name: str) -> None:
             trial.fabric.cut(node.name, other.name)
 
 
-def test_a_view_waits_for_what_is_prepared_before_it() -> None:
+def test_a_read_view_waits_for_earlier_prepared_transactions() -> None:
     async def script(trial: Scripted) -> None:
         client, near, _ = await begin(trial)
         engine = near.member.engine
@@ -151,7 +151,7 @@ def test_a_write_that_became_a_transaction_is_sent_to_the_next_primary() -> None
     run(script)
 
 
-def test_a_primary_that_may_be_deposed_does_not_say_that_there_is_nothing() -> None:
+def test_a_possibly_deposed_primary_does_not_report_absence() -> None:
     """Its successor may have prepared or committed the transaction, or have the collection."""
     session: Document = {"lsid": SESSION.document, "txnNumber": Int64(1), "autocommit": False}
 
@@ -188,7 +188,7 @@ def test_a_primary_that_may_be_deposed_does_not_say_that_there_is_nothing() -> N
     run(script)
 
 
-def test_an_entry_that_was_not_waited_for_proves_no_office(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unawaited_entry_does_not_prove_leadership(monkeypatch: pytest.MonkeyPatch) -> None:
     settle = replicated_writes.settle
 
     async def overtaken(replica_set: Any, *arguments: Any) -> Document | None:
@@ -209,7 +209,7 @@ def test_an_entry_that_was_not_waited_for_proves_no_office(monkeypatch: pytest.M
     run(script)
 
 
-def test_a_vote_waits_until_it_cannot_be_undone() -> None:
+def test_a_prepare_vote_waits_for_its_commit() -> None:
     async def script(trial: Scripted) -> None:
         client, _, far = await begin(trial)
         one = Part(client)
@@ -228,7 +228,7 @@ def test_a_vote_waits_until_it_cannot_be_undone() -> None:
     run(script)
 
 
-def test_what_was_read_elsewhere_may_be_undone() -> None:
+def test_a_read_on_another_shard_may_be_rolled_back() -> None:
     async def script(trial: Scripted) -> None:
         client, _, far = await begin(trial)
         cut_off(trial, far, "shard1")
@@ -252,7 +252,7 @@ def test_what_was_read_elsewhere_may_be_undone() -> None:
     run(script)
 
 
-def test_a_commit_comes_after_somebody_was_told_that_there_is_none() -> None:
+def test_a_commit_fails_after_recovery_reported_an_abort() -> None:
     async def script(trial: Scripted) -> None:
         client, *_ = await begin(trial)
         one = Part(client)
@@ -264,7 +264,7 @@ def test_a_commit_comes_after_somebody_was_told_that_there_is_none() -> None:
     run(script)
 
 
-def test_a_commit_is_sent_again_after_its_coordinator_has_gone() -> None:
+def test_a_commit_is_retried_after_its_coordinator_is_gone() -> None:
     async def script(trial: Scripted) -> None:
         client, near, _ = await begin(trial)
         one = Part(client)
@@ -280,7 +280,7 @@ def test_a_commit_is_sent_again_after_its_coordinator_has_gone() -> None:
     run(script)
 
 
-def test_a_chunk_that_moves_takes_no_half_of_a_transaction_along() -> None:
+def test_a_migration_does_not_copy_a_partial_transaction() -> None:
     async def script(trial: Scripted) -> None:
         client, near, _ = await begin(trial)
         one = Part(client)
@@ -303,7 +303,7 @@ def test_a_chunk_that_moves_takes_no_half_of_a_transaction_along() -> None:
 
 
 @pytest.mark.parametrize("command", ["moveChunk", "movePrimary"])
-def test_a_move_tells_of_no_write_that_may_be_undone(command: str) -> None:
+def test_a_migration_sends_no_uncommitted_write(command: str) -> None:
     async def script(trial: Scripted) -> None:
         client, near, far = await begin(trial)
         await client.command("admin", {"movePrimary": DB, "to": "shard0"})

@@ -36,7 +36,7 @@ def update(q: Document, u: Any, **more: Any) -> Document:
     return {"update": "c", "updates": [{"q": q, "u": u, **more}]}
 
 
-def test_commands_are_told_apart() -> None:
+def test_commands_are_distinguishable() -> None:
     async def script(cluster: SimCluster) -> None:
         client = cluster.client()
         await client.command("d", {"create": "few", "capped": True, "size": 9999, "max": 1})
@@ -78,7 +78,7 @@ def test_commands_are_told_apart() -> None:
     play(script)
 
 
-def test_a_migration_is_told_from_what_users_do() -> None:
+def test_migration_writes_are_distinguishable_from_user_writes() -> None:
     async def script(cluster: SimCluster) -> None:
         client = cluster.client()
         machine = SimMachine(cluster.loop, cluster.fabric, "shard1", 1)

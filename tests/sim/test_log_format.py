@@ -84,7 +84,7 @@ class Set:
         return segments, entries
 
 
-def test_a_set_goes_over_when_its_last_old_member_is_replaced(
+def test_the_format_is_upgraded_when_the_last_old_member_is_replaced(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     replicas = Set(monkeypatch, {"m2"})
@@ -129,7 +129,9 @@ def test_a_set_goes_over_when_its_last_old_member_is_replaced(
     run(replicas.loop, main())
 
 
-def test_a_new_set_begins_with_what_all_its_members_read(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_new_set_starts_with_a_format_that_all_members_read(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     replicas = Set(monkeypatch, set())
 
     async def main() -> None:

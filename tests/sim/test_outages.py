@@ -13,7 +13,7 @@ BACK_SECONDS_MAX = 5.0
 
 
 @pytest.mark.parametrize("outage_seconds", [5.0, 14.0, 31.0, 55.0])
-def test_a_primary_is_there_soon_after_an_outage(outage_seconds: float) -> None:
+def test_a_primary_is_elected_soon_after_an_outage(outage_seconds: float) -> None:
     async def script(replicas: SimReplicas) -> None:
         replicas.fabric.conditions.back_off = True
         names = [node.name for node in replicas.nodes]

@@ -27,7 +27,7 @@ def _few_connections(script: Callable[[SimCluster], Awaitable[None]]) -> None:
     play(limited)
 
 
-def test_a_locked_shard_is_unlocked_while_writes_fill_the_way_to_it() -> None:
+def test_fsync_unlock_gets_through_a_pool_full_of_writes() -> None:
     async def script(cluster: SimCluster) -> None:
         client = cluster.client()
         await client.command("db", {"insert": "c", "documents": [{"_id": -1}]})
@@ -47,7 +47,7 @@ def test_a_locked_shard_is_unlocked_while_writes_fill_the_way_to_it() -> None:
     _few_connections(script)
 
 
-def test_cursors_that_wait_for_news_do_not_hold_up_others() -> None:
+def test_long_polling_cursors_do_not_block_other_requests() -> None:
     async def script(cluster: SimCluster) -> None:
         client = cluster.client()
         await client.command("db", {"create": "log", "capped": True, "size": 4096})

@@ -38,7 +38,7 @@ first_run = cache(run_seed)
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
-def test_what_was_acknowledged_survives_power_cuts(seed: int) -> None:
+def test_acknowledged_writes_survive_power_cuts(seed: int) -> None:
     try:
         result = first_run(seed)
     except Exception as error:
@@ -80,7 +80,7 @@ def test_a_seed_is_the_same_run_in_every_process() -> None:
     assert traces == [f"{first_run(15).trace}\n"] * 2
 
 
-def test_the_first_step_that_differs_is_told() -> None:
+def test_the_first_diverging_step_is_reported() -> None:
     first = first_run(15)
     other = Scenario(15, expected=first.checksums)
     other.plan.conditions.delay_seconds *= 1.001
@@ -143,27 +143,27 @@ def broken_seed(spoil: Callable[[SimNode], None] | None) -> str:
 @pytest.mark.slow
 @pytest.mark.parametrize("spoil", [no_fdatasync, no_journal_sync, no_folder_sync])
 @pytest.mark.long
-def test_a_disk_that_does_not_sync_is_noticed(spoil: Callable[[SimNode], None]) -> None:
+def test_a_disk_that_does_not_sync_is_detected(spoil: Callable[[SimNode], None]) -> None:
     assert broken_seed(spoil)
 
 
 @pytest.mark.slow
 @pytest.mark.long
-def test_a_reply_before_the_commit_is_noticed() -> None:
+def test_a_reply_before_the_commit_is_detected() -> None:
     with reply_before_commit():
         assert broken_seed(None)
 
 
 @pytest.mark.slow
 @pytest.mark.long
-def test_a_server_that_forgets_statements_is_noticed() -> None:
+def test_a_server_that_forgets_statements_is_detected() -> None:
     with forget_statements():
         assert broken_seed(None)
 
 
 @pytest.mark.soak
 @pytest.mark.timeout(1200)
-def test_retries_out_of_turn_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_retries_without_session_checkout_are_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(f"{__name__}.SEEDS_UNTIL_FOUND", 500)
     with no_turns():
         assert broken_seed(None)

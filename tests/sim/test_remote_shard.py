@@ -66,7 +66,7 @@ def test_a_cursor_ends_with_the_shard_that_held_it() -> None:
     play(script)
 
 
-def test_a_server_that_is_cut_off_fails_what_waits_for_it_and_comes_back() -> None:
+def test_a_partition_fails_pending_requests_and_then_heals() -> None:
     async def script(cluster: SimCluster) -> None:
         client = cluster.client()
         await client.command("db", {"insert": "c", "documents": [{"_id": 1}]})
@@ -83,7 +83,7 @@ def test_a_server_that_is_cut_off_fails_what_waits_for_it_and_comes_back() -> No
     play(script)
 
 
-def test_a_server_that_takes_its_time_is_waited_for() -> None:
+def test_a_slow_server_is_waited_for() -> None:
     async def script(cluster: SimCluster) -> None:
         client = cluster.client()
         await client.command("admin", {"ping": 1})

@@ -18,7 +18,7 @@ SEEDS = seeds("PSDB_REPLICA_SEEDS", 1, 4)
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("seed", SEEDS)
-def test_a_replica_set_keeps_its_promises(seed: int) -> None:
+def test_a_replica_set_keeps_its_guarantees(seed: int) -> None:
     try:
         result = run_seed(seed)
     except Exception as error:
@@ -42,7 +42,7 @@ def test_a_set_has_three_or_five_members() -> None:
 # -- the checker of registers can say no ---------------------------------------------------------
 
 
-def test_answers_in_order_are_linearizable() -> None:
+def test_sequential_operations_are_linearizable() -> None:
     history = [
         Operation("write", 1, None, 0, 2),
         Operation("read", None, None, 1, 3),
@@ -58,7 +58,7 @@ def test_a_stale_read_is_not_linearizable() -> None:
     assert not is_linearizable(history)
 
 
-def test_a_value_that_comes_back_is_not_linearizable() -> None:
+def test_a_reappearing_value_is_not_linearizable() -> None:
     history = [
         Operation("write", 1, None, 0, 1),
         Operation("write", 2, None, 2, 3),

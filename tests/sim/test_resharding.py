@@ -14,7 +14,7 @@ from support.slices import sample
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("seeds", sample([(0,), (0, 112)]), ids=str)
-def test_nothing_is_lost_or_there_twice(seeds):
+def test_no_document_is_lost_or_duplicated(seeds):
     # In seed 112 a shard steps down during the switch, after its coordinator has gone.
     results = [scenario(seed).run() for seed in seeds]
     assert any(result.changes.get(kind) for result in results for kind in KINDS)
@@ -43,7 +43,7 @@ def without_the_last_changes(patch):
 @pytest.mark.soak
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("plant", [without_the_changes, without_the_last_changes])
-def test_a_rule_that_is_left_out_is_noticed(plant, monkeypatch):
+def test_a_removed_rule_is_detected(plant, monkeypatch):
     plant(monkeypatch)
     with pytest.raises(Violation):
         all(scenario(seed).run() for seed in range(60))

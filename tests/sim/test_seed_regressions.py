@@ -19,7 +19,7 @@ from sim.cluster import SHARD_ADDRESS, SimCluster
 from sim.script import play
 
 
-def test_seed_3_an_unreachable_shard_is_worth_a_retry() -> None:
+def test_seed_3_an_unreachable_shard_gives_a_retryable_error() -> None:
     """The router gave HostUnreachable without the label, so that no driver tried again."""
 
     async def script(cluster: SimCluster) -> None:
@@ -84,7 +84,7 @@ async def _ask_shard(cluster: SimCluster, command: Document, *, give_up_after: f
         await asker.command("admin", {**command, "id": identifier, "ns": "db.c"})
 
 
-def test_sharded_seed_463_a_section_opens_though_nobody_hears_of_it() -> None:
+def test_sharded_seed_463_a_critical_section_is_released_when_its_caller_dies() -> None:
     """The config server died while it waited for the answer: the handler ended half way."""
 
     async def script(cluster: SimCluster) -> None:
@@ -101,7 +101,7 @@ def test_sharded_seed_463_a_section_opens_though_nobody_hears_of_it() -> None:
     play(script)
 
 
-def test_a_section_that_closes_for_nobody_opens_again() -> None:
+def test_an_abandoned_critical_section_is_released() -> None:
     async def script(cluster: SimCluster) -> None:
         await _sharded(cluster)
         cluster.shard.hang_disk("journal", 3.0)
@@ -112,7 +112,7 @@ def test_a_section_that_closes_for_nobody_opens_again() -> None:
     play(script)
 
 
-def test_sharded_seed_99_a_shard_that_was_removed_tells_routers_that_their_routes_are_old() -> None:
+def test_sharded_seed_99_a_removed_shard_reports_stale_routing() -> None:
     """It would ask the config server, of which it knew nothing any more: 203, and no other try."""
 
     async def script(cluster: SimCluster) -> None:
@@ -132,7 +132,7 @@ def test_sharded_seed_99_a_shard_that_was_removed_tells_routers_that_their_route
     play(script)
 
 
-def test_sharded_seed_448_an_upsert_is_tried_again_where_some_documents_are_hidden() -> None:
+def test_sharded_seed_448_an_upsert_is_retried_on_a_shard_with_orphans() -> None:
     """The shard's own condition beside the query was taken for a part of it."""
     found = compile_filter({"_id": 1}, CompileContext()).guarded(_Everything())
     error = MongoError(

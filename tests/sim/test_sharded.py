@@ -31,7 +31,7 @@ SEEDS_UNTIL_FOUND = 40
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("seed", SEEDS)
-def test_a_sharded_cluster_keeps_its_promises(seed: int) -> None:
+def test_a_sharded_cluster_keeps_its_guarantees(seed: int) -> None:
     try:
         result = run_seed(seed)
     except Exception as error:
@@ -43,7 +43,7 @@ def test_a_sharded_cluster_keeps_its_promises(seed: int) -> None:
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("seed", SEEDS)
-def test_transfers_between_shards_are_whole(seed: int) -> None:
+def test_cross_shard_transfers_are_atomic(seed: int) -> None:
     """Every snapshot shows the same total, and no transfer by half."""
     try:
         result = AmbushedCommits(seed).run()
@@ -104,7 +104,7 @@ PLANTS = [
 @pytest.mark.soak
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("plant", PLANTS)
-def test_a_planted_fault_is_noticed(
+def test_a_planted_fault_is_detected(
     plant: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     plant(monkeypatch)

@@ -171,7 +171,7 @@ def test_the_catalog_follows_the_members_of_the_sets() -> None:
     run(script, first=1)
 
 
-def test_a_change_is_carried_through_without_its_client() -> None:
+def test_a_change_completes_without_its_client() -> None:
     async def script(cluster: SimCluster) -> None:
         await cluster.client("maker").command("db", {"insert": "c", "documents": [{"_id": 1}]})
         cluster.shard.hang_disk("journal", 3.0)
@@ -188,7 +188,7 @@ def test_a_change_is_carried_through_without_its_client() -> None:
     play(script)
 
 
-def test_what_a_shard_was_given_moves_on_though_it_does_not_know(
+def test_a_shard_with_stale_metadata_can_donate_a_received_range(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Found by a seed: the donor that had not heard of its range refused to give it away (118)."""
@@ -207,7 +207,7 @@ def test_what_a_shard_was_given_moves_on_though_it_does_not_know(
     run(script)
 
 
-def test_a_recipient_that_was_not_told_the_end_asks_for_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_recipient_that_missed_the_outcome_requests_it(monkeypatch: pytest.MonkeyPatch) -> None:
     """It used to refuse what came next for 15 seconds; and an outcome may be forgotten."""
 
     async def tell_nobody(*_: Any, **__: Any) -> None:
@@ -243,7 +243,7 @@ def test_a_recipient_that_was_not_told_the_end_asks_for_it(monkeypatch: pytest.M
 
 @pytest.mark.slow
 @pytest.mark.parametrize("how", [{}, {"sort": {"n": 1, "k": -1}}, {"sort": {"k": 1}}])
-def test_a_cursor_on_a_secondary_ends_before_what_it_shows_is_deleted(how: Document) -> None:
+def test_a_secondary_cursor_is_killed_before_its_range_is_deleted(how: Document) -> None:
     async def script(trial: Scripted) -> None:
         client = trial.router_client().inner
         find: Document = {"find": "items", "batchSize": 3, **how}
@@ -290,7 +290,7 @@ def test_a_cursor_on_a_secondary_ends_before_what_it_shows_is_deleted(how: Docum
 
 
 @pytest.mark.slow
-def test_shards_and_config_servers_that_are_away() -> None:
+def test_unreachable_shards_and_config_servers() -> None:
     """What can be answered is; all else fails with MongoDB's errors and within its time."""
 
     async def script(trial: Scripted) -> None:
@@ -361,7 +361,7 @@ def test_shards_and_config_servers_that_are_away() -> None:
 
 
 @pytest.mark.parametrize("change", ["movePrimary", "shardCollection"])
-def test_nothing_is_given_to_a_shard_that_was_taken_out_meanwhile(
+def test_no_data_is_assigned_to_a_concurrently_removed_shard(
     monkeypatch: pytest.MonkeyPatch, change: str
 ) -> None:
     def take_out(catalog: Any, _identifier: Any) -> None:
@@ -388,9 +388,7 @@ def test_nothing_is_given_to_a_shard_that_was_taken_out_meanwhile(
     run(script)
 
 
-def test_who_steps_down_before_it_serves_ends_what_it_took_up(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_a_step_down_before_serving_stops_resumed_changes(monkeypatch: pytest.MonkeyPatch) -> None:
     taken_up = server.ConfigServer.on_step_up
 
     async def never_serve(member: server.ConfigServer) -> None:

@@ -100,7 +100,7 @@ def test_the_first_different_step_is_named() -> None:
         run(SimLoop(1, expected=first.checksums), main(surprise))
 
 
-def test_a_deadlock_is_told() -> None:
+def test_a_deadlock_is_reported() -> None:
     async def main() -> None:
         await asyncio.get_running_loop().create_future()
 
@@ -111,7 +111,7 @@ def test_a_deadlock_is_told() -> None:
 @pytest.mark.parametrize(
     ("limits", "pause"), [({"steps_max": 100}, 0.0), ({"seconds_max": 10.0}, 1.0)]
 )
-def test_a_run_without_end_is_ended(limits: dict[str, Any], pause: float) -> None:
+def test_an_endless_run_is_stopped(limits: dict[str, Any], pause: float) -> None:
     async def main() -> None:
         while True:
             await asyncio.sleep(pause)
@@ -120,7 +120,7 @@ def test_a_run_without_end_is_ended(limits: dict[str, Any], pause: float) -> Non
         run(SimLoop(1, **limits), main())
 
 
-def test_an_exception_nobody_takes_fails_the_run() -> None:
+def test_an_unhandled_exception_fails_the_run() -> None:
     async def main() -> None:
         asyncio.get_running_loop().call_soon(int, "x")
         await asyncio.sleep(1)
@@ -159,7 +159,7 @@ def test_nothing_of_a_dead_machine_runs() -> None:
     assert seen == ["turn", "turn"]
 
 
-def test_what_runs_for_a_machine_gives_its_result_and_its_error() -> None:
+def test_running_on_a_machine_returns_the_result_or_error() -> None:
     loop = SimLoop(1)
 
     async def fails() -> None:

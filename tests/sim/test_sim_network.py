@@ -61,7 +61,7 @@ def test_ends_know_their_addresses() -> None:
     play(script)
 
 
-def test_a_close_lets_what_was_written_arrive() -> None:
+def test_a_close_delivers_pending_data() -> None:
     async def script(fabric: Fabric, near: Recorder, far: Recorder) -> None:
         near.transport.write(b"x" * 1000)
         near.transport.close()
@@ -127,7 +127,7 @@ def test_a_reader_that_does_not_read_stops_the_writer() -> None:
     play(script)
 
 
-def test_a_cut_keeps_what_is_under_way_until_it_is_healed() -> None:
+def test_a_partition_holds_data_in_flight_until_healed() -> None:
     async def script(fabric: Fabric, near: Recorder, far: Recorder) -> None:
         fabric.cut("a", "b", both=False)
         near.transport.write(b"to")
@@ -141,7 +141,7 @@ def test_a_cut_keeps_what_is_under_way_until_it_is_healed() -> None:
     play(script)
 
 
-def test_a_reset_does_not_pass_a_cut() -> None:
+def test_a_reset_does_not_cross_a_partition() -> None:
     async def script(fabric: Fabric, near: Recorder, far: Recorder) -> None:
         fabric.cut("a", "b")
         near.transport.abort()
@@ -163,7 +163,7 @@ def test_dropped_connections_are_lost_at_both_ends() -> None:
     play(script)
 
 
-def test_a_connection_needs_somebody_who_listens() -> None:
+def test_a_connection_needs_a_listener() -> None:
     loop = SimLoop(1)
 
     async def main() -> None:

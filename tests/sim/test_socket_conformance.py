@@ -57,7 +57,7 @@ def player(request: pytest.FixtureRequest) -> Callable[[Script], None]:
     return simulated if request.param == "simulated" else real
 
 
-def test_what_is_written_before_a_close_arrives(player: Callable[[Script], None]) -> None:
+def test_data_written_before_a_close_arrives(player: Callable[[Script], None]) -> None:
     async def script(near: Recorder, far: Recorder) -> None:
         near.transport.write(b"x" * 100_000)
         near.transport.close()
@@ -71,7 +71,7 @@ def test_what_is_written_before_a_close_arrives(player: Callable[[Script], None]
     player(script)
 
 
-def test_after_write_eof_the_other_way_stays_open(player: Callable[[Script], None]) -> None:
+def test_after_write_eof_the_other_direction_stays_open(player: Callable[[Script], None]) -> None:
     async def script(near: Recorder, far: Recorder) -> None:
         assert near.transport.can_write_eof()
         near.transport.write_eof()
@@ -100,7 +100,7 @@ def test_a_full_connection_pauses_and_resumes_its_writer(player: Callable[[Scrip
     player(script)
 
 
-def test_an_abort_tells_both_ends(player: Callable[[Script], None]) -> None:
+def test_an_abort_notifies_both_ends(player: Callable[[Script], None]) -> None:
     async def script(near: Recorder, far: Recorder) -> None:
         far.transport.pause_reading()
         near.transport.write(b"x" * BIG)

@@ -25,7 +25,7 @@ SEEDS_UNTIL_FOUND = 40
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("seed", SEEDS)
-def test_events_make_what_is_there(seed: int) -> None:
+def test_events_reproduce_the_stored_data(seed: int) -> None:
     try:
         result = StreamScenario(seed).run()
     except Exception as error:
@@ -57,7 +57,7 @@ PLANTS = [without_waiting_for_decisions, without_waiting_for_other_shards, with_
 @pytest.mark.soak
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("plant", PLANTS)
-def test_a_rule_that_is_left_out_is_noticed(
+def test_a_removed_rule_is_detected(
     plant: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     plant(monkeypatch)

@@ -28,7 +28,7 @@ def _count(client_lsid: Document) -> Document:
     }
 
 
-def test_a_write_that_is_retried_after_the_night_is_done_once() -> None:
+def test_a_write_retried_after_a_suspend_takes_effect_once() -> None:
     async def script(cluster: SimCluster) -> None:
         client = cluster.client()
         await client.command("db", {"insert": "c", "documents": [{"_id": 1, "n": 0}]})
@@ -43,7 +43,7 @@ def test_a_write_that_is_retried_after_the_night_is_done_once() -> None:
     play(script)
 
 
-def test_records_of_sessions_go_when_half_an_hour_has_passed_awake() -> None:
+def test_session_records_expire_after_30_minutes_awake() -> None:
     async def script(cluster: SimCluster) -> None:
         client = cluster.client()
         await client.command("db", {"insert": "c", "documents": [{"_id": 1, "n": 0}]})

@@ -19,7 +19,7 @@ SEEDS = seeds("PSDB_TRANSACTION_SEEDS", 1, 3)
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("seed", SEEDS)
-def test_transfers_are_whole(seed: int) -> None:
+def test_transfers_are_atomic(seed: int) -> None:
     try:
         result = TransactionScenario(seed, seconds=30.0).run()
     except Exception as error:
@@ -27,7 +27,7 @@ def test_transfers_are_whole(seed: int) -> None:
     assert result.operations > 20
 
 
-def test_a_lost_update_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_lost_update_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without the rule that a record must be as the snapshot shows it, the books do not agree."""
     monkeypatch.setattr(ReadView, "latest_for_write", lambda view, c, rid: c.records[rid])
     with pytest.raises(Violation, match=r"total|not whole|lost"):

@@ -30,7 +30,7 @@ def rounds(seed: int, factor: float) -> tuple[list[float], list[float]]:
     return old, new
 
 
-def test_a_difference_is_shown_and_noise_is_not(
+def test_a_regression_is_reported_and_noise_is_not(
     against: ModuleType, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(against, "DRAWS", 400)

@@ -218,7 +218,7 @@ def test_counting_decodes_nothing(server: Server) -> None:
 
 
 @pytest.mark.parametrize(("cores", "routers"), [(3, 3), (64, 8)])
-def test_a_router_for_each_core(monkeypatch, cores, routers):
+def test_routers_auto_follows_the_core_count(monkeypatch, cores, routers):
     from psdb.cli import options
 
     monkeypatch.setattr("os.sched_getaffinity", lambda _: range(cores), raising=False)

@@ -76,7 +76,7 @@ def test_a_script_that_fails_ends_the_start(
     assert "nothing is not defined" in capfd.readouterr().err
 
 
-def test_flags_alone_are_psdbs_and_other_programs_run_as_they_are() -> None:
+def test_bare_flags_go_to_psdb_and_other_programs_run_unchanged() -> None:
     program = [sys.executable, "-m", "psdb.container"]
     help_text = subprocess.run(
         [*program, "psdb", "--version"],

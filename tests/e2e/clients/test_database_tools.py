@@ -93,7 +93,7 @@ def content(uri: str, db: str) -> dict[str, Any]:
         }
 
 
-def test_a_dump_comes_back_whole(uri: str, tmp_path: Path) -> None:
+def test_dump_and_restore_round_trip(uri: str, tmp_path: Path) -> None:
     tool("mongodump", uri, "--out", str(tmp_path / "all"))
     archive = f"--archive={tmp_path / 'tools.gz'}"
     tool("mongodump", uri, "--db", "tools", "--gzip", archive)
@@ -235,7 +235,7 @@ def test_import_and_export_on_each_topology(uri, tmp_path):
         client.drop_database("generated")
 
 
-def test_users_come_back_from_a_dump_and_from_a_backup(tmp_path):
+def test_users_are_restored_from_a_dump_and_from_a_backup(tmp_path):
     def uri(server, user):
         return f"mongodb://{user}:secret@127.0.0.1:{server.port}/"
 

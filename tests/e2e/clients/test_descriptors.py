@@ -15,7 +15,7 @@ from support.waiting import wait_until
 LIMIT = 256
 
 
-def test_a_storm_of_clients_leaves_the_files_alone(tmp_path: Path) -> None:
+def test_a_connection_flood_leaves_descriptors_for_files(tmp_path: Path) -> None:
     server = Server.up(tmp_path / "db")
     server.open_files_max = LIMIT
     with server, MongoClient(server.uri) as client, ExitStack() as stack:

@@ -149,7 +149,7 @@ def test_memory_does_not_grow_with_repeated_work(fresh_server: Server) -> None:
 
 
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="other libraries cannot be told to")
-def test_the_memory_of_a_dropped_collection_goes_back_to_the_system(fresh_server):
+def test_dropping_a_collection_releases_its_memory(fresh_server):
     with MongoClient(fresh_server.uri) as client:
         empty = fresh_server.resident_bytes()
         client.t.c.insert_many({"_id": n, "k": n, "name": f"user {n}"} for n in range(300_000))

@@ -256,7 +256,7 @@ def test_sessions(db: Database, client: MongoClient) -> None:
         assert session.operation_time is not None
 
 
-def test_a_retried_write_has_its_effect_once(db: Database) -> None:
+def test_a_retried_write_takes_effect_once(db: Database) -> None:
     raw = RawClient(db.client.address)
     lsid = {"id": Binary(uuid.uuid4().bytes, 4)}
     retried = {"$db": db.name, "lsid": lsid, "txnNumber": Int64(1)}

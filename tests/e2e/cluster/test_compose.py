@@ -21,7 +21,7 @@ WAIT_SECONDS = 60
 NOT_HERE = why_not()
 
 
-def test_every_service_has_a_command_that_the_program_takes() -> None:
+def test_every_service_has_a_valid_command() -> None:
     services = read_compose(COMPOSE, THIRD)
     waited_for = {
         name
@@ -50,7 +50,7 @@ def test_every_service_has_a_command_that_the_program_takes() -> None:
     ]  # fmt: skip
 
 
-def test_the_image_holds_every_package_and_runs_as_nobody_in_particular() -> None:
+def test_the_image_has_every_package_and_can_drop_root() -> None:
     text = (ROOT / "Dockerfile").read_text()
     directories = {path.relative_to(ROOT).parts[0] for path in PACKAGES.values()}
     copied = re.findall(r"^COPY (\w+) \1$", text, re.MULTILINE)

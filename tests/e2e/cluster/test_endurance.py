@@ -16,7 +16,7 @@ OPEN_FILES_MAX = 1024
 
 @pytest.mark.soak
 @pytest.mark.timeout(SECONDS + 900)
-def test_a_days_life() -> None:
+def test_no_data_loss_or_resource_leak_under_faults() -> None:
     limited = f'ulimit -n {OPEN_FILES_MAX} && exec "$@"'
     done = subprocess.run(
         ["sh", "-c", limited, "sh", sys.executable, str(SCRIPT), str(SECONDS)],

@@ -42,7 +42,7 @@ def pods() -> dict[str, dict[str, Any]]:
     return found
 
 
-def test_the_parts_fit_together() -> None:
+def test_the_manifests_are_consistent() -> None:
     found = manifests()
     services = {one["metadata"]["name"]: one["spec"] for one in found if one["kind"] == "Service"}
     labels = []
@@ -74,7 +74,7 @@ def network(tmp_path: Any) -> Iterator[Network]:
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.long
-def test_a_ready_router_has_a_cluster_behind_it(network: Network) -> None:
+def test_a_router_is_ready_only_with_a_working_cluster(network: Network) -> None:
     for service in network.daemons():
         service.start()
     network["psdb-initiate"].run()

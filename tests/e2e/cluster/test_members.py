@@ -148,7 +148,7 @@ def test_a_second_initiate_is_refused(members: Members) -> None:
         assert info.value.code == 23
 
 
-def test_a_member_that_was_down_comes_back_by_log(members: Members, load: Client) -> None:
+def test_a_restarted_member_catches_up_from_the_log(members: Members, load: Client) -> None:
     server = members.secondary()
     server.kill()
     load.load.c.insert_many([{"_id": number, "x": "y" * 100} for number in range(LOADED)])
@@ -159,7 +159,7 @@ def test_a_member_that_was_down_comes_back_by_log(members: Members, load: Client
     assert "napshot" not in server.log_text()[offset:]
 
 
-def test_a_member_whose_data_are_gone_comes_back(members: Members, load: Client) -> None:
+def test_a_member_that_lost_its_data_resynchronizes(members: Members, load: Client) -> None:
     server = members.secondary()
     server.kill()
     shutil.rmtree(server.dbpath)
@@ -186,7 +186,7 @@ def _votes(members: Members) -> int:
 
 
 @pytest.mark.soak
-def test_all_at_once_down_and_up(members: Members) -> None:
+def test_all_members_restart_together(members: Members) -> None:
     with MongoClient(members.uri) as client:
         before = client.load.c.count_documents({})
     for server in members.servers:

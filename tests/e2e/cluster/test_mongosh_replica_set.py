@@ -40,7 +40,7 @@ def last_json(text: str) -> Any:
     return json.loads(text.strip().splitlines()[-1])
 
 
-def test_rs_helpers_that_look(replica_set: Cluster) -> None:
+def test_rs_status_helpers(replica_set: Cluster) -> None:
     found = last_json(
         mongosh(
             replica_set.uri,

@@ -39,7 +39,7 @@ RECOVERY_SECONDS_MAX = 12
 
 @pytest.mark.skipif(why_not() is not None, reason=str(why_not()))
 @pytest.mark.long
-def test_a_request_into_silence_ends_within_seconds(tmp_path: Path) -> None:
+def test_a_request_fails_within_seconds_under_packet_loss(tmp_path: Path) -> None:
     async def ask(address: str, cut_off: object) -> float:
         greeting = client_handshake({"hello": 1})
         pool = ConnectionPool(RealNetwork(), address, 27018, greeting, connect_seconds=2)

@@ -45,7 +45,7 @@ def services(cluster):
     return {answer(cluster.address, HELLO)["serviceId"] for _ in range(40)}
 
 
-def test_both_routers_answer_drivers_that_know_of_it(cluster):
+def test_both_routers_serve_load_balanced_drivers(cluster):
     assert len(services(cluster)) == 2
     assert answer(cluster.address, {"hello": 1, "$db": "admin"})["code"] == 354
     assert "serviceId" not in answer(cluster.routers[0], HELLO)
@@ -65,7 +65,7 @@ def test_cursors_and_transactions_of_many_threads(cluster):
         assert client.admin.command("serverStatus")["connections"]["loadBalanced"] > 0
 
 
-def test_what_a_lost_connection_had_open_ends(cluster):
+def test_a_lost_connection_releases_its_resources(cluster):
     def left_open():
         idle = [{"$currentOp": {"idleCursors": True}}]
         return {row["type"] for row in client.admin.aggregate(idle)} - {"op"}
@@ -100,7 +100,7 @@ def test_what_a_lost_connection_had_open_ends(cluster):
         (["--replset", "a"], "requires separate router"),
     ],
 )
-def test_what_cannot_share_it(cluster, tmp_path, flags, said):
+def test_incompatible_flags_are_rejected(cluster, tmp_path, flags, said):
     done = subprocess.run(
         [
             sys.executable,
@@ -123,14 +123,14 @@ def test_what_cannot_share_it(cluster, tmp_path, flags, said):
     assert (done.returncode, said in done.stderr, list(tmp_path.iterdir())) == (2, True, [])
 
 
-def test_what_is_passed_on_undecoded_ends_the_same(cluster):
+def test_undecoded_forwarding_gives_the_same_results(cluster):
     with MongoClient(*cluster.routers[0]) as client:
         before = express_count(client)
         assert history(client, {}, 200) == history(client, {"comment": "the road"}, 200)
         assert express_count(client) > before + 25
 
 
-def test_the_lane_follows_what_another_router_has_moved(cluster):
+def test_the_fast_path_follows_migrations_by_another_router(cluster):
     with MongoClient(*cluster.routers[0]) as client, MongoClient(*cluster.routers[1]) as other:
         other.admin.command("enableSharding", "moved", primaryShard="shard0")
         c, before = client.moved.c, express_count(client)
@@ -147,7 +147,7 @@ def test_the_lane_follows_what_another_router_has_moved(cluster):
         assert other.moved.c.count_documents({"n": 1}) == 40
 
 
-def test_no_field_between_servers_hides_in_the_lane(cluster):
+def test_the_fast_path_rejects_internal_fields(cluster):
     raw = RawClient(cluster.routers[0])
     for _ in range(10):
         assert raw.command({"insert": "c", "documents": [{}], "$db": "hide"})["n"] == 1

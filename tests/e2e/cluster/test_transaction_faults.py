@@ -15,7 +15,7 @@ ROUNDS = int(os.environ.get("PSDB_TRANSACTION_ROUNDS", "2"))
 
 @pytest.mark.slow
 @pytest.mark.timeout(90 + 60 * ROUNDS)
-def test_transfers_are_whole_and_no_error_is_seen(tmp_path: Path) -> None:
+def test_transfers_are_atomic_and_no_error_reaches_the_client(tmp_path: Path) -> None:
     flags = ("--shards", "2", "--replicas", "3", "--configsvrs", "3", "--routers", "2")
     with Cluster(tmp_path / "data", *flags) as cluster:
         transfers = play(cluster, ROUNDS)

@@ -38,7 +38,7 @@ def test_a_replica_set_of_one(tmp_path: Path) -> None:
         assert cluster.client().test.c.find_one() == {"_id": 1}
 
 
-def test_servers_that_are_interpreters_of_their_own(tmp_path: Path) -> None:
+def test_servers_started_without_fork(tmp_path: Path) -> None:
     """As on macOS, where a fork may not go on as it is."""
     cluster = Cluster(tmp_path / "data", "--replset", "solo")
     cluster.program = (
@@ -118,7 +118,7 @@ def test_a_sharded_cluster_of_processes(tmp_path: Path, how: str) -> None:
         wait_until(lambda: not any(map(runs, children)), "the children stop")
 
 
-def test_a_member_that_cannot_start_ends_it(tmp_path: Path) -> None:
+def test_a_member_that_cannot_start_stops_the_cluster(tmp_path: Path) -> None:
     done = subprocess.run(
         [
             sys.executable,

@@ -67,7 +67,7 @@ def outcome(name: str, result: str) -> Outcome:
     return Outcome(name, result, "text", 0.0)
 
 
-def test_list_judges_a_run() -> None:
+def test_a_run_is_compared_with_the_known_failures() -> None:
     known = KnownFailures(KNOWN)
     a = FileRun(
         "test_a.py",

@@ -38,7 +38,7 @@ def db(world: Server) -> Iterator[Any]:
         yield client.world
 
 
-def test_every_record_is_there_with_its_types(db: Any) -> None:
+def test_every_record_is_loaded_with_its_types(db: Any) -> None:
     stored = {document["_id"]: document for document in db.zips.find()}
     assert len(ZIPS) > 40_000
     assert stored == {document["_id"]: document for document in ZIPS}
@@ -47,7 +47,7 @@ def test_every_record_is_there_with_its_types(db: Any) -> None:
     assert list(db.countries.find()) == COUNTRIES
 
 
-def test_the_indexes_are_there(db: Any) -> None:
+def test_the_indexes_exist(db: Any) -> None:
     assert {"state_1_city_1", "time_zone_1", "area_codes_1"} < set(db.zips.index_information())
 
 
@@ -125,7 +125,7 @@ def test_cities_by_regular_expression(db: Any, pattern: str, options: str) -> No
     assert found
 
 
-def test_an_index_is_used_and_says_the_same(db: Any) -> None:
+def test_an_index_is_used_and_gives_the_same_result(db: Any) -> None:
     query = {"state": "NM", "city": {"$gte": "T", "$lt": "U"}}
     plan = db.zips.find(query).explain()["queryPlanner"]["winningPlan"]
     assert "'indexName': 'state_1_city_1'" in str(plan)
@@ -205,7 +205,7 @@ def test_neighbours_by_lookup(db: Any) -> None:
 
 
 @needs_countries
-def test_how_far_one_can_walk(db: Any) -> None:
+def test_countries_reachable_by_land(db: Any) -> None:
     (row,) = db.countries.aggregate(
         [
             {"$match": {"_id": "PRT"}},

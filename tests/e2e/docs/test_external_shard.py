@@ -32,7 +32,7 @@ def answer(example, names):
 @pytest.mark.soak
 @pytest.mark.timeout(120)
 @pytest.mark.parametrize("engine", ["ferretdb", "mongod"])
-def test_the_answers_are_the_same_as_far_as_the_engine_has_them(engine, tmp_path):
+def test_supported_queries_give_the_same_results(engine, tmp_path):
     text = "\n".join(blocks(PAGE, "python", "Query with PyMongo"))
     examples = [
         one

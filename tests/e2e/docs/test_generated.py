@@ -79,7 +79,7 @@ def test_an_unimplemented_operator_is_listed_as_unsupported(
     assert ("arithmetic", "$subtract") in [(g, e.name) for g, e in expressions.of("yes")]
 
 
-def test_only_the_figures_of_the_readme_are_replaced() -> None:
+def test_only_the_metrics_of_the_readme_are_replaced() -> None:
     readme = (ROOT / "README.md").read_text(encoding="utf-8")
     made = performance.with_headline(readme, "- a figure\n")
     assert f"-->\n- a figure\n{performance.END}" in made

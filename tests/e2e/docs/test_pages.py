@@ -48,7 +48,7 @@ def defined(path: Path) -> set[str]:
 
 
 @pytest.mark.parametrize("page", PAGES)
-def test_places_in_the_code_exist(page: str) -> None:
+def test_source_references_exist(page: str) -> None:
     places = re.findall(r"`([\w/.]+\.py)(?::([\w.]+))?`", PAGES[page])
     wrong = []
     for name, place in places:
@@ -130,7 +130,7 @@ def test_error_names_match_their_codes() -> None:
     assert {(name, code) for name, code in pairs if code_name(int(code)) != name} == set()
 
 
-def test_defaults_are_the_codes_own() -> None:
+def test_documented_defaults_match_the_code() -> None:
     from psdb.cli.server_options import DEFAULT_PORTS
     from psdb_store.options import StoreOptions
 
@@ -188,7 +188,7 @@ def anchors(text: str) -> set[str]:
     return {re.sub(r"[^\w\- ]", "", h.lower()).replace(" ", "-") for h in headings}
 
 
-def test_links_lead_somewhere() -> None:
+def test_links_resolve() -> None:
     wrong = []
     for name, text in PAGES.items():
         page = ROOT / name

@@ -101,7 +101,7 @@ def test_a_full_disk_refuses_writes_and_loses_nothing(small_disk: Path, tmp_path
         assert running.stop() == 0
 
 
-def test_a_server_that_cannot_save_at_its_end_says_so(small_disk: Path, tmp_path: Path) -> None:
+def test_a_failed_checkpoint_at_shutdown_is_reported(small_disk: Path, tmp_path: Path) -> None:
     running = Server.up(small_disk / "db")
     running.log_path = tmp_path / "end.log"
     with running, MongoClient[dict[str, Any]](running.uri) as client:
@@ -122,7 +122,7 @@ def test_a_server_that_cannot_save_at_its_end_says_so(small_disk: Path, tmp_path
 
 
 @pytest.mark.long
-def test_a_replica_set_goes_on_when_its_primarys_disk_is_full(
+def test_a_replica_set_survives_a_full_disk_on_its_primary(
     small_disk: Path, tmp_path: Path
 ) -> None:
     """No client is told of it, and the member comes back when it has room again."""

@@ -33,7 +33,7 @@ def projects(tmp_path_factory: pytest.TempPathFactory) -> Path:
     ],
     ids=["one by one", "at once", "frameworks"],
 )
-def test_their_tests_pass(
+def test_the_example_projects_pass_their_tests(
     projects: Path, name: str, passed: int, flags: tuple[str, ...], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for variable in ("PYTHONPATH", "PYTEST_XDIST_WORKER", "PYTEST_XDIST_WORKER_COUNT"):

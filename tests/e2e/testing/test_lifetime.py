@@ -69,7 +69,7 @@ def test_a_killed_test_run_leaves_nothing(holder: subprocess.Popen[str]) -> None
     wait_until(lambda: not folder.parent.exists(), "its data are gone", seconds=10)
 
 
-def test_a_second_one_is_another_and_stop_ends_it() -> None:
+def test_deployments_are_independent_and_removed_on_stop() -> None:
     with Standalone() as one, Standalone() as other:
         folder = Path(one._running["folder"])
         with MongoClient(one.uri) as client, MongoClient(other.uri) as second:
@@ -80,7 +80,7 @@ def test_a_second_one_is_another_and_stop_ends_it() -> None:
         print(one.uri)
 
 
-def test_a_standalone_server_is_one(standalone: Standalone) -> None:
+def test_a_standalone_server_is_not_a_replica_set(standalone: Standalone) -> None:
     client = standalone.client()
     assert "setName" not in client.admin.command("hello")
     with pytest.raises(OperationFailure), client.start_session() as session:  # noqa: SIM117
@@ -91,14 +91,14 @@ def test_a_standalone_server_is_one(standalone: Standalone) -> None:
     assert client.admin.command("ping")["ok"] == 1
 
 
-def test_what_cannot_start_is_told_with_its_log() -> None:
+def test_a_failed_start_is_reported_with_its_log() -> None:
     with pytest.raises(DeploymentError, match=re.compile("rs0-. at .*exited.*nonsense", re.DOTALL)):
         ReplicaSet(parameters={"nonsense": 1}).start()
     with pytest.raises(DeploymentError, match="members must be 1 to 50, not 0"):
         ReplicaSet(0).start()
 
 
-def test_a_server_process_that_ends_is_told_and_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_dead_server_process_is_reported_and_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(control, "_server", None)  # that of the other tests goes on
     with Standalone() as lost:
         os.kill(control._server._process.pid, signal.SIGKILL)  # type: ignore[attr-defined]
@@ -109,7 +109,7 @@ def test_a_server_process_that_ends_is_told_and_replaced(monkeypatch: pytest.Mon
             assert client.admin.command("ping")["ok"] == 1
 
 
-def test_what_keeps_the_server_process_from_starting_is_told(
+def test_a_server_process_startup_error_is_reported(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setattr(control, "_server", None)

@@ -53,7 +53,7 @@ def run(folder: Path, *flags: str) -> str:
         ("psdb_members=many", "psdb_members must be a number, not 'many'"),
     ],
 )
-def test_settings_without_sense_end_the_run(tmp_path: Path, setting: str, told: str) -> None:
+def test_invalid_settings_end_the_run(tmp_path: Path, setting: str, told: str) -> None:
     assert f"ERROR: {told}" in run(tmp_path, "-o", setting)
 
 

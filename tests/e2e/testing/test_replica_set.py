@@ -65,7 +65,7 @@ def test_writes_survive_the_loss_of_the_primary(
     wait_until(is_whole, "the member has what it missed")
 
 
-def test_a_change_stream_goes_on_over_a_kill(replica_set: ReplicaSet) -> None:
+def test_a_change_stream_survives_a_kill(replica_set: ReplicaSet) -> None:
     # pymongo waits for so long for the member that had the cursor, then it asks another one.
     items = replica_set.client(serverSelectionTimeoutMS=1500).shop.items
     items.insert_one({"_id": 1})
@@ -104,7 +104,7 @@ def test_delays_add_up_and_are_healed(replica_set: ReplicaSet, client: Client) -
     wait_until(lambda: seconds() < 0.2, "it is quick again")
 
 
-def test_a_slow_disk_delays_what_is_acknowledged(replica_set: ReplicaSet, client: Client) -> None:
+def test_a_slow_disk_delays_acknowledgments(replica_set: ReplicaSet, client: Client) -> None:
     def seconds() -> float:
         began = time.monotonic()
         client.shop.items.insert_one({})
@@ -115,7 +115,9 @@ def test_a_slow_disk_delays_what_is_acknowledged(replica_set: ReplicaSet, client
     wait_until(lambda: seconds() < 0.2, "it is quick again")
 
 
-def test_a_command_fails_as_often_as_it_is_told(replica_set: ReplicaSet, client: Client) -> None:
+def test_a_command_fails_the_requested_number_of_times(
+    replica_set: ReplicaSet, client: Client
+) -> None:
     items = client.shop.items
     replica_set.fail_command("insert", code=11000, times=1)
     with pytest.raises(DuplicateKeyError):
@@ -160,7 +162,7 @@ def test_reset_ends_faults_and_drops_databases(replica_set: ReplicaSet, client: 
     killed.end()  # a second time does nothing
 
 
-def test_async_code_uses_it_alike() -> None:
+def test_faults_work_from_async_code() -> None:
     async def run() -> None:
         async with ReplicaSet(1, durability="none", parameters={"ttlMonitorEnabled": False}) as one:
             client = one.async_client()
@@ -174,7 +176,7 @@ def test_async_code_uses_it_alike() -> None:
     asyncio.run(run())
 
 
-def test_threads_may_order_at_once(replica_set: ReplicaSet) -> None:
+def test_threads_may_inject_faults_concurrently(replica_set: ReplicaSet) -> None:
     found: list[str] = []
     threads = [threading.Thread(target=lambda: found.append(replica_set.primary)) for _ in range(5)]
     for thread in threads:

@@ -45,7 +45,7 @@ def counts(cluster: ShardedCluster) -> dict[str, int]:
     return found
 
 
-def test_its_parts_are_named(cluster: ShardedCluster, client: Client) -> None:
+def test_components_have_names(cluster: ShardedCluster, client: Client) -> None:
     assert sorted(cluster.shards) == ["shard0", "shard1"]
     assert len(cluster.routers) == 2
     assert len(cluster.config_servers) == 1
@@ -53,7 +53,7 @@ def test_its_parts_are_named(cluster: ShardedCluster, client: Client) -> None:
     assert client.is_mongos
 
 
-def test_a_chunk_moves_there_and_back(cluster: ShardedCluster, parted: Any) -> None:
+def test_a_chunk_moves_and_moves_back(cluster: ShardedCluster, parted: Any) -> None:
     items, home, other = parted
     with cluster.move_chunk("shop.items", {"k": 3}, to=other):
         assert counts(cluster) == {home: 5, other: 5}
@@ -89,7 +89,7 @@ def test_a_router_is_cut_off_from_a_shard(cluster: ShardedCluster, parted: Any) 
     assert items.find_one({"k": 3}) == {"_id": 3, "k": 3}
 
 
-def test_mistakes_are_answered_in_words(cluster: ShardedCluster) -> None:
+def test_misuse_raises_a_clear_error(cluster: ShardedCluster) -> None:
     with pytest.raises(
         DeploymentError, match="'shard9' is not a shard; the shards are shard0, shard1"
     ):

@@ -56,7 +56,7 @@ def nobody(guarded: Server) -> RawClient:
     return RawClient(("127.0.0.1", guarded.port))
 
 
-def test_which_commands_are_answered(nobody: RawClient) -> None:
+def test_commands_allowed_before_authentication(nobody: RawClient) -> None:
     nobody.command({"usersInfo": 1, "$db": "admin"})  # the server looks whether there is a user
     for name in ALLOWED:
         assert nobody.command({name: 1, "$db": "admin"}).get("code") != Code.UNAUTHORIZED, name
@@ -66,7 +66,7 @@ def test_which_commands_are_answered(nobody: RawClient) -> None:
         assert reply["errmsg"] == f"Command {name} requires authentication"
 
 
-def test_nonsense_in_logins_is_answered(nobody: RawClient) -> None:
+def test_malformed_authentication_gets_an_error(nobody: RawClient) -> None:
     begin = {"saslStart": 1, "mechanism": "SCRAM-SHA-256", "payload": b"n,,n=root,r=abc"}
     whole = {
         "saslStart": begin,
@@ -87,7 +87,7 @@ def test_nonsense_in_logins_is_answered(nobody: RawClient) -> None:
     assert info["authenticatedUsers"] == []
 
 
-def test_a_message_is_small(guarded: Server) -> None:
+def test_message_size_is_limited(guarded: Server) -> None:
     small, large = RawClient(("127.0.0.1", guarded.port)), RawClient(("127.0.0.1", guarded.port))
     assert small.command({"ping": 1, "comment": "x" * 16_000, "$db": "admin"})["ok"] == 1
     assert large.command({"hello": 1, "$db": "admin"})["ok"] == 1
@@ -108,7 +108,7 @@ def nested(depth: int) -> bytes:
 
 
 @pytest.mark.parametrize("depth", [150, 1900])
-def test_nesting_ends_somewhere(guarded: Server, depth: int) -> None:
+def test_nesting_depth_is_limited(guarded: Server, depth: int) -> None:
     somebody = RawClient(("127.0.0.1", guarded.port))
     body = nested(depth)
     reply = somebody.exchange(struct.pack("<iiiiIB", 21 + len(body), 1, 0, 2013, 0, 0) + body)

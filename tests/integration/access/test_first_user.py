@@ -16,7 +16,7 @@ from support.slices import sample
 NAME, SECRET = "MONGO_INITDB_ROOT_USERNAME", "MONGO_INITDB_ROOT_PASSWORD"
 
 
-def test_what_an_environment_names(tmp_path: Path) -> None:
+def test_environment_variables_define_the_user(tmp_path: Path) -> None:
     file = tmp_path / "secret"
     file.write_text("p w\n", encoding="utf-8")
     assert first_user.from_environment({}) is None
@@ -38,7 +38,9 @@ def a_set(dbpath: Path) -> Cluster:
 
 
 @pytest.mark.parametrize("made", sample([Server.up, a_set]))
-def test_it_is_made_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, made: Any) -> None:
+def test_the_user_is_created_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, made: Any
+) -> None:
     monkeypatch.setenv(NAME, "ada")
     for password in ("first", "second"):  # the second start finds a user
         monkeypatch.setenv(SECRET, password)

@@ -14,7 +14,7 @@ from support.replication_kit import free_ports
 AT_TERMINAL = "import os, sys; os.login_tty(0); from psdb.cli import main; sys.exit(main())"
 
 
-def test_it_asks_for_the_first_user(tmp_path):
+def test_the_first_user_is_prompted_for(tmp_path):
     (port,) = free_ports(1)
     ours, theirs = os.openpty()
     command = ["up", "--auth", "--port", str(port), "--dbpath", str(tmp_path / "new")]

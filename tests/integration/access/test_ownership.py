@@ -79,7 +79,7 @@ def test_operations(users: tuple[Client, Client, Client]) -> None:
     assert code_of(lambda: bob.admin.command("killOp", op=123_456)) == 13
 
 
-def test_the_roles_of_whoever_asks(users: tuple[Client, Client, Client]) -> None:
+def test_user_roles_variable_has_the_callers_roles(users: tuple[Client, Client, Client]) -> None:
     _root, ada, _bob = users
     role = {"_id": "x.readWrite", "role": "readWrite", "db": "x"}
     assert ada.x.things.find_one({}, {"_id": 0, "roles": "$$USER_ROLES"}) == {"roles": [role]}
@@ -140,7 +140,7 @@ def test_a_retried_write_is_done_once(users: tuple[Client, Client, Client]) -> N
         ("config", {"find": "system.shardLogins"}),
     ],
 )
-def test_a_reader_gets_no_more_by_other_words(guarded: Server, users, db, command) -> None:
+def test_a_reader_cannot_write_through_other_commands(guarded: Server, users, db, command) -> None:
     root = users[0]
     if not root.admin.command("usersInfo", "reader")["users"]:
         roles = ["readAnyDatabase", {"role": "read", "db": "config"}]
@@ -149,7 +149,7 @@ def test_a_reader_gets_no_more_by_other_words(guarded: Server, users, db, comman
         assert code_of(lambda: reader[db].command(command)) == 13
 
 
-def test_a_precedent_ends_with_its_right(guarded: Server, users) -> None:
+def test_revocation_applies_to_the_fast_path(guarded: Server, users) -> None:
     root, roles = users[0], [{"role": "read", "db": "x"}]
     root.admin.command("createUser", "often", pwd="p", roles=roles)
     with logged_in(guarded, "often") as often:

@@ -114,7 +114,7 @@ NO_GRANTS = ("psdb_shardsvr.catalog.access", "if op.grants is None or", "if True
 
 @pytest.mark.shows_bugs
 @pytest.mark.parametrize("has_second_line", [True, False])
-def test_a_rule_that_skips_long_indexes_is_noticed(tmp_path, has_second_line):
+def test_a_rule_that_skips_long_indexes_is_detected(tmp_path, has_second_line):
     patches = (INT_INDEXES_ONLY,) if has_second_line else (INT_INDEXES_ONLY, NO_GRANTS)
     dbpath = tmp_path / "data"
     with ServerWithFaults.up(dbpath, "--auth").plant(*patches) as server:

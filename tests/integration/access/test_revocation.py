@@ -93,7 +93,7 @@ def test_a_waiting_change_stream_gets_no_event_after_the_revocation(root, user):
         assert waiting.result() == 13
 
 
-def test_a_user_of_the_same_name_is_another_user(guarded, root, user):
+def test_a_recreated_user_is_a_different_user(guarded, root, user):
     with user.start_session() as session:
         cursor = user.x.command("find", "others", batchSize=1, session=session)["cursor"]
         lsid = session.session_id

@@ -18,7 +18,9 @@ from support.servers import RawClient, Server
 SECRET = "hush-hush-31"
 
 
-def test_a_password_is_nowhere(guarded: Server, root: MongoClient[dict[str, Any]]) -> None:
+def test_a_password_is_never_stored_or_logged(
+    guarded: Server, root: MongoClient[dict[str, Any]]
+) -> None:
     root.x.command("profile", 2) if "up" not in guarded.arguments else None
     root.x.command("createUser", "hidden", pwd=SECRET, roles=["read"])
     with MongoClient(guarded.uri, username="hidden", password=SECRET, authSource="x") as hidden:
@@ -73,7 +75,7 @@ def test_passwords_on_a_command_line() -> None:
     ]
 
 
-def test_times_are_taken_over_with_a_proof_only(guarded: Server) -> None:
+def test_a_gossiped_cluster_time_needs_a_valid_signature(guarded: Server) -> None:
     client = RawClient(("127.0.0.1", guarded.port))
 
     def ping(gossip: dict[str, Any]) -> dict[str, Any]:

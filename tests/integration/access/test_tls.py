@@ -96,7 +96,7 @@ def secure(tmp_path_factory: pytest.TempPathFactory, authority: Authority) -> It
         yield server
 
 
-def test_a_user_is_known_by_a_certificate(secure: Server, authority: Authority) -> None:
+def test_x509_authentication(secure: Server, authority: Authority) -> None:
     with client(secure, authority, "ada", authMechanism="MONGODB-X509") as ada:
         assert ada.test.things.find_one() is None
         info = ada.admin.command("connectionStatus")["authInfo"]
@@ -116,7 +116,7 @@ def test_a_user_is_known_by_a_certificate(secure: Server, authority: Authority) 
         ("ada", "$external", {"mechanism": "PLAIN"}, 18),
     ],
 )
-def test_what_logs_nobody_in(
+def test_invalid_x509_authentication_is_rejected(
     secure: Server,
     authority: Authority,
     shown: str | None,
@@ -149,7 +149,7 @@ def test_no_user_can_have_the_organization_of_the_servers(
         assert code_of(root["$external"].command, "createUser", name, roles=[]) == 2
 
 
-def test_a_certificate_nobody_vouches_for(
+def test_an_untrusted_certificate_is_rejected(
     secure: Server, authority: Authority, tmp_path: Path
 ) -> None:
     other = Authority.new(tmp_path, "other")
@@ -162,7 +162,7 @@ def test_a_certificate_nobody_vouches_for(
     assert answers(secure, authority)
 
 
-def test_large_messages_and_writes_without_an_answer(secure: Server, authority: Authority) -> None:
+def test_large_messages_and_unacknowledged_writes(secure: Server, authority: Authority) -> None:
     with client(secure, authority, username="root", password="p") as root:
         text = "x" * 5_000_000
         things = root.test.get_collection("large")
@@ -178,7 +178,7 @@ def test_large_messages_and_writes_without_an_answer(secure: Server, authority: 
         assert root.test.large.count_documents({}) == 1994
 
 
-def test_certificates_are_exchanged(tmp_path: Path) -> None:
+def test_certificates_are_rotated(tmp_path: Path) -> None:
     authority = Authority.new(tmp_path)
     file = Path(authority.issue("server", unit="servers"))
 
@@ -236,7 +236,7 @@ def test_tools_connect_and_log_in(secure: Server, authority: Authority, tmp_path
     assert saved.returncode == 0, saved.stderr
 
 
-def test_servers_know_each_other_by_certificates(
+def test_servers_authenticate_each_other_by_certificate(
     tmp_path: Path, authority: Authority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("MONGO_INITDB_ROOT_USERNAME", "root")

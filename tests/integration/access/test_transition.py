@@ -15,7 +15,7 @@ from support.waiting import wait_until
 
 
 @pytest.mark.long
-def test_members_get_a_key_one_after_the_other(tmp_path: Path) -> None:
+def test_a_key_file_is_enabled_by_a_rolling_restart(tmp_path: Path) -> None:
     key = tmp_path / "key"
     write_key(key, os.urandom)
     replicas = Replicas(tmp_path, 3)

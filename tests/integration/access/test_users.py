@@ -47,7 +47,7 @@ def test_a_wrong_password_and_a_wrong_name_look_the_same(
     assert caught.value.code == 18
 
 
-def test_without_a_login_nothing_is_told(guarded: Server, root: Client) -> None:
+def test_an_unauthenticated_client_gets_no_information(guarded: Server, root: Client) -> None:
     with MongoClient(guarded.uri) as client:
         assert code_of(client.shop.things.find_one) == 13
         assert code_of(lambda: client.admin.command("createUser", "b", pwd="p", roles=[])) == 13
@@ -55,7 +55,7 @@ def test_without_a_login_nothing_is_told(guarded: Server, root: Client) -> None:
         assert code_of(client.list_database_names) == 13
 
 
-def test_a_claim_to_be_a_server_is_worth_nothing(guarded: Server, root: Client) -> None:
+def test_an_unproven_server_identity_grants_nothing(guarded: Server, root: Client) -> None:
     from support.servers import RawClient
 
     raw = RawClient(("127.0.0.1", guarded.port))
@@ -64,7 +64,7 @@ def test_a_claim_to_be_a_server_is_worth_nothing(guarded: Server, root: Client) 
     raw.close()
 
 
-def test_what_roles_allow_changes_at_once(root: Client, ada: Client) -> None:
+def test_role_changes_take_effect_immediately(root: Client, ada: Client) -> None:
     assert ada.shop.things.find_one() == {"_id": 1}
     assert code_of(lambda: ada.shop.things.insert_one({})) == 13
     root.shop.command("grantRolesToUser", "ada", roles=["readWrite"])
@@ -73,7 +73,7 @@ def test_what_roles_allow_changes_at_once(root: Client, ada: Client) -> None:
     assert code_of(ada.shop.things.find_one) == 13
 
 
-def test_a_role_of_ones_own(root: Client, ada: Client) -> None:
+def test_user_defined_roles(root: Client, ada: Client) -> None:
     only = {"resource": {"db": "shop", "collection": "things"}, "actions": ["find"]}
     root.shop.command("createRole", "looker", privileges=[only], roles=[])
     root.shop.command("updateUser", "ada", roles=["looker"])
@@ -89,7 +89,7 @@ def test_a_role_of_ones_own(root: Client, ada: Client) -> None:
     assert root.shop.command("usersInfo", "ada")["users"][0]["roles"] == []
 
 
-def test_roles_make_no_circle(root: Client) -> None:
+def test_role_cycles_are_rejected(root: Client) -> None:
     root.y.command("createRole", "a", privileges=[], roles=[])
     root.y.command("createRole", "b", privileges=[], roles=["a"])
     assert code_of(lambda: root.y.command("grantRolesToRole", "a", roles=["b"])) == 49
@@ -99,7 +99,7 @@ def test_roles_make_no_circle(root: Client) -> None:
     assert root.y.command("dropAllRolesFromDatabase", 1)["n"] == 2
 
 
-def test_a_user_of_some_addresses_only(guarded: Server, root: Client) -> None:
+def test_authentication_restrictions_by_address(guarded: Server, root: Client) -> None:
     for name, source in (("near", "127.0.0.0/8"), ("far", "10.0.0.0/8")):
         rule = [{"clientSource": [source]}]
         root.admin.command("createUser", name, pwd="p", roles=[], authenticationRestrictions=rule)
@@ -109,7 +109,7 @@ def test_a_user_of_some_addresses_only(guarded: Server, root: Client) -> None:
         assert code_of(lambda: client.admin.command("ping")) == 18
 
 
-def test_no_password_is_told(guarded: Server, ada: Client) -> None:
+def test_passwords_are_never_returned(guarded: Server, ada: Client) -> None:
     with pytest.raises(OperationFailure) as caught:
         ada.admin.command("createUser", "eve", pwd="open sesame", roles=[])
     assert "open sesame" not in str(caught.value)
@@ -131,7 +131,7 @@ def test_errors_of_the_commands(root: Client) -> None:
     assert db.command("dropAllUsersFromDatabase", 1)["n"] == 1
 
 
-def test_the_status_of_who_may_see_it(
+def test_psdb_status_authenticates(
     guarded: Server, root: Client, capsys: pytest.CaptureFixture[str]
 ) -> None:
     from psdb.cli import main

@@ -79,7 +79,9 @@ def write(db: Db, seed: int, stop: threading.Event) -> None:
                 db.things.delete_one({"_id": key})
 
 
-def test_events_make_the_collection_while_chunks_move(client: MongoClient[dict[str, Any]]) -> None:
+def test_events_reproduce_the_collection_while_chunks_move(
+    client: MongoClient[dict[str, Any]],
+) -> None:
     db = client["moving"]
     shards = spread(db)
     token = {"resume_after": None}
@@ -120,7 +122,7 @@ def test_events_make_the_collection_while_chunks_move(client: MongoClient[dict[s
     assert state == {document["_id"]: document for document in db.things.find()}
 
 
-def test_a_quiet_shard_holds_nobody_up(client: MongoClient[dict[str, Any]]) -> None:
+def test_an_idle_shard_does_not_delay_events(client: MongoClient[dict[str, Any]]) -> None:
     db = client["quiet"]
     spread(db)
     with db.things.watch(max_await_time_ms=5000) as stream:
@@ -133,7 +135,7 @@ def test_a_quiet_shard_holds_nobody_up(client: MongoClient[dict[str, Any]]) -> N
     assert sorted(delays)[7] < 0.2, delays
 
 
-def test_a_dropped_collection_is_told_once(client: MongoClient[dict[str, Any]]) -> None:
+def test_a_collection_drop_is_reported_once(client: MongoClient[dict[str, Any]]) -> None:
     db = client["told_once"]
     spread(db)
     with client.watch([{"$match": {"ns.db": db.name}}]) as of_all, db.things.watch() as stream:
@@ -146,7 +148,7 @@ def test_a_dropped_collection_is_told_once(client: MongoClient[dict[str, Any]]) 
         assert [event["operationType"] for event in stream] == [*kinds[:4], "invalidate"]
 
 
-def test_a_transactions_events_come_in_its_order(client: MongoClient[dict[str, Any]]) -> None:
+def test_transaction_events_keep_their_order(client: MongoClient[dict[str, Any]]) -> None:
     db = client["in_order"]
     shards = [row["_id"] for row in client.admin.command("listShards")["shards"]]
     client.admin.command("enableSharding", db.name, primaryShard=shards[0])
@@ -170,7 +172,7 @@ def test_a_transactions_events_come_in_its_order(client: MongoClient[dict[str, A
     assert times[::2] == sorted(set(times))
 
 
-def test_shard_keys_are_told(client: MongoClient[dict[str, Any]]) -> None:
+def test_events_include_the_shard_key(client: MongoClient[dict[str, Any]]) -> None:
     db, admin = client["keys"], client.admin
     db.create_collection("things")
     with db.watch(show_expanded_events=True) as stream:
@@ -192,7 +194,9 @@ def test_shard_keys_are_told(client: MongoClient[dict[str, Any]]) -> None:
     assert all(event["ns"] == {"db": "keys", "coll": "things"} for event in events)
 
 
-def test_documents_are_looked_up_where_they_are(client: MongoClient[dict[str, Any]]) -> None:
+def test_documents_are_looked_up_on_their_current_shard(
+    client: MongoClient[dict[str, Any]],
+) -> None:
     db = client["looked_up"]
     shards = spread(db)
     db.things.insert_one({"_id": KEYS})
@@ -206,7 +210,7 @@ def test_documents_are_looked_up_where_they_are(client: MongoClient[dict[str, An
         assert stream.next()["fullDocument"] == {"_id": KEYS, "a": 1}
 
 
-def test_a_stream_goes_on_over_a_shard_that_joins(tmp_path: Path) -> None:
+def test_a_stream_survives_the_addition_of_a_shard(tmp_path: Path) -> None:
     config, first, second = (
         Server([role, "--dbpath", str(tmp_path / name)], tmp_path / name)
         for role, name in (("configsvr", "c"), ("shardsvr", "a"), ("shardsvr", "b"))
@@ -273,7 +277,7 @@ def test_a_large_event_is_split_by_the_router_and_resumed_within(client):
     client.drop_database("large")
 
 
-def test_a_new_stream_begins_behind_what_other_routers_wrote():
+def test_a_new_stream_starts_after_writes_of_other_routers():
     with (
         ShardedCluster(routers=2) as cluster,
         MongoClient(cluster.routers[0]) as one,
@@ -286,7 +290,7 @@ def test_a_new_stream_begins_behind_what_other_routers_wrote():
                 assert next(stream)["documentKey"] == {"_id": number}
 
 
-def test_a_note_goes_into_the_log_of_every_shard():
+def test_append_oplog_note_reaches_every_shard():
     with ShardedCluster() as cluster:
         admin = cluster.client().admin
         times = [admin.command("appendOplogNote", data={"a": 1})["operationTime"] for _ in "12"]

@@ -79,7 +79,7 @@ def ids(stream: Stream, count: int) -> list[Any]:
     return [stream.next()["documentKey"]["_id"] for _ in range(count)]
 
 
-def test_what_is_decided_late_comes_at_its_time(things: Things, part: Part) -> None:
+def test_a_late_commit_is_ordered_by_its_commit_time(things: Things, part: Part) -> None:
     with things.watch(max_await_time_ms=200) as stream:
         things.insert_one({"_id": "before"})
         part.insert(1, 2)
@@ -95,7 +95,7 @@ def test_what_is_decided_late_comes_at_its_time(things: Things, part: Part) -> N
         assert ids(stream, 3) == [1, 2, "after"]
 
 
-def test_a_stream_that_is_resumed_behind_the_prepare_waits_too(
+def test_a_stream_resumed_after_the_prepare_also_waits(
     things: Things, part: Part, member: Replicas
 ) -> None:
     with things.watch() as stream:
@@ -114,7 +114,7 @@ def test_a_stream_that_is_resumed_behind_the_prepare_waits_too(
     assert part.time < time
 
 
-def test_what_is_aborted_holds_nobody_up_any_more(things: Things, part: Part) -> None:
+def test_an_abort_unblocks_the_stream(things: Things, part: Part) -> None:
     with things.watch(max_await_time_ms=200) as stream:
         part.insert(1)
         part.prepare()
@@ -124,7 +124,7 @@ def test_what_is_aborted_holds_nobody_up_any_more(things: Things, part: Part) ->
         assert ids(stream, 1) == [2]
 
 
-def test_others_are_not_held_up(things: Things, part: Part) -> None:
+def test_other_collections_are_not_blocked(things: Things, part: Part) -> None:
     others = things.database.others
     with others.watch(max_await_time_ms=200) as stream:
         part.insert(1)
@@ -134,7 +134,7 @@ def test_others_are_not_held_up(things: Things, part: Part) -> None:
         part.abort()
 
 
-def test_a_resume_after_each_event_gives_the_rest(things: Things, part: Part) -> None:
+def test_resuming_after_any_event_returns_the_rest(things: Things, part: Part) -> None:
     with things.watch() as stream:
         part.insert(1, 2)
         part.prepare()

@@ -136,7 +136,7 @@ def test_start_after_an_invalidation(db: Db) -> None:
         assert in_short(take(stream, 1)[0]) == ("insert", "things", {"_id": 2})
 
 
-def test_a_waiting_stream_hears_at_once(db: Db) -> None:
+def test_a_waiting_stream_wakes_immediately(db: Db) -> None:
     heard: list[float] = []
 
     def follow() -> None:
@@ -179,7 +179,7 @@ def test_looked_up_documents(db: Db) -> None:
     assert "fullDocument" not in events[3]
 
 
-def test_stages_behind(db: Db) -> None:
+def test_stages_after_the_change_stream_stage(db: Db) -> None:
     pipeline = [
         {"$match": {"operationType": "insert", "fullDocument.n": {"$gt": 2}}},
         {"$project": {"n": "$fullDocument.n"}},
@@ -196,7 +196,9 @@ def test_stages_behind(db: Db) -> None:
     assert caught.value.has_error_label("NonResumableChangeStreamError")
 
 
-def test_a_transactions_events_are_one_moments(client: MongoClient[dict[str, Any]], db: Db) -> None:
+def test_transaction_events_share_one_cluster_time(
+    client: MongoClient[dict[str, Any]], db: Db
+) -> None:
     db.a.insert_one({"_id": 0})
     with db.watch() as stream, client.start_session() as session:
         with session.start_transaction():
@@ -229,7 +231,7 @@ def test_a_transactions_events_are_one_moments(client: MongoClient[dict[str, Any
         ({}, [{"$changeStreamSplitLargeEvent": {}}, {"$match": {}}], 7182802),
     ],
 )
-def test_what_is_refused(
+def test_invalid_options(
     client: MongoClient[dict[str, Any]], stage: dict[str, Any], behind: list[Any], code: int
 ) -> None:
     with pytest.raises(OperationFailure) as caught:
@@ -239,7 +241,7 @@ def test_what_is_refused(
     assert caught.value.code == code
 
 
-def test_where_there_are_none(client: MongoClient[dict[str, Any]], db: Db) -> None:
+def test_unsupported_namespaces_are_rejected(client: MongoClient[dict[str, Any]], db: Db) -> None:
     db.create_collection("view", viewOn="things", pipeline=[])
     for target, code in ((db.view, 166), (client.config, 73), (client.local.a, 20)):
         with pytest.raises(OperationFailure) as caught, target.watch():
@@ -257,7 +259,7 @@ def test_where_there_are_none(client: MongoClient[dict[str, Any]], db: Db) -> No
     assert caught.value.code == 72
 
 
-def test_replies_tell_from_where_to_go_on(db: Db) -> None:
+def test_replies_carry_a_resume_token(db: Db) -> None:
     start = {"$changeStream": {"startAtOperationTime": Timestamp(2**31, 1)}}
     cursor = db.command({"aggregate": "a", "pipeline": [start], "cursor": {}})["cursor"]
     assert cursor["firstBatch"] == []
@@ -271,7 +273,7 @@ def test_replies_tell_from_where_to_go_on(db: Db) -> None:
     assert reply["postBatchResumeToken"]["_data"] > early
 
 
-def test_documents_before_and_after(db: Db) -> None:
+def test_pre_and_post_images(db: Db) -> None:
     db.create_collection("things", changeStreamPreAndPostImages={"enabled": True})
     options = {"full_document": "required", "full_document_before_change": "required"}
     with db.things.watch(**options) as stream:  # type: ignore[arg-type]
@@ -309,7 +311,7 @@ def test_each_version_within_a_transaction(client: MongoClient[dict[str, Any]], 
     assert found == [(0, 1), (1, 2), (2, 3)]
 
 
-def test_documents_that_were_not_kept(db: Db) -> None:
+def test_missing_pre_and_post_images(db: Db) -> None:
     db.things.insert_one({"_id": 1})
     with db.things.watch(full_document="whenAvailable") as stream:
         db.things.update_one({"_id": 1}, {"$set": {"a": 1}})
@@ -366,7 +368,7 @@ ASKED: list[tuple[dict[str, Any], dict[str, Any]]] = [
 
 
 @pytest.mark.parametrize(("change", "told"), ASKED)
-def test_a_modification_is_told_as_it_was_asked_for(
+def test_an_update_event_reflects_the_request(
     db: Db, change: dict[str, Any], told: dict[str, Any]
 ) -> None:
     db.things.create_index("x", name="x", expireAfterSeconds=9)

@@ -160,7 +160,7 @@ def test_options_of_diagnostic_stages(client: Client, stage: Doc, code: int) -> 
 
 
 @pytest.mark.parametrize("level", ["available", "majority", "linearizable"])
-def test_stages_that_tell_of_this_moment_are_local(client: Client, level: str) -> None:
+def test_current_op_needs_local_read_concern(client: Client, level: str) -> None:
     command = {"pipeline": [{"$currentOp": {}}], "cursor": {}, "readConcern": {"level": level}}
     assert ask(client, {"aggregate": 1, **command})["code"] == 72
 
@@ -191,7 +191,7 @@ def test_data_size_stops_at_a_limit(
     assert (found["numObjects"], "maxReached" in found) == (objects, reached)
 
 
-def test_a_profiling_filter_is_told_in_full(client: Client) -> None:
+def test_a_profiling_filter_is_reported_in_full(client: Client) -> None:
     ask(client, {"profile": 0, "filter": {"op": "query"}}, "d")
     assert ask(client, {"profile": -1}, "d")["filter"] == {"op": {"$eq": "query"}}
     ask(client, {"profile": 0, "filter": "unset"}, "d")

@@ -85,9 +85,7 @@ def ids(section: Section) -> str:
 
 
 @pytest.mark.parametrize("section", SECTIONS, ids=ids)
-def test_values_are_taken_as_mongodb_takes_them(
-    member: in_process.Client, section: Section
-) -> None:
+def test_argument_types_match_mongodb(member: in_process.Client, section: Section) -> None:
     wrong = []
     ready = False
     for path, name, code in section.cases():

@@ -50,7 +50,7 @@ def test_ordered_ends_at_the_first_error(db: Any) -> None:
     assert db.a.count_documents({}) == 2
 
 
-def test_unordered_goes_on(db: Any) -> None:
+def test_unordered_continues_after_an_error(db: Any) -> None:
     reply = ops(db, MIXED, ordered=False)
     rows = reply["cursor"]["firstBatch"]
     assert [(row["idx"], row["ok"]) for row in rows] == [

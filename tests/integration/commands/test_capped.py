@@ -21,7 +21,7 @@ REFUSED_OPTIONS = {
 
 
 @pytest.mark.parametrize("case", REFUSED_OPTIONS)
-def test_options_that_do_not_go_together(db: Any, case: str) -> None:
+def test_incompatible_options(db: Any, case: str) -> None:
     options, code = REFUSED_OPTIONS[case]
     with pytest.raises(OperationFailure) as caught:
         db.command({"create": "c", **options})
@@ -36,7 +36,7 @@ def test_options_as_shown(db: Any) -> None:
     assert (stats["capped"], stats["max"], stats["maxSize"]) == (True, 3, 1000)
 
 
-def test_oldest_go_by_count_and_by_size(db: Any) -> None:
+def test_oldest_documents_are_evicted_by_count_and_size(db: Any) -> None:
     db.create_collection("few", capped=True, size=10_000, max=3)
     db.few.insert_many({"_id": i} for i in range(10))
     db.few.insert_one({"_id": 10})
@@ -63,7 +63,7 @@ def test_resized_by_coll_mod(db: Any) -> None:
     assert caught.value.code == 72
 
 
-def test_tailable_cursor_goes_on(db: Any) -> None:
+def test_tailable_cursor_sees_new_documents(db: Any) -> None:
     db.create_collection("c", capped=True, size=10_000)
     db.c.insert_many({"_id": i, "n": i % 2} for i in range(4))
     cursor = db.c.find({"n": 1}, {"_id": 1}, cursor_type=CursorType.TAILABLE)
@@ -109,7 +109,7 @@ def test_overtaken_cursor_loses_its_position(db: Any) -> None:
     assert caught.value.code == 136
 
 
-def test_tailable_on_nothing_is_dead_at_once(db: Any) -> None:
+def test_tailable_cursor_on_no_data_is_closed_immediately(db: Any) -> None:
     assert db.command("find", "missing", tailable=True)["cursor"]["id"] == 0
     db.create_collection("empty", capped=True, size=1000)
     assert db.command("find", "empty", tailable=True)["cursor"]["id"] == 0

@@ -7,7 +7,7 @@ from typing import Any
 from support.servers import RawClient, Server
 
 
-def test_no_answer_tells_an_earlier_time_than_one_before(server: Server, db: Any) -> None:
+def test_reply_times_never_decrease(server: Server, db: Any) -> None:
     client = RawClient(("127.0.0.1", server.port))
     commands = [
         {"insert": "c", "documents": [{}]},

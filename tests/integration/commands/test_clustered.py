@@ -22,7 +22,7 @@ def plan_of(cursor: Any) -> dict[str, Any]:
     return found
 
 
-def test_shown(db: Any, clustered: Any) -> None:
+def test_options_are_listed(db: Any, clustered: Any) -> None:
     whole = {"v": 2, "key": {"_id": 1}, "name": "by id", "unique": True}
     assert clustered.options()["clusteredIndex"] == whole
     (index,) = list(clustered.list_indexes())

@@ -43,7 +43,7 @@ def test_indexes(caseless: Any) -> None:
     assert again["note"] == "all indexes already exist"
 
 
-def test_indexes_stay_as_they_are_below_an_out(caseless: Any) -> None:
+def test_out_preserves_index_collations(caseless: Any) -> None:
     caseless.database.source.aggregate([{"$match": {}}, {"$out": "c"}])
     check_indexes(caseless)
 

@@ -57,7 +57,7 @@ def test_options_that_are_refused(db: Any, options: dict[str, Any], code: int) -
     assert code_of(db.command, {"create": "bad", **options}) == code
 
 
-def test_a_collection_said_not_to_be_capped_may_be_of_any_kind(db: Any) -> None:
+def test_capped_false_is_valid_for_any_collection_type(db: Any) -> None:
     db.command("create", "t", capped=False, timeseries={"timeField": "t"})
     db.command("create", "v", capped=False, viewOn="t", pipeline=[])
     found = db.list_collections(filter={"name": {"$in": ["t", "v"]}})
@@ -149,12 +149,12 @@ def test_names_that_differ_in_case_only(client: Any, db: Any, member_db: Any) ->
 
 
 @pytest.mark.parametrize("name", ["a$b", ".a", "system.nonsense", "x" * 300])
-def test_names_that_no_collection_may_have(db: Any, name: str) -> None:
+def test_invalid_collection_names(db: Any, name: str) -> None:
     assert code_of(db.command, {"create": name}) == 73
     assert code_of(db.command, {"insert": name, "documents": [{}]}) == 73
 
 
-def test_any_other_name_is_kept_over_files(client: Any, db: Any) -> None:
+def test_unusual_names_survive_a_restart(client: Any, db: Any) -> None:
     names = ["a/b", "con", "ünïcødé", "..x", "A", "a", "x" * 100, "a b", "50%", "emoji😀", "~"]
     names = [name for name in names if not name.startswith(".")]
     for name in names:

@@ -154,7 +154,7 @@ def processor_seconds(server: Server) -> float:
 
 
 @pytest.mark.parametrize("name", ROWS)
-def test_a_number_costs_nothing(own_server: Server, name: str) -> None:
+def test_a_huge_number_does_not_stall(own_server: Server, name: str) -> None:
     command, code = ROWS[name]
     client = RawClient(("127.0.0.1", own_server.port), 100)
     before = processor_seconds(own_server)

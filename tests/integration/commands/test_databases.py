@@ -8,7 +8,7 @@ import pytest
 from pymongo.errors import OperationFailure
 
 
-def test_admin_and_config_are_there_from_the_start(client: Any, db: Any) -> None:
+def test_admin_and_config_always_exist(client: Any, db: Any) -> None:
     db.c.insert_one({})
     names = client.list_database_names()
     assert {"admin", "config", db.name} <= set(names)
@@ -39,9 +39,7 @@ def writes_into(target: str) -> list[dict[str, Any]]:
 
 
 @pytest.mark.parametrize("place", ["db", "member_db"])
-def test_no_command_makes_a_database_that_cannot_be(
-    place: str, request: pytest.FixtureRequest
-) -> None:
+def test_no_command_creates_an_invalid_database(place: str, request: pytest.FixtureRequest) -> None:
     db = request.getfixturevalue(place)
     db.c.insert_one({"_id": 1})
     before = set(db.client.list_database_names())
@@ -69,7 +67,7 @@ def test_no_command_makes_a_database_that_cannot_be(
 
 
 @pytest.mark.parametrize("place", ["db", "member_db"])
-def test_a_merge_into_a_database_without_name_stays_in_its_own(
+def test_merge_with_an_empty_database_name_uses_the_current_one(
     place: str, request: pytest.FixtureRequest
 ) -> None:
     db = request.getfixturevalue(place)

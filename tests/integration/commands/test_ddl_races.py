@@ -95,7 +95,7 @@ def at_once(db: Any, steps: list[Step]) -> Counter[int]:
 
 
 @pytest.mark.parametrize("place", ["db", "member_db"])
-def test_an_index_that_was_promised_outlives_those_who_fail(
+def test_failed_builds_keep_an_acknowledged_index(
     place: str, request: pytest.FixtureRequest
 ) -> None:
     db = request.getfixturevalue(place)

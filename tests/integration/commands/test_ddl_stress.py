@@ -92,7 +92,9 @@ def change_for(seconds: float, address: Any, name: str) -> dict[str, Counter[int
 
 @pytest.mark.timeout(SECONDS + 60)
 @pytest.mark.parametrize("place", ["db", "member_db"])
-def test_answers_are_some_that_mongodb_gives(place: str, request: pytest.FixtureRequest) -> None:
+def test_concurrent_ddl_returns_only_mongodb_replies(
+    place: str, request: pytest.FixtureRequest
+) -> None:
     db = request.getfixturevalue(place)
     total = change_for(SECONDS, db.client.address, db.name)
     odd = {kind: set(codes) - {0, GIVEN_UP, *CHANGES[kind][1]} for kind, codes in total.items()}

@@ -26,7 +26,7 @@ CASES: list[tuple[list[tuple[str, int]], dict[str, Any], dict[str, Any], dict[st
 
 
 @pytest.mark.parametrize(("keys", "first", "second", "taken"), CASES)
-def test_the_taken_key_is_named(
+def test_the_duplicate_key_is_named(
     server: Server, keys: Any, first: Any, second: Any, taken: Any
 ) -> None:
     with MongoClient(server.uri) as client:

@@ -96,7 +96,7 @@ def test_lost_client_loses_its_cursor(server: Server, db: Any) -> None:
     pytest.fail("the cursor of a client that is gone stayed open")
 
 
-def test_who_wants_no_answer_gets_no_stream(connection: socket.socket, db: Any) -> None:
+def test_an_unacknowledged_request_gets_no_stream(connection: socket.socket, db: Any) -> None:
     db.c.insert_many({"_id": n} for n in range(10))
     cursor_id = open_cursor(connection, db, 3)
     more = {"getMore": cursor_id, "collection": "c", "batchSize": 3, "$db": db.name}

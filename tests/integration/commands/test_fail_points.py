@@ -147,7 +147,7 @@ def test_conditions(client: Client) -> None:
         client.admin.command("ping")
 
 
-def test_all_commands_but_the_one_that_ends_it(client: Client) -> None:
+def test_all_commands_fail_except_configure_fail_point(client: Client) -> None:
     raw = raw_of(client)
     fail(client, failAllCommands=True, errorCode=2)
     assert raw.command({"buildInfo": 1, "$db": "admin"})["code"] == 2
@@ -156,7 +156,7 @@ def test_all_commands_but_the_one_that_ends_it(client: Client) -> None:
     assert raw.command(off)["ok"] == 1
 
 
-def test_commands_of_other_nodes_fail_only_when_asked(client: Client) -> None:
+def test_internal_commands_fail_only_on_request(client: Client) -> None:
     raw = raw_of(client)
     raw.claim()
     fail(client, failCommands=["ping"], errorCode=2)
@@ -189,7 +189,7 @@ def test_labels(client: Client, data: dict[str, Any], labels: list[str] | None) 
     assert reply.get("errorLabels") == labels
 
 
-def test_write_concern_errors_come_with_the_write_done(client: Client) -> None:
+def test_write_concern_errors_come_after_the_write(client: Client) -> None:
     failure = {"code": 64, "errmsg": "waiting for replication timed out"}
     fail(
         client,
@@ -217,9 +217,7 @@ def test_write_concern_errors_come_with_the_write_done(client: Client) -> None:
         ({"commitTransaction": 1, "txnNumber": 1, "autocommit": False}, True),
     ],
 )
-def test_what_drivers_send_again_after_a_write_concern_error(
-    body: dict[str, Any], again: bool
-) -> None:
+def test_drivers_retry_write_concern_errors(body: dict[str, Any], again: bool) -> None:
     assert is_sent_again(body) == again
 
 
@@ -231,7 +229,7 @@ def test_closing_the_connection(client: Client) -> None:
     client.test.c.insert_one({})
 
 
-def test_blocking_goes_on_afterwards(client: Client) -> None:
+def test_a_blocked_command_continues_afterward(client: Client) -> None:
     fail(client, {"times": 1}, failCommands=["insert"], blockConnection=True, blockTimeMS=150)
     start = time.monotonic()
     client.test.c.insert_one({})
@@ -241,7 +239,7 @@ def test_blocking_goes_on_afterwards(client: Client) -> None:
         client.test.c.insert_one({})
 
 
-def test_time_limits_that_are_always_over(client: Client) -> None:
+def test_max_time_always_time_out(client: Client) -> None:
     point = {"configureFailPoint": "maxTimeAlwaysTimeOut", "mode": "alwaysOn"}
     client.admin.command(point)
     raw = raw_of(client)
@@ -260,7 +258,7 @@ def test_time_limits_that_are_always_over(client: Client) -> None:
         assert more["code"] == 50
 
 
-def test_a_client_is_known_by_the_hello_that_fails(client: Client) -> None:
+def test_app_name_matches_the_failing_hello(client: Client) -> None:
     fail(client, failCommands=["hello"], errorCode=91, appName="unlucky")
     metadata = {"driver": {"name": "d", "version": "1"}, "os": {"type": "o"}}
     for name, code in (("unlucky", 91), ("lucky", None)):
@@ -271,7 +269,7 @@ def test_a_client_is_known_by_the_hello_that_fails(client: Client) -> None:
 @pytest.mark.parametrize(
     ("code", "told"), [(10107, True), (189, True), (91, False), (11600, False)]
 )
-def test_an_ordered_change_of_state_tells_the_topology_and_a_shutdown_does_not(
+def test_state_change_errors_have_a_topology_version_except_at_shutdown(
     client: Client, code: int, told: bool
 ) -> None:
     """Drivers that know this topology go on after the one, and look again after the other."""
@@ -316,7 +314,7 @@ def test_waiting_for_a_fail_point(client: Client) -> None:
 
 
 @pytest.mark.parametrize("client", ["member"], indirect=True)
-def test_a_retryable_write_that_loses_its_answer(client: Client) -> None:
+def test_a_retryable_write_that_loses_its_reply(client: Client) -> None:
     insert = {
         "insert": "c",
         "documents": [{"_id": 1}],
@@ -341,7 +339,7 @@ def test_a_retryable_write_that_loses_its_answer(client: Client) -> None:
     assert client.test.c.count_documents({}) == 2
 
 
-def test_they_are_gone_after_a_restart(tmp_path: Path) -> None:
+def test_fail_points_are_cleared_by_a_restart(tmp_path: Path) -> None:
     flags = ("--setParameter", "enableTestCommands=1")
     server = Server.up(tmp_path / "data", *flags)
     with server, MongoClient(server.uri) as client:

@@ -103,7 +103,7 @@ def history(client, extra, count=900):
     return [bson.encode(one) for one in seen]
 
 
-def test_the_same_answers_and_effects(client):
+def test_same_replies_and_effects_as_the_general_path(client):
     before = express_count(client)
     on_the_road = history(client, {"comment": "no precedent has one"})
     assert express_count(client) == before
@@ -111,7 +111,7 @@ def test_the_same_answers_and_effects(client):
     assert express_count(client) > before + 100
 
 
-def test_what_the_road_asks_holds_at_once(client):
+def test_middleware_conditions_apply_immediately(client):
     db, admin = client.asked, client.admin
 
     def warm():
@@ -140,7 +140,7 @@ def test_what_the_road_asks_holds_at_once(client):
 
 
 @pytest.mark.parametrize("options", [{}, {"compressors": "zlib"}])
-def test_an_answer_that_leaves_early_tells_of_what_all_can_see(client, options):
+def test_an_early_reply_reports_only_visible_writes(client, options):
     client.early.c.drop()
     client.early.create_collection("c")
     before = express_count(client)
@@ -169,7 +169,7 @@ def test_the_inserts_of_a_bulk_write(client):
     assert things.distinct("_id", {"_id": {"$type": "string"}}) == ["last", "next"]
 
 
-def test_a_shorter_precedent_does_not_hide_a_longer_one(client):
+def test_a_shorter_template_does_not_hide_a_longer_one(client):
     things = client.hidden.c
     things.insert_one({"_id": 1})
     for _ in range(10):
@@ -207,7 +207,7 @@ def test_commits(client):
     assert things.distinct("_id") == list(range(20))
 
 
-def test_lanes_keep_the_books_of_the_road(client):
+def test_the_fast_path_updates_the_same_counters(client):
     def counted():
         status = client.admin.command("serverStatus")["opcounters"]
         return [status[name] for name in ("insert", "query", "update")]
@@ -325,7 +325,7 @@ def test_scans_by_blocks_show_every_write(client):
         ({"insert": "c"}, [("documents", [bson.encode({"a": "text"})])]),
     ],
 )
-def test_any_byte_of_a_known_request_may_be_wrong(client, body, sequences):
+def test_any_byte_of_a_templated_request_may_be_corrupt(client, body, sequences):
     """The server's log is watched for bugs, as after every test."""
     client.damaged.c.replace_one({"_id": 1}, {}, upsert=True)
     good = build_op_msg(1, 0, bson.encode({**body, "$db": "damaged"}), sequences=sequences)
@@ -343,7 +343,7 @@ def test_any_byte_of_a_known_request_may_be_wrong(client, body, sequences):
 
 
 @pytest.mark.slow
-def test_lanes_heed_what_a_shard_owns():
+def test_the_fast_path_respects_chunk_ownership():
     with ShardedCluster(shards=2) as cluster, MongoClient(cluster.uri) as routed:
         admin, things = routed.admin, routed.owned.c
         admin.command("enableSharding", "owned", primaryShard="shard0")

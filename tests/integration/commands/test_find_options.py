@@ -72,7 +72,7 @@ def test_return_key(db: Any, case: str) -> None:
     assert reply["cursor"]["firstBatch"] == expected
 
 
-def test_return_key_that_the_document_does_not_tell(db: Any) -> None:
+def test_return_key_of_a_multikey_index(db: Any) -> None:
     db.c.create_index("a")
     db.c.insert_one({"a": [1, 2]})
     assert list(db.c.find({"a": {"$gt": 1}}, return_key=True)) == [{"a": 2}]
@@ -87,7 +87,7 @@ VIEW_OPTIONS = {
 
 
 @pytest.mark.parametrize("case", VIEW_OPTIONS)
-def test_options_that_views_do_not_take(db: Any, case: str) -> None:
+def test_options_that_views_reject(db: Any, case: str) -> None:
     db.create_collection("view", viewOn="c")
     with pytest.raises(OperationFailure) as caught:
         db.command("find", "view", **VIEW_OPTIONS[case])

@@ -68,7 +68,7 @@ def test_sessions_of_forwarded_commands_are_known_and_end(
     assert bytes(lsid["id"]) not in sessions(client)
 
 
-def test_a_client_tells_the_cluster_time(server: Server) -> None:
+def test_a_client_can_advance_the_cluster_time(server: Server) -> None:
     raw = RawClient(("127.0.0.1", server.port))
     now: Timestamp = raw.command({"ping": 1, "$db": "admin"})["$clusterTime"]["clusterTime"]
     later = Timestamp(now.time + 60, 1)
@@ -93,7 +93,7 @@ def test_forwarded_commands_are_counted(client: MongoClient[Doc], db: Any) -> No
     }
 
 
-def test_a_forwarded_operation_can_be_killed_by_the_routers_number(
+def test_a_forwarded_operation_is_killed_by_its_router_opid(
     client: MongoClient[Doc], db: Any
 ) -> None:
     db.c.insert_many([{"x": n} for n in range(50)])

@@ -58,7 +58,7 @@ def test_strict_stable_api(server: Server, db: Any, case: str) -> None:
     assert reply.get("code") == code
 
 
-def test_the_oldest_greeting_tells_the_cluster_time(server: Server) -> None:
+def test_the_legacy_handshake_returns_the_cluster_time(server: Server) -> None:
     with socket.create_connection(("127.0.0.1", server.port), 10) as connection:
         query = struct.pack("<i10sxii", 0, b"admin.$cmd", 0, -1) + bson.encode({"isMaster": 1})
         connection.sendall(struct.pack("<iiii", 16 + len(query), 1, 0, 2004) + query)
@@ -118,9 +118,7 @@ BETWEEN_SERVERS = {
 
 
 @pytest.mark.parametrize("name", BETWEEN_SERVERS)
-def test_what_servers_tell_each_other_is_unknown_from_a_client(
-    server: Server, db: Any, name: str
-) -> None:
+def test_internal_fields_from_a_client_are_unknown(server: Server, db: Any, name: str) -> None:
     command = {"count": "c", name: BETWEEN_SERVERS[name], "$db": db.name}
     reply = RawClient(("127.0.0.1", server.port)).command(command)
     assert (reply.get("code"), reply.get("errmsg")) == (
@@ -141,7 +139,7 @@ def test_what_servers_tell_each_other_is_unknown_from_a_client(
     ],
     ids=lambda command: next(iter(command)),
 )
-def test_fields_beside_the_stable_api(server: Server, db: Any, command: dict[str, Any]) -> None:
+def test_fields_outside_the_stable_api(server: Server, db: Any, command: dict[str, Any]) -> None:
     document = command | {"apiVersion": "1", "$db": db.name}
     client = RawClient(("127.0.0.1", server.port))
     assert client.command(document | {"apiStrict": True}).get("code") == 323

@@ -89,7 +89,7 @@ def test_geo_near_errors(places: Any, stage: Any, code: int) -> None:
     assert code_of(lambda: list(places.aggregate([{"$geoNear": stage}]))) == code
 
 
-def test_which_index_geo_near_takes(db: Db) -> None:
+def test_geo_near_index_selection(db: Db) -> None:
     db.c.insert_one({"_id": 1, "a": [1, 2], "b": [3, 4]})
     stage = {"near": [0, 0], "distanceField": "d"}
 
@@ -119,7 +119,7 @@ def test_distances_and_points_in_a_projection(places: Any) -> None:
     assert code_of(lambda: list(places.find({}, told))) == 40218
 
 
-def test_writes_by_place(places: Any) -> None:
+def test_writes_with_geospatial_filters(places: Any) -> None:
     near = {"location": {"$near": {"$geometry": HERE}}}
     assert places.find_one_and_update(near, {"$set": {"seen": 1}})["_id"] == 1
     circle = {"location": {"$geoWithin": {"$centerSphere": [[-73.9667, 40.78], 4 / 3963.2]}}}
@@ -146,7 +146,7 @@ def test_2d(db: Db) -> None:
     assert code_of(lambda: db.grid.insert_one({"loc": [500, 0]})) == 13027
 
 
-def test_an_index_over_bad_places_is_not_built(db: Db) -> None:
+def test_an_index_on_invalid_geometry_is_not_built(db: Db) -> None:
     db.wrong.insert_many([{"loc": {"type": "Point", "coordinates": [1, 2]}}, {"loc": "x"}])
     assert code_of(lambda: db.wrong.create_index([("loc", GEOSPHERE)])) == 16755
     assert list(db.wrong.index_information()) == ["_id_"]
@@ -281,7 +281,7 @@ def test_text_weights_and_languages(db: Db) -> None:
     assert code_of(lambda: db.blog.create_index([("other", TEXT)])) == 85
 
 
-def test_every_option_that_a_driver_has_at_once(db: Db) -> None:
+def test_all_driver_index_options_together(db: Db) -> None:
     options = {
         "expireAfterSeconds": 10,
         "sparse": False,

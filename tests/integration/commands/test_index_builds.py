@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 
-def test_one_index_asked_for_by_many_at_once(db: Any) -> None:
+def test_concurrent_requests_build_one_index(db: Any) -> None:
     db.c.insert_many({"n": i} for i in range(3000))
 
     def create(_: int) -> dict[str, Any]:

@@ -65,7 +65,7 @@ WRONG: list[tuple[dict[str, Any], int]] = [
 ]  # fmt: skip
 
 
-def test_changes_of_the_wrong_kind_do_not_reach_the_log(fresh_server: Server) -> None:
+def test_invalid_changes_do_not_reach_the_log(fresh_server: Server) -> None:
     with MongoClient[dict[str, Any]](fresh_server.uri) as client:
         client.db.c.create_index("d", name="d_1", expireAfterSeconds=5)
         for change, code in WRONG:
@@ -106,13 +106,13 @@ ALLOWED = [
 
 
 @pytest.mark.parametrize("spec", ALLOWED)
-def test_different_enough(db: Db, spec: Any) -> None:
+def test_similar_indexes_that_do_not_conflict(db: Db, spec: Any) -> None:
     db.c.create_index("a")
     db.command("createIndexes", "c", indexes=[spec])
     assert len(db.c.index_information()) == 3
 
 
-def test_text_and_2d_do_not_take_a_collation_over(db: Db) -> None:
+def test_text_and_2d_do_not_inherit_a_collation(db: Db) -> None:
     db.create_collection("c", collation={"locale": "en", "strength": 2})
     for kind in ("text", "2d"):
         index = {"key": {"a": kind}, "name": kind}
@@ -125,7 +125,7 @@ def test_text_and_2d_do_not_take_a_collation_over(db: Db) -> None:
     assert set(db.c.index_information()) == {"_id_", "text", "2d"}
 
 
-def test_all_indexes_of_a_command_or_none(db: Db) -> None:
+def test_create_indexes_is_atomic(db: Db) -> None:
     db.c.insert_many([{"a": 1, "b": 1}, {"a": 2, "b": 1}])
     models = [IndexModel("a"), IndexModel("b", unique=True)]
     assert code_of(lambda: db.c.create_indexes(models)) == 11000
@@ -171,7 +171,7 @@ BAD_DROPS = [("none", 27), ({"x": 1}, 27), (["a_1", "none"], 27), ("_id_", 72), 
 
 
 @pytest.mark.parametrize(("target", "code"), BAD_DROPS)
-def test_wrong_drops_drop_nothing(db: Db, target: Any, code: int) -> None:
+def test_invalid_drops_change_nothing(db: Db, target: Any, code: int) -> None:
     db.c.create_index("a")
     assert code_of(lambda: db.command("dropIndexes", "c", index=target)) == code
     assert sorted(db.c.index_information()) == ["_id_", "a_1"]

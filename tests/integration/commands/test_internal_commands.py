@@ -79,7 +79,7 @@ def raw_keyed(keyed: Server) -> Iterator[RawClient]:
     client.close()
 
 
-def test_clients_may_run_none_of_them(raw: RawClient) -> None:
+def test_clients_cannot_run_internal_commands(raw: RawClient) -> None:
     commands = internal(MEMBER_COMMANDS)
     assert len(commands) > 20
     assert raw.command({"hello": 1, "$db": "admin"})["ok"] == 1
@@ -91,7 +91,7 @@ def test_clients_may_run_none_of_them(raw: RawClient) -> None:
     )
 
 
-def test_nor_a_config_servers(raw_keyed: RawClient) -> None:
+def test_clients_cannot_run_internal_config_server_commands(raw_keyed: RawClient) -> None:
     commands = internal(CONFIG_COMMANDS)
     codes = {next(iter(command)): raw_keyed.command(command).get("code") for command in commands}
     assert codes == dict.fromkeys(codes, 13)
@@ -99,13 +99,13 @@ def test_nor_a_config_servers(raw_keyed: RawClient) -> None:
     assert {row["name"] for row in databases} <= {"admin", "config", "local"}
 
 
-def test_a_claim_is_enough_where_there_is_no_key(raw: RawClient) -> None:
+def test_without_a_key_file_a_claimed_identity_is_accepted(raw: RawClient) -> None:
     """As members of an earlier release make it, which know nothing else."""
     raw.claim()
     assert raw.command({"_shardsvrOrphans": 1, "$db": "admin"})["ok"] == 1
 
 
-def test_a_claim_is_worth_nothing_where_there_is_one(raw_keyed: RawClient) -> None:
+def test_with_a_key_file_a_claimed_identity_is_rejected(raw_keyed: RawClient) -> None:
     hello = raw_keyed.command({"hello": 1, "internalClient": CLAIM, "$db": "admin"})
     assert hello["ok"] == 1
     assert "clusterNonce" not in hello
@@ -116,7 +116,7 @@ def test_a_claim_is_worth_nothing_where_there_is_one(raw_keyed: RawClient) -> No
 
 
 @pytest.mark.parametrize("proofs", [[], [b""], [b"p" * 32], [None], "proof"])
-def test_who_cannot_prove_it_is_refused(raw_keyed: RawClient, proofs: Any) -> None:
+def test_a_peer_without_proof_of_the_key_is_rejected(raw_keyed: RawClient, proofs: Any) -> None:
     for greeted in (False, True):
         if greeted:
             raw_keyed.command(

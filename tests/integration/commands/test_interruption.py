@@ -144,7 +144,7 @@ CURSORS: dict[str, Doc] = {
 
 @pytest.mark.parametrize("how", ["killCursors", "drop", "renameCollection"])
 @pytest.mark.parametrize("name", list(CURSORS))
-def test_a_get_more_under_way_ends_with_its_cursor(
+def test_killing_a_cursor_interrupts_its_get_more(
     server: Server, things: Collection[Doc], name: str, how: str
 ) -> None:
     db = things.database

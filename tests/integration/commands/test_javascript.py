@@ -94,7 +94,7 @@ def test_max_time_ends_a_script(things: Any, source: str) -> None:
     assert time.monotonic() - started < BOUND_SECONDS
 
 
-def test_a_script_that_never_ends_can_be_killed_and_hinders_nobody(
+def test_an_endless_script_can_be_killed_and_blocks_no_client(
     client: MongoClient[dict[str, Any]], things: Any
 ) -> None:
     failures: list[OperationFailure] = []
@@ -180,7 +180,7 @@ def test_each_increment_by_a_script_counts(things: Any) -> None:
     assert things.find_one({"_id": 1})["n"] == 9
 
 
-def test_a_record_that_changes_while_a_script_looks_at_it(
+def test_a_record_that_changes_while_a_script_examines_it(
     client: MongoClient[dict[str, Any]], things: Any
 ) -> None:
     # The filter sees {a: 1}; by the time the write comes the document no longer matches.
@@ -302,7 +302,7 @@ def test_noscripting(tmp_path: Path) -> None:
         assert options["security"] == {"javascriptEnabled": False}
 
 
-def test_no_more_documents_are_looked_at_than_are_asked_for(member_db: Db) -> None:
+def test_a_limit_bounds_the_documents_examined(member_db: Db) -> None:
     member_db.things.insert_many({"_id": i} for i in range(600))
     counting = "seen = typeof seen === 'number' ? seen + 1 : 1; if (seen > 7) throw 'more'; true"
     assert len(list(member_db.things.find({"$where": counting}, limit=7))) == 7

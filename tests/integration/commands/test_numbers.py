@@ -81,7 +81,7 @@ def database(request: pytest.FixtureRequest) -> Any:
     return found
 
 
-def test_numbers_are_taken_as_mongodb_takes_them(database: Any) -> None:
+def test_numeric_types_match_mongodb(database: Any) -> None:
     host, port = database.client.address
     client = RawClient((host, port))
     as_text = ({**FIND, "maxTimeMS": "1000"}, 14)

@@ -30,7 +30,7 @@ def test_db_hash_is_md5_over_documents_by_id(member_db: Any) -> None:
     assert list(only["collections"]) == ["ring"]
 
 
-def test_db_hash_tells_equal_data_from_different(member_db: Any) -> None:
+def test_db_hash_distinguishes_different_data(member_db: Any) -> None:
     for n in range(600):
         member_db.a.insert_one({"_id": n})
     member_db.b.insert_many({"_id": n} for n in reversed(range(601)))

@@ -48,7 +48,7 @@ def get(client: Client, name: str, spec: Any = 1) -> Any:
         ("logLevel", False, 0),
     ],
 )
-def test_values_are_made_to_fit(client: Client, name: str, value: Any, kept: Any) -> None:
+def test_values_are_coerced(client: Client, name: str, value: Any, kept: Any) -> None:
     assert put(client, **{name: value})["ok"] == 1
     found = get(client, name)
     assert (type(found), found) == (type(kept), kept)
@@ -79,13 +79,13 @@ def test_values_are_made_to_fit(client: Client, name: str, value: Any, kept: Any
         ("none", 1, 72),
     ],
 )
-def test_what_cannot_be_changes_nothing(client: Client, name: str, value: Any, code: int) -> None:
+def test_an_invalid_value_changes_nothing(client: Client, name: str, value: Any, code: int) -> None:
     before = get(client, name)
     assert put(client, **{name: value})["code"] == code
     assert get(client, name) == before
 
 
-def test_several_are_set_at_once_or_none(client: Client) -> None:
+def test_several_parameters_are_set_atomically(client: Client) -> None:
     put(client, ttlMonitorEnabled=True, quiet=False)
     assert put(client, ttlMonitorEnabled=False, none=1)["code"] == 72
     assert get(client, "ttlMonitorEnabled") is True
@@ -119,7 +119,7 @@ def test_set_at_chooses_parameters(client: Client) -> None:
     assert details == {"value": 1_000_000, "settableAtRuntime": False, "settableAtStartup": True}
 
 
-def test_both_parameters_of_the_log_are_one(client: Client) -> None:
+def test_log_level_and_component_verbosity_stay_in_sync(client: Client) -> None:
     put(client, logLevel=2)
     assert get(client, "logComponentVerbosity")["verbosity"] == 2
     put(client, logComponentVerbosity={"verbosity": 1, "storage": {"journal": 3}})
@@ -134,7 +134,7 @@ def lines(client: Client, text: str) -> list[str]:
 
 
 @pytest.mark.parametrize("setting", [{"logLevel": 1}, {"logComponentVerbosity": {"command": 1}}])
-def test_lines_for_developers(client: Client, setting: Doc) -> None:
+def test_verbosity_enables_debug_lines(client: Client, setting: Doc) -> None:
     def failures() -> int:
         client.ask([("d", {"find": "c", "filter": {"$no": 1}})])
         return len(lines(client, "Assertion while executing command"))
@@ -147,7 +147,7 @@ def test_lines_for_developers(client: Client, setting: Doc) -> None:
     assert failures() == before + 1
 
 
-def test_a_cursor_ends_when_it_was_idle_for_so_long(client: Client) -> None:
+def test_the_cursor_timeout_parameter_takes_effect(client: Client) -> None:
     client.ask([("d", {"insert": "idle", "documents": [{}, {}, {}]})])
     put(client, cursorTimeoutMillis=0)
     alone: Doc = {"lsid": None}  # with a session a cursor lives as long as that

@@ -50,7 +50,7 @@ def test_a_group_by_an_indexed_field(db: Db) -> None:
     assert "DISTINCT_SCAN" not in plan(db, [{"$group": {"_id": "$a", "n": {"$sum": 1}}}])
 
 
-def test_a_group_whose_index_knows_too_much_or_too_little(db: Db) -> None:
+def test_a_group_cannot_use_a_multikey_or_sparse_index(db: Db) -> None:
     db.things.insert_many([*DOCS, {"a": [1, 2]}, {"a": []}])
     db.things.create_index("a")
     pipeline = [{"$group": {"_id": "$a"}}]
@@ -79,7 +79,7 @@ def test_a_covered_pipeline(db: Db) -> None:
     both(db, [match, {"$project": {"x": {"$add": ["$a", "$b.c", 1]}, "_id": 0}}])
 
 
-def test_sources_without_rows(db: Db) -> None:
+def test_diagnostic_sources_that_return_no_rows(db: Db) -> None:
     assert list(db.client.admin.aggregate([{"$queryStats": {}}])) == []
     assert list(db.client.admin.aggregate([{"$querySettings": {}}])) == []
     assert list(db.client.admin.aggregate([{"$listSampledQueries": {}}])) == []

@@ -45,7 +45,7 @@ def orders(db: Db) -> Any:
 QUERY = {"item": "i3", "price": {"$gte": 2}}
 
 
-def test_the_plan_cache_shows_what_won(orders: Any) -> None:
+def test_the_plan_cache_shows_the_winning_plan(orders: Any) -> None:
     db = orders.database
     assert list(orders.aggregate([{"$planCacheStats": {}}])) == []
     list(orders.find(QUERY))
@@ -70,7 +70,7 @@ def test_the_plan_cache_shows_what_won(orders: Any) -> None:
     db.command("planCacheClear", "nothing")
 
 
-def test_an_index_filter_stands_above_hints(orders: Any) -> None:
+def test_an_index_filter_overrides_hints(orders: Any) -> None:
     db = orders.database
     shape = {"query": {"item": "x", "price": {"$gte": 0}}}
     db.command({"planCacheSetFilter": "orders", **shape, "indexes": ["price_1"]})
@@ -93,7 +93,7 @@ def test_an_index_filter_stands_above_hints(orders: Any) -> None:
     assert db.command("planCacheListFilters", "orders")["filters"] == []
 
 
-def test_the_plan_cache_tells_of_filters_by_shape(orders: Any) -> None:
+def test_the_plan_cache_reports_index_filters_by_shape(orders: Any) -> None:
     shape = {"query": {"item": "x", "price": {"$gte": 0}}}
     list(orders.find(QUERY))
     (row,) = orders.aggregate([{"$planCacheStats": {}}])
@@ -131,7 +131,7 @@ def test_one_document_by_id_is_an_express_plan(orders: Any) -> None:
     assert planner(db, delete)["winningPlan"]["stage"] == "EXPRESS_DELETE"
 
 
-def test_explained_writes_tell_what_they_would_do(orders: Any) -> None:
+def test_explained_writes_report_their_would_be_effects(orders: Any) -> None:
     db = orders.database
     query = {"item": "i3", "price": {"$lt": 3}}
     count = orders.count_documents(query)

@@ -50,7 +50,7 @@ def test_log_rotate(tmp_path: Path) -> None:
         assert any("Waiting for connections" in f.read_text() for f in tmp_path.glob("psdb.log.*"))
 
 
-def test_get_log_tells_service_and_connection(fresh_server: Server) -> None:
+def test_get_log_reports_service_and_connection(fresh_server: Server) -> None:
     """In one process, too: the members are `S`, the router is `R`."""
     with MongoClient(fresh_server.uri) as client:
         lines = [json.loads(line) for line in client.admin.command("getLog", "global")["log"]]

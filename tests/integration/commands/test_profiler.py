@@ -30,7 +30,7 @@ def entries(db: Any, **query: Any) -> list[dict[str, Any]]:
     return list(db["system.profile"].find(query).sort("$natural", 1))
 
 
-def test_level_and_settings_are_told(member_db: Any) -> None:
+def test_level_and_settings_are_reported(member_db: Any) -> None:
     assert member_db.command("profile", -1)["was"] == 0
     first = member_db.command("profile", 1, slowms=20, sampleRate=0.5)
     assert (first["was"], first["slowms"], first["sampleRate"]) == (0, 100, 1.0)
@@ -89,7 +89,7 @@ def test_writes_one_entry_a_statement(profiled: Any) -> None:
     assert (removed["ndeleted"], removed["planSummary"]) == (10, "IXSCAN { a: 1 }")
 
 
-def test_reads_of_it_are_kept_too(profiled: Any) -> None:
+def test_reads_of_the_profile_are_profiled_too(profiled: Any) -> None:
     """As with MongoDB: who counts queries by it takes off those with which they were counted."""
     kept = profiled["system.profile"]
     assert [kept.count_documents({}) for _ in range(3)] == [0, 1, 2]
@@ -116,7 +116,7 @@ def test_errors_are_shown(profiled: Any) -> None:
     assert (entry["ok"], entry["errCode"], entry["errName"]) == (0.0, 2, "BadValue")
 
 
-def test_a_filter_chooses(profiled: Any) -> None:
+def test_a_filter_selects_operations(profiled: Any) -> None:
     profiled.command("profile", 1, filter={"op": "query", "nreturned": {"$gt": 20}})
     list(profiled.things.find({"a": 3}))
     list(profiled.things.find({}))
@@ -127,7 +127,7 @@ def test_a_filter_chooses(profiled: Any) -> None:
     }
 
 
-def test_clients_do_not_write_it(profiled: Any) -> None:
+def test_clients_cannot_write_the_profile(profiled: Any) -> None:
     with pytest.raises(OperationFailure) as caught:
         profiled["system.profile"].insert_one({})
     assert caught.value.code == 73

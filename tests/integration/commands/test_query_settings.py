@@ -136,7 +136,7 @@ def test_hints_choose_the_index_of_a_find(own: Client) -> None:
     assert indexes_of(planner(own, FIND)) == set()
 
 
-def test_they_are_for_every_query_of_the_shape_and_above_its_hint(own: Client) -> None:
+def test_settings_apply_to_the_whole_shape_and_override_hints(own: Client) -> None:
     put(own, FIND, hints("totalNumber_1"))
     other = {
         **FIND,
@@ -170,7 +170,7 @@ def test_distinct_and_aggregate_have_shapes_too(own: Client) -> None:
     assert len(list(own.test.pizzaOrders.aggregate(pipeline))) == 2
 
 
-def test_a_rejected_shape_is_refused_until_it_is_let_in_again(own: Client) -> None:
+def test_a_rejected_shape_fails_until_it_is_allowed_again(own: Client) -> None:
     reply = put(own, FIND, {"reject": True})
     for command in (FIND, {**FIND, "batchSize": 1}):
         with pytest.raises(OperationFailure) as caught:

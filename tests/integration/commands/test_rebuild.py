@@ -155,7 +155,7 @@ def test_bson_conformance(member_server: Server, member_db: Any) -> None:
         ({"cloneCollectionAsCapped": "c", "toCollection": "d", "size": 1}, 59),
     ],
 )
-def test_a_router_does_not_do_what_members_do(
+def test_a_router_rejects_member_only_commands(
     client: Any, command: dict[str, Any], code: int
 ) -> None:
     with pytest.raises(OperationFailure) as caught:

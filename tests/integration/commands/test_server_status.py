@@ -71,7 +71,7 @@ def at(document: Any, path: str) -> Any:
 
 
 @pytest.mark.parametrize("path", READ_BY_MONGOSTAT + READ_BY_EXPORTERS)
-def test_monitoring_programs_find_their_figures(member: Client, path: str) -> None:
+def test_monitoring_tools_find_their_metrics(member: Client, path: str) -> None:
     member.ask([("s", {"insert": "c", "documents": [{}]})])
     assert at(status(member), path) is not None
 

@@ -28,7 +28,7 @@ def refused(client: Any, command: dict[str, Any], code: int) -> None:
     assert caught.value.code == code
 
 
-def test_default_concerns_are_told_and_checked(own: Any) -> None:
+def test_default_concerns_are_reported_and_validated(own: Any) -> None:
     reply = own.admin.command("getDefaultRWConcern")
     assert reply["defaultReadConcern"] == {"level": "local"}
     assert reply["defaultWriteConcern"] == {"w": "majority", "wtimeout": 0}
@@ -57,7 +57,7 @@ def test_a_default_write_concern_is_honoured(own: Any) -> None:
     own.test.c.insert_one({})
 
 
-def test_a_default_read_concern_is_set_and_taken_back(own: Any) -> None:
+def test_a_default_read_concern_is_set_and_unset(own: Any) -> None:
     admin = own.admin
     admin.command("setDefaultRWConcern", defaultReadConcern={"level": "majority"})
     assert admin.command("getDefaultRWConcern")["defaultReadConcern"] == {"level": "majority"}
@@ -167,7 +167,7 @@ def test_settings_reach_shards_that_join_later_and_survive(tmp_path: Path) -> No
         assert reply["writeConcernError"]["code"] == 100
 
 
-def test_the_window_of_history_is_set_on_a_running_member(member_client: Any) -> None:
+def test_the_history_window_is_set_on_a_running_member(member_client: Any) -> None:
     admin = member_client.admin
     name = "minSnapshotHistoryWindowInSeconds"
     assert admin.command("getParameter", 1, **{name: 1})[name] == 300

@@ -74,7 +74,7 @@ def step(client: MongoClient[Any], rng: random.Random) -> Any:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [1])
 @pytest.mark.long
-def test_same_answers(tmp_path: Path, seed: int) -> None:
+def test_results_do_not_depend_on_cache_indexes_or_restarts(tmp_path: Path, seed: int) -> None:
     with (
         Server.up(tmp_path / "plain") as plain,
         Server.up(tmp_path / "other", "--cacheSizeMB", "1") as other,

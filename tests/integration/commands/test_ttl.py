@@ -35,7 +35,7 @@ def test_expired_documents_are_deleted(tmp_path: Path) -> None:
         assert sorted(d["_id"] for d in collection.find({})) == ["new", "none", "text"]
 
 
-def test_another_pause_holds_at_once(member_client: Any, member_db: Any) -> None:
+def test_a_new_monitor_interval_applies_immediately(member_client: Any, member_db: Any) -> None:
     past = datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC)
     member_db.c.create_index("at", expireAfterSeconds=0)
     member_db.c.insert_one({"at": past})

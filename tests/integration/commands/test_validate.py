@@ -9,7 +9,7 @@ import pytest
 from pymongo.errors import OperationFailure
 
 
-def test_figures(db: Any) -> None:
+def test_reported_counts(db: Any) -> None:
     db.c.create_index("tags")
     db.c.insert_many({"_id": n, "tags": [n, n + 1]} for n in range(10))
     reply = db.command("validate", "c")
@@ -22,7 +22,7 @@ def test_figures(db: Any) -> None:
 @pytest.mark.parametrize(
     "options", [{}, {"background": True}, pytest.param({"full": True}, marks=pytest.mark.long)]
 )
-def test_writes_meanwhile_disturb_nothing(db: Any, options: dict[str, Any]) -> None:
+def test_concurrent_writes_cause_no_false_errors(db: Any, options: dict[str, Any]) -> None:
     db.c.create_index("n")
     db.c.insert_many({"_id": n, "n": n} for n in range(5000))
     stop = threading.Event()
@@ -61,7 +61,7 @@ REFUSED = {
 
 
 @pytest.mark.parametrize("case", REFUSED)
-def test_options_that_do_not_go_together(db: Any, case: str) -> None:
+def test_incompatible_options(db: Any, case: str) -> None:
     db.c.insert_one({})
     options, code = REFUSED[case]
     with pytest.raises(OperationFailure) as caught:

@@ -114,7 +114,7 @@ def test_bad_sorts_are_refused_also_where_they_are_not_needed(coll: Coll) -> Non
     assert coll.count_documents({}) == 3
 
 
-def test_an_unmet_write_concern_is_told_after_the_write(coll: Coll) -> None:
+def test_an_unmet_write_concern_is_reported_after_the_write(coll: Coll) -> None:
     unmet = coll.with_options(write_concern=WriteConcern(5, wtimeout=1))
     with pytest.raises(WriteConcernError) as caught:
         unmet.insert_one({"_id": 10})
@@ -134,7 +134,7 @@ def test_an_unmet_write_concern_is_told_after_the_write(coll: Coll) -> None:
     assert coll.database.out.count_documents({}) == 4
 
 
-def test_a_client_bulk_write_tells_its_unmet_write_concern(coll: Coll) -> None:
+def test_a_client_bulk_write_reports_an_unmet_write_concern(coll: Coll) -> None:
     client = coll.database.client
     models = [InsertOne({"_id": 20}, namespace="writes.c")]
     with pytest.raises(ClientBulkWriteException) as caught:
@@ -146,7 +146,7 @@ def test_a_client_bulk_write_tells_its_unmet_write_concern(coll: Coll) -> None:
 
 
 @pytest.mark.parametrize("stage", [{"$out": "target"}, {"$merge": "target"}])
-def test_nothing_is_written_of_a_linearizable_read(coll: Coll, stage: dict[str, Any]) -> None:
+def test_linearizable_reads_cannot_write(coll: Coll, stage: dict[str, Any]) -> None:
     coll.database.target.drop()
     reader = coll.with_options(read_concern=ReadConcern("linearizable"))
     with pytest.raises(OperationFailure) as caught:
@@ -270,7 +270,7 @@ def test_the_positional_operator_stands_for_the_outermost_array_searched(
 
 
 @pytest.mark.parametrize("limit", [0.5, 1.5, Decimal128("0.1"), 2, -1])
-def test_a_delete_takes_no_other_limit_than_one_and_none(coll: Coll, limit: Any) -> None:
+def test_a_delete_limit_must_be_zero_or_one(coll: Coll, limit: Any) -> None:
     with pytest.raises(OperationFailure) as caught:
         coll.database.command("delete", "c", deletes=[{"q": {}, "limit": limit}])
     assert (caught.value.code, coll.count_documents({})) == (9, 3)

@@ -13,7 +13,7 @@ from support.waiting import wait_until
 
 
 @pytest.mark.long
-def test_a_member_starts_on_a_copy_of_another_ones_files(tmp_path: Path) -> None:
+def test_a_member_starts_from_a_copy_of_another_members_files(tmp_path: Path) -> None:
     with Replicas(tmp_path, 3) as replicas:
         replicas.initiate()
         client = replicas.client(w=3)

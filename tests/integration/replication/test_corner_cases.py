@@ -54,7 +54,7 @@ def test_large_documents_time_limits_and_priorities(tmp_path: Path) -> None:
         assert there.count_documents({}) == 4
 
 
-def test_config_servers_are_members_like_any(tmp_path: Path) -> None:
+def test_config_servers_behave_as_ordinary_members(tmp_path: Path) -> None:
     with Replicas(tmp_path, 1, role="configsvr") as replicas:
         replicas.initiate()
         version = replicas.client().config.version.find_one()

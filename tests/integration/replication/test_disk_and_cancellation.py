@@ -53,7 +53,7 @@ async def _send(
 
 
 @pytest.mark.parametrize("operation", ["write", "fdatasync", "fsync_dir"])
-def test_a_disk_that_is_full_under_a_snapshot_gets_its_room_back(operation: str) -> None:
+def test_a_snapshot_that_fills_the_disk_frees_its_space(operation: str) -> None:
     """The sender is told, nothing stays behind, and the next transfer brings all of it."""
 
     async def main(world: World) -> None:
@@ -97,7 +97,7 @@ def test_a_disk_that_is_full_under_a_snapshot_gets_its_room_back(operation: str)
     run(main, SimDisk(1))
 
 
-def test_a_disk_that_fails_while_a_snapshot_is_installed_is_final() -> None:
+def test_a_disk_failure_during_snapshot_installation_is_fatal() -> None:
     """The old store is closed and maybe replaced: only the next start can go on."""
 
     async def main(world: World) -> None:
@@ -147,7 +147,7 @@ class _Held:
             await asyncio.sleep(0)
 
 
-def test_promises_are_saved_one_after_the_other_and_the_newest_is_last() -> None:
+def test_hard_states_are_saved_in_order() -> None:
     """Two at a time could reach the disk in either order; the term would go back."""
 
     async def main(world: World) -> None:
@@ -173,7 +173,7 @@ def test_promises_are_saved_one_after_the_other_and_the_newest_is_last() -> None
     run(main, SimDisk(1))
 
 
-def test_a_promise_that_cannot_be_saved_is_final() -> None:
+def test_a_failure_to_save_the_hard_state_is_fatal() -> None:
     async def main(world: World) -> None:
         engine, driver = await _follower(world)
 
@@ -196,7 +196,7 @@ def test_a_promise_that_cannot_be_saved_is_final() -> None:
 
 
 @pytest.mark.parametrize("who", ["the caller", "the member"])
-def test_who_waits_for_the_log_to_settle_may_be_cancelled_or_outlive_the_work(who: str) -> None:
+def test_waiting_for_the_log_to_settle_handles_cancellation(who: str) -> None:
     """Whoever waits goes, the work goes on; where the work is cancelled the wait just ends."""
 
     async def main(world: World) -> None:

@@ -149,9 +149,7 @@ async def hold_replication(node: Node) -> None:
     await node.done("admin", {"configureFailPoint": "stopReplProducer", "mode": "alwaysOn"})
 
 
-def test_a_primary_that_steps_down_interrupts_who_waits_for_a_commit_and_nobody_else(
-    tmp_path: Path,
-) -> None:
+def test_step_down_interrupts_only_operations_awaiting_a_commit(tmp_path: Path) -> None:
     async def main() -> None:
         primary, other = await begin(tmp_path)
         await hold_replication(other)
@@ -177,7 +175,7 @@ def test_a_primary_that_steps_down_interrupts_who_waits_for_a_commit_and_nobody_
     asyncio.run(main())
 
 
-def test_a_member_that_stops_interrupts_all_that_runs(tmp_path: Path) -> None:
+def test_shutdown_interrupts_all_operations(tmp_path: Path) -> None:
     async def main() -> None:
         primary, other = await begin(tmp_path)
         await hold_replication(other)
@@ -200,7 +198,7 @@ def test_a_member_that_stops_interrupts_all_that_runs(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-def test_who_waits_for_more_members_is_interrupted_too(tmp_path: Path) -> None:
+def test_a_write_concern_wait_is_interrupted_too(tmp_path: Path) -> None:
     """The write is committed; that it has not come further yet is not an answer."""
 
     async def main() -> None:

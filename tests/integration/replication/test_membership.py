@@ -33,7 +33,7 @@ def _count(replicas: Replicas, number: int) -> int:
 
 
 @pytest.mark.long
-def test_a_set_grows_from_one_loses_a_folder_and_shrinks(tmp_path: Path) -> None:
+def test_a_set_grows_loses_a_data_directory_and_shrinks(tmp_path: Path) -> None:
     with Replicas(tmp_path, 3) as replicas:
         replicas.initiate(1)
         client = replicas.direct(0)
@@ -66,7 +66,7 @@ def test_a_set_grows_from_one_loses_a_folder_and_shrinks(tmp_path: Path) -> None
         assert replicas.direct(0).admin.command("hello")["hosts"] == replicas.hosts[:2]
 
 
-def test_what_founds_no_set(tmp_path: Path) -> None:
+def test_invalid_configurations_do_not_initiate_a_set(tmp_path: Path) -> None:
     with Replicas(tmp_path, 2) as replicas:
         admin = replicas.direct(0).admin
         with pytest.raises(OperationFailure) as caught:

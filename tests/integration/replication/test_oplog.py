@@ -96,7 +96,7 @@ def test_the_log_is_read_as_far_back_as_it_reaches(source: Client) -> None:
     things.drop()
 
 
-def test_a_tail_gives_each_entry_once(source: Client) -> None:
+def test_tailing_returns_each_entry_once(source: Client) -> None:
     things = source.tailed.things
     tail = (
         oplog(source)
@@ -115,7 +115,7 @@ def test_a_tail_gives_each_entry_once(source: Client) -> None:
 
 
 @pytest.mark.long
-def test_a_quiet_set_writes_entries(source: Client) -> None:
+def test_an_idle_set_writes_no_op_entries(source: Client) -> None:
     start = newest(source)
     query = {"ts": {"$gt": start}, "op": "n", "o.msg": "periodic noop"}
     wait_until(lambda: oplog(source).find_one(query), "an entry")

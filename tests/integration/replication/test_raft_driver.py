@@ -30,7 +30,7 @@ def _config(version: int, members: int) -> Document:
     return ReplSetConfig.parse(document).document(internal=True)
 
 
-def test_a_peer_that_needs_old_lines_hears_of_each_configuration_in_them() -> None:
+def test_a_lagging_peer_receives_each_configuration_in_old_entries() -> None:
     async def main(world: World) -> None:
         engine = await open_engine(world, alone=False)
         await engine.member.advance(1)
@@ -69,7 +69,7 @@ def test_a_peer_that_needs_old_lines_hears_of_each_configuration_in_them() -> No
     run(main, SimDisk(5))
 
 
-def test_seed_1338_who_steps_down_appends_nothing_in_the_same_turn() -> None:
+def test_seed_1338_a_leader_appends_nothing_after_stepping_down() -> None:
     """The core had stepped down, the engine had not: an entry between was of no term."""
 
     async def main(world: World) -> None:

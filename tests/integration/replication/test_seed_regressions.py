@@ -16,7 +16,7 @@ from psdb_shardsvr.replication.waiters import ReplicationWaiters
 from support.logs import ListLog
 
 
-def test_seed_18_a_snapshot_that_failed_is_ordered_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_seed_18_a_failed_snapshot_is_requested_again(monkeypatch: pytest.MonkeyPatch) -> None:
     """The core ordered it anew at once, while the transfer that had failed was not forgotten."""
     monkeypatch.setattr(snapshots, "_PAUSE_SECONDS", 0.0)
 
@@ -49,7 +49,7 @@ def test_seed_18_a_snapshot_that_failed_is_ordered_again(monkeypatch: pytest.Mon
     asyncio.run(main())
 
 
-def test_seed_18_who_waits_for_a_time_moves_the_log_of_the_store_that_is(
+def test_seed_18_waiting_for_a_cluster_time_uses_the_current_store(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A snapshot was installed and leadership won meanwhile: the old store got the entry."""
@@ -82,7 +82,7 @@ def test_seed_18_who_waits_for_a_time_moves_the_log_of_the_store_that_is(
 
 
 @pytest.mark.parametrize("again", [False, True])
-def test_seed_182_a_snapshot_does_not_end_in_another_term_than_it_began(
+def test_seed_182_a_snapshot_does_not_outlive_its_term(
     monkeypatch: pytest.MonkeyPatch, *, again: bool
 ) -> None:
     """It stepped down while the last piece went out: the end named the sender as the new leader."""

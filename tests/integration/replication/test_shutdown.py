@@ -68,7 +68,7 @@ def _by_command(replicas: Replicas, primary: int) -> None:
         replicas.direct(primary).admin.command("shutdown")
 
 
-def test_a_primary_that_is_stopped_hands_over_first(tmp_path: Path) -> None:
+def test_a_stopping_primary_transfers_leadership_first(tmp_path: Path) -> None:
     with Replicas(tmp_path, 3) as replicas:
         config = replicas.configuration()
         config["settings"] = {"electionTimeoutMillis": ELECTION_SECONDS * 1000}
@@ -97,7 +97,7 @@ def test_a_primary_that_is_stopped_hands_over_first(tmp_path: Path) -> None:
         assert rows == dict(enumerate(writers.done))
 
 
-def test_a_primary_that_nobody_can_follow_is_shut_down_by_force_only(tmp_path: Path) -> None:
+def test_a_primary_without_a_successor_shuts_down_only_by_force(tmp_path: Path) -> None:
     with Replicas(tmp_path, 2) as replicas:
         replicas.initiate()
         old = replicas.primary()

@@ -195,7 +195,7 @@ class _Turns:
         return sum(found.values()), max(found.values(), default=0)
 
 
-def test_bringing_a_member_back_takes_the_loop_in_small_bites(
+def test_catching_up_a_member_sends_little_per_loop_iteration(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """By log or by files, under writes: a turn of the primary's loop sends one bite at most.

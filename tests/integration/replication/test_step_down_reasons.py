@@ -25,7 +25,7 @@ def _reasons(node: Node) -> list[dict[str, Any]]:
 
 
 @pytest.mark.parametrize("how", ["replSetStepDown", "stopping", "the disk failed"])
-def test_a_member_of_its_own_says_why(tmp_path: Path, how: str) -> None:
+def test_a_single_member_logs_why_it_stepped_down(tmp_path: Path, how: str) -> None:
     async def main() -> None:
         (only,) = await begin(tmp_path, 1)
         if how == "replSetStepDown":
@@ -40,7 +40,7 @@ def test_a_member_of_its_own_says_why(tmp_path: Path, how: str) -> None:
     asyncio.run(main())
 
 
-def test_who_hands_over_says_to_whom(tmp_path: Path) -> None:
+def test_a_leadership_transfer_logs_its_target(tmp_path: Path) -> None:
     async def main() -> None:
         primary, other = await begin(tmp_path)
         await primary.done("admin", {"replSetStepDown": 30})

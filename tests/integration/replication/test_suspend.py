@@ -17,7 +17,7 @@ BACK_SECONDS_MAX = 10.0
 
 
 @pytest.mark.long
-def test_a_set_goes_on_after_all_its_processes_were_stopped(tmp_path: Path) -> None:
+def test_a_set_recovers_after_all_its_processes_were_suspended(tmp_path: Path) -> None:
     with Replicas(tmp_path, 3) as replicas:
         replicas.initiate()
         client = replicas.client()

@@ -39,7 +39,7 @@ def _secondary(replicas: Replicas) -> int:
     return next(number for number in range(3) if number != primary)
 
 
-def test_hello_tells_the_set(replicas: Replicas) -> None:
+def test_hello_describes_the_set(replicas: Replicas) -> None:
     primary = replicas.primary()
     reply = replicas.direct(primary).admin.command("hello")
     assert reply["setName"] == "rs0"
@@ -56,7 +56,7 @@ def test_hello_tells_the_set(replicas: Replicas) -> None:
     assert "electionId" not in other
 
 
-def test_every_member_has_what_was_written_with_all(replicas: Replicas) -> None:
+def test_every_member_has_writes_acknowledged_by_all(replicas: Replicas) -> None:
     client = replicas.client(w=3)
     client.t.all.insert_many([{"_id": number} for number in range(500)])
     client.t.all.create_index("x")
@@ -70,7 +70,7 @@ def test_every_member_has_what_was_written_with_all(replicas: Replicas) -> None:
         assert list(there.index_information()) == ["_id_", "x_1"]
 
 
-def test_a_secondary_reads_when_asked_to_and_never_writes(replicas: Replicas) -> None:
+def test_a_secondary_allows_secondary_reads_and_never_writes(replicas: Replicas) -> None:
     replicas.client(w=3).t.reads.insert_one({"_id": 1})
     connection = replicas.direct(_secondary(replicas))
     find = {"find": "reads", "filter": {}}
@@ -139,7 +139,7 @@ def test_bad_configurations_are_refused(
     assert caught.value.code == 23
 
 
-def test_stepping_down_has_another_member_lead(replicas: Replicas) -> None:
+def test_step_down_elects_another_member(replicas: Replicas) -> None:
     before = replicas.primary()
     client = replicas.client()
     client.t.steps.insert_one({"_id": "before"})
@@ -149,7 +149,7 @@ def test_stepping_down_has_another_member_lead(replicas: Replicas) -> None:
     assert client.t.steps.count_documents({}) == 2
 
 
-def test_a_killed_primary_costs_a_moment_and_no_write(replicas: Replicas) -> None:
+def test_a_killed_primary_is_replaced_quickly_and_loses_no_write(replicas: Replicas) -> None:
     client = replicas.client()
     collection = client.t.kills
     for round_ in range(2):
@@ -217,7 +217,7 @@ def test_reads_at_majority_and_linearizable(replicas: Replicas) -> None:
     assert caught.value.details["code"] == 10107  # type: ignore[index]
 
 
-def test_what_is_not_replicated_is_not_acknowledged_and_not_read(replicas: Replicas) -> None:
+def test_unreplicated_writes_are_not_acknowledged_or_majority_read(replicas: Replicas) -> None:
     """With entries held back a write runs out of time, and `majority` answers what it knows."""
     primary = replicas.primary()
     others = [replicas.direct(number) for number in range(3) if number != primary]
@@ -264,7 +264,7 @@ def test_what_is_not_replicated_is_not_acknowledged_and_not_read(replicas: Repli
     assert {row["_id"] for row in collection.find()} >= {"committed", "not applied", "last"}
 
 
-def test_a_primary_reads_at_majority_from_its_commit_point_at_once(replicas: Replicas) -> None:
+def test_a_primary_serves_majority_reads_from_its_commit_point(replicas: Replicas) -> None:
     """While nothing can be replicated: `local` shows what was written, `majority` what is safe."""
     primary = replicas.primary()
     others = [replicas.direct(number) for number in range(3) if number != primary]
@@ -362,7 +362,7 @@ def test_the_oplog_can_be_read_and_tailed_on_every_member(replicas: Replicas) ->
             client.local["oplog.rs"].insert_one({})
 
 
-def test_retryable_statements_have_their_effect_once(replicas: Replicas) -> None:
+def test_retryable_statements_take_effect_once(replicas: Replicas) -> None:
     client = replicas.client()
     client.t.counters.insert_one({"_id": 1, "n": 0})
     command = {

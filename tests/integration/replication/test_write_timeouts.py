@@ -71,7 +71,7 @@ async def _timed_out(node: Node, case: Case) -> None:
 
 
 @pytest.mark.long
-def test_every_write_keeps_to_its_wtimeout_and_is_done_in_the_end(tmp_path: Path) -> None:
+def test_every_write_honors_its_wtimeout_and_eventually_completes(tmp_path: Path) -> None:
     async def main() -> None:
         primary, other = await begin(tmp_path)
         await _prepare(primary)
@@ -106,7 +106,7 @@ def test_every_write_keeps_to_its_wtimeout_and_is_done_in_the_end(tmp_path: Path
     asyncio.run(main())
 
 
-def test_a_concern_that_no_set_can_meet_is_told_as_such(tmp_path: Path) -> None:
+def test_an_unsatisfiable_write_concern_is_reported(tmp_path: Path) -> None:
     async def main() -> None:
         primary, other = await begin(tmp_path)
         await hold_replication(other)
@@ -119,7 +119,7 @@ def test_a_concern_that_no_set_can_meet_is_told_as_such(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-def test_a_healthy_set_carries_a_command_out_however_short_the_wait(tmp_path: Path) -> None:
+def test_a_healthy_set_executes_a_command_despite_a_short_wtimeout(tmp_path: Path) -> None:
     async def main() -> None:
         primary, other = await begin(tmp_path)
         concern = {"writeConcern": {"w": 3, "wtimeout": 1}}

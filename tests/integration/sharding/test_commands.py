@@ -79,7 +79,7 @@ def test_shard_collection_errors(db: Any) -> None:
     assert caught.value.code == 370
 
 
-def test_an_error_passed_on_tells_the_time_once(sharded: Any, db: Any) -> None:
+def test_a_forwarded_error_has_the_cluster_time_once(sharded: Any, db: Any) -> None:
     raw = RawClient(("127.0.0.1", sharded.ports[0]))
     body = raw.reply_to(
         {"moveChunk": f"{db.name}.c", "find": {"a": 1}, "to": "shard0", "$db": "admin"}
@@ -118,7 +118,7 @@ def test_split_move_merge(db: Any) -> None:
     assert {"split", "moveChunk.start", "moveChunk.commit", "merge"} <= whats
 
 
-def test_hashed_is_spread_at_once(db: Any) -> None:
+def test_a_hashed_collection_is_distributed_immediately(db: Any) -> None:
     client, ns = db.client, f"{db.name}.h"
     client.admin.command("shardCollection", ns, key={"_id": "hashed"}, numInitialChunks=6)
     assert sorted(c["shard"] for c in chunks_of(client, ns)) == [
@@ -157,7 +157,7 @@ def test_two_routers_learn_of_changes(sharded: Any, db: Any) -> None:
     assert [d["k"] for d in db.c.find()] == [7]
 
 
-def test_a_router_learns_that_a_database_is_another_one(sharded: Any, db: Any) -> None:
+def test_a_router_detects_a_recreated_database(sharded: Any, db: Any) -> None:
     first, second = sharded.clients
     name = db.name
     for shard in ("shard0", "shard1", "shard2"):
@@ -273,7 +273,7 @@ def test_balancer_and_draining(sharded: Any, db: Any) -> None:
     assert len(client.admin.command("listShards")["shards"]) == 3
 
 
-def test_query_settings_are_of_the_whole_query(client: Any, db: Any) -> None:
+def test_query_settings_apply_to_the_whole_query(client: Any, db: Any) -> None:
     """What a router sends to several shards is cut up, and still has the shape of the whole."""
     ns = f"{db.name}.c"
     client.admin.command("shardCollection", ns, key={"k": 1})
@@ -313,7 +313,7 @@ def test_merging_stops_at_a_number_of_chunks(db: Any) -> None:
     assert len(chunks_of(client, ns)) == 1
 
 
-def test_a_range_without_its_beginning_is_as_large_as_a_chunk(db: Any) -> None:
+def test_move_range_without_min_moves_one_chunk_size(db: Any) -> None:
     client, ns = db.client, f"{db.name}.c"
     client.admin.command("shardCollection", ns, key={"k": 1})
     db.c.insert_many([{"k": k, "pad": "x" * 100_000} for k in range(30)])
@@ -345,7 +345,7 @@ def test_options_that_are_honoured(db: Any) -> None:
     refused(client, 14, "moveRange", ns, toShard="shard0", min={"k": 1}, secondaryThrottle="yes")
 
 
-def test_chunks_that_are_not_consistent_are_told(db: Any) -> None:
+def test_inconsistent_chunks_are_reported(db: Any) -> None:
     client, ns = db.client, f"{db.name}.c"
     client.admin.command("shardCollection", ns, key={"k": 1})
     client.admin.command("split", ns, middle={"k": 1})
@@ -380,7 +380,7 @@ def test_an_index_that_one_shard_refuses_is_on_none(db: Any) -> None:
     assert db.command(check)["cursor"]["firstBatch"] == []
 
 
-def test_indexes_that_differ_are_told() -> None:
+def test_inconsistent_indexes_are_reported() -> None:
     one, two = {"name": "k_1", "key": {"k": 1}}, {"name": "u", "key": {"u": 1}}
     found = differences("t.c", 1, {"a": [one, two], "b": [{**one, "sparse": True}], "c": [one]})
     assert [row["type"] for row in found] == ["InconsistentIndex"] * 2

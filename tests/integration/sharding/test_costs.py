@@ -102,7 +102,9 @@ async def costs(dbpath: Path, chunks: int, monkeypatch: pytest.MonkeyPatch) -> d
     return found
 
 
-def test_costs_are_flat(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_costs_do_not_depend_on_the_chunk_count(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     few, more, many = (
         asyncio.run(costs(tmp_path / str(chunks), chunks, monkeypatch))
         for chunks in (1, 100, 10_000)
@@ -119,7 +121,7 @@ def test_costs_are_flat(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None
 
 
 @pytest.mark.parametrize("kind", ["insert", "update"])
-def test_an_ordered_write_to_shards_by_turns_costs_each_statement_once(tmp_path, monkeypatch, kind):
+def test_an_ordered_write_that_alternates_shards_has_linear_cost(tmp_path, monkeypatch, kind):
     """It goes out as one command for every two statements or so; a retry does it no second time."""
     size, looked_at = 400, Counter()
     unpack = sessions.unpack_runs
@@ -156,7 +158,7 @@ def test_an_ordered_write_to_shards_by_turns_costs_each_statement_once(tmp_path,
     assert 0 < looked_at["statements"] <= 20 * size
 
 
-def test_a_recipient_looks_only_at_the_results_that_it_is_brought(monkeypatch):
+def test_a_recipient_examines_only_the_results_it_receives(monkeypatch):
     """A donor tells of a session once for each of its entries, and may tell of one twice."""
     size, lsid, looked_at = 300, {"id": Binary(bytes(16), 4)}, []
     unpack = sessions.unpack_runs

@@ -118,7 +118,7 @@ def test_updates_that_may_not_move_a_document(things: Any) -> None:
     assert keys(things) == BEFORE
 
 
-def test_one_that_is_sent_again(things: Any) -> None:
+def test_a_retried_document_move(things: Any) -> None:
     """It is a transaction by then, whose answer nobody keeps."""
     with things.database.client.start_session() as session:
         command = {
@@ -134,14 +134,14 @@ def test_one_that_is_sent_again(things: Any) -> None:
     assert things.find_one({"_id": -2}) == {"_id": -2, "n": 7, "v": 2}
 
 
-def test_an_id_that_the_other_shard_has(things: Any) -> None:
+def test_a_move_to_a_shard_that_has_the_same_id(things: Any) -> None:
     things.insert_one({"_id": -2, "n": 5})
     with pytest.raises(DuplicateKeyError, match="is not globally unique"):
         things.update_one({"n": -2}, SET)
     assert sorted(row["n"] for row in things.find({"_id": -2})) == [-2, 5]
 
 
-def test_one_that_meets_a_transaction(things: Any) -> None:
+def test_a_move_that_conflicts_with_a_transaction(things: Any) -> None:
     """It is tried for a while, and changes nothing when that does not end."""
     with things.database.client.start_session() as session:
         session.start_transaction()

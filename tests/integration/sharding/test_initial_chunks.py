@@ -79,7 +79,7 @@ def test_hashes_are_spread_evenly(db: Any) -> None:
     refused(db, 72, {"a": 1}, presplitHashedZones=True)
 
 
-def test_not_of_a_collection_with_documents(db: Any) -> None:
+def test_initial_chunks_require_an_empty_collection(db: Any) -> None:
     db.c.insert_one({"h": 1})
     db.c.create_index([("h", "hashed")])
     refused(db, 72, {"h": "hashed"}, numInitialChunks=3)
@@ -87,7 +87,7 @@ def test_not_of_a_collection_with_documents(db: Any) -> None:
     assert sum(shard(db, {"h": "hashed"})) == 1
 
 
-def test_hash_first_within_a_zone(db: Any, zones: Any) -> None:
+def test_hashed_prefix_within_a_zone(db: Any, zones: Any) -> None:
     zones({"Z": ["shard1", "shard2"]}, [("Z", *WHOLE)])
     assert shard(db, HASHED_FIRST, presplitHashedZones=True) == (0, 2, 2)
     db.c.drop()
@@ -95,7 +95,7 @@ def test_hash_first_within_a_zone(db: Any, zones: Any) -> None:
     assert shard(db, HASHED_FIRST, presplitHashedZones=True, numInitialChunks=100) == (34, 34, 34)
 
 
-def test_hash_first_needs_one_whole_zone(db: Any, zones: Any) -> None:
+def test_hashed_prefix_needs_one_whole_zone(db: Any, zones: Any) -> None:
     zones({"Z": ["shard2"]}, [("Z", WHOLE[0], {**WHOLE[1], "b": LOW})])
     refused(db, 31412, HASHED_FIRST, presplitHashedZones=True)
     assert shard(db, HASHED_FIRST, numInitialChunks=2) == (1, 0, 1)
@@ -116,7 +116,7 @@ def two_zones(zones: Any, first: list[str], second: list[str]) -> None:
     )
 
 
-def test_hash_later_within_zones(db: Any, zones: Any) -> None:
+def test_hashed_suffix_within_zones(db: Any, zones: Any) -> None:
     two_zones(zones, ["shard0", "shard1"], ["shard1", "shard2"])
     options = {"presplitHashedZones": True, "numInitialChunks": 500}
     assert shard(db, HASHED_SECOND, **options) == (170, 170, 169)
@@ -130,7 +130,7 @@ def test_hash_later_within_zones(db: Any, zones: Any) -> None:
     assert shard(db, HASHED_SECOND, presplitHashedZones=True, numInitialChunks=1) == (4, 6, 3)
 
 
-def test_hash_later_by_default(db: Any, zones: Any) -> None:
+def test_hashed_suffix_by_default(db: Any, zones: Any) -> None:
     two_zones(zones, ["shard0"], ["shard0"])
     refused(db, 72, HASHED_SECOND, numInitialChunks=5)
     assert shard(db, HASHED_SECOND, presplitHashedZones=True) == (6, 2, 1)

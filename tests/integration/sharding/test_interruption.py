@@ -86,7 +86,7 @@ def test_long_work_over_shards_is_interrupted(sharded: Any, split: Any, name: st
     wait_until(lambda: not rows(split, "gone"), interval=0.005, strict=True)
 
 
-def test_long_work_behind_a_merge_is_counted_by_who_gives_turns(split: Any) -> None:
+def test_long_work_after_a_merge_is_charged_to_the_router(split: Any) -> None:
     """The steps were counted by a shard's operation that had ended, and the router's gave up."""
     pipeline = CURSORS["group"]["pipeline"]
     assert list(split.c.aggregate([pipeline[0], {"$limit": 1000}, *pipeline[1:]])) == []

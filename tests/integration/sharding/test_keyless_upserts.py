@@ -58,7 +58,7 @@ def test_replacement_pipeline_and_generated_parts(c: Any) -> None:
         c.update_one({"x": 4}, {"$setOnInsert": {"k": 4, "_id": "mine"}}, upsert=True)
 
 
-def test_the_key_of_the_filter_is_another(c: Any) -> None:
+def test_an_upsert_may_change_the_shard_key_of_its_filter(c: Any) -> None:
     c.update_one({"k": 5, "x": 1}, [{"$set": {"k": 15}}], upsert=True)
     assert list(c.find({"k": 15}, {"_id": 0})) == [{"k": 15, "x": 1}]
     found = c.find_one_and_update(
@@ -127,7 +127,7 @@ def test_batches_and_bulk_writes(c: Any) -> None:
     assert c.count_documents({}) == 4
 
 
-def test_a_statement_that_is_sent_again_is_done_once(c: Any) -> None:
+def test_a_retried_statement_takes_effect_once(c: Any) -> None:
     with c.database.client.start_session() as session:
         command = {
             "update": "c",
@@ -201,7 +201,7 @@ async def overtaken(dbpath: Path, monkeypatch: pytest.MonkeyPatch) -> list[dict[
     return documents
 
 
-def test_an_attempt_that_was_overtaken_has_no_effect(
+def test_a_superseded_attempt_has_no_effect(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     documents = asyncio.run(overtaken(tmp_path, monkeypatch))

@@ -42,7 +42,7 @@ def test_changes_go_in_messages_of_bounded_size() -> None:
     assert len(sent) > 12
 
 
-def test_a_long_history_of_retries_moves_along(sharded: Any, client: Any, db: Any) -> None:
+def test_a_long_retry_history_migrates(sharded: Any, client: Any, db: Any) -> None:
     ns = f"{db.name}.c"
     client.admin.command("shardCollection", ns, key={"_id": 1})
     updates = [{"q": {"_id": n}, "u": {"$inc": {"n": 1}}, "upsert": True} for n in range(1500)]

@@ -158,7 +158,9 @@ moved: list[int] = []
 @pytest.mark.parametrize(
     "seed", [2, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(3, 13))]
 )
-def test_moving_is_as_unsharded(sharded: Any, db: pymongo.database.Database, seed: int) -> None:
+def test_results_during_migrations_match_unsharded(
+    sharded: Any, db: pymongo.database.Database, seed: int
+) -> None:
     client, ns = db.client, f"{db.name}.moving"
     db.other.insert_many([{"_id": n, "name": f"g{n}"} for n in range(5)])
     expected = answers(db.plain, seed)
@@ -194,7 +196,9 @@ def keep_the_balancer_busy(client: pymongo.MongoClient, ns: str, stop: threading
 @pytest.mark.parametrize(
     "seed", [20, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(21, 41))]
 )
-def test_balanced_is_as_unsharded(sharded: Any, db: pymongo.database.Database, seed: int) -> None:
+def test_results_during_balancing_match_unsharded(
+    sharded: Any, db: pymongo.database.Database, seed: int
+) -> None:
     client, ns = db.client, f"{db.name}.balanced"
     db.other.insert_many([{"_id": n, "name": f"g{n}"} for n in range(5)])
     expected = answers(db.plain, seed)
@@ -234,7 +238,7 @@ def test_balanced_is_as_unsharded(sharded: Any, db: pymongo.database.Database, s
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [1])
-def test_sharded_is_as_unsharded(db: pymongo.database.Database, seed: int) -> None:
+def test_sharded_results_match_unsharded(db: pymongo.database.Database, seed: int) -> None:
     client = db.client
     db.other.insert_many([{"_id": n, "name": f"g{n}"} for n in range(5)])
     expected = answers(db.plain, seed)

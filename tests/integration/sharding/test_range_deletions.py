@@ -15,7 +15,7 @@ from support.simdisk import SimDisk
 from support.store_kit import open_engine, run
 
 
-def test_a_deletion_waits_for_those_only_who_may_show_documents() -> None:
+def test_a_deletion_waits_only_for_readers_of_documents() -> None:
     def op(number: int, name: str) -> Any:
         return SimpleNamespace(opid=number, name=name, connection=object())
 

@@ -60,7 +60,7 @@ def test_every_layout_under_writes(db, run, other, many):
     assert db.command("checkMetadataConsistency", checkIndexes=True)["cursor"]["firstBatch"] == []
 
 
-def test_the_same_key_and_given_places(db, run):
+def test_force_redistribution_with_explicit_ranges(db, run):
     run("shardCollection", key={"k": 1})
     db.c.insert_many([{"k": k} for k in range(100)])
     run("reshardCollection", key={"k": 1})
@@ -147,7 +147,7 @@ def test_a_moved_collection_is_not_sharded(db, run, other):
     assert list(other.c.find()) == [{"_id": 1}]
 
 
-def test_streams_and_retries_go_over_it(db, run, other):
+def test_streams_and_retries_survive_resharding(db, run, other):
     run("shardCollection", key={"_id": 1})
     db.c.insert_one({"_id": 1, "k": 1, "n": 0})
     add = {"update": "c", "updates": [{"q": {"_id": 1}, "u": {"$inc": {"n": 1}}}]}

@@ -45,7 +45,7 @@ def test_an_abort_leaves_nothing(cluster, verb, options):
     assert client[verb].command("dbStats")["objects"] == 200
 
 
-def test_it_outlives_every_primary(cluster):
+def test_resharding_survives_the_loss_of_every_primary(cluster):
     client = cluster.client()
     admin = client.admin
     admin.command("shardCollection", "kills.c", key={"_id": "hashed"})

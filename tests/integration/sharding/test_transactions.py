@@ -47,7 +47,7 @@ def add(accounts: Any, n: int, money: int, session: ClientSession) -> None:
     accounts.update_one({"n": n}, {"$inc": {"money": money}}, session=session)
 
 
-def test_one_that_keeps_to_one_shard(accounts: Any, session: ClientSession) -> None:
+def test_a_single_shard_transaction(accounts: Any, session: ClientSession) -> None:
     def transfer(session: ClientSession) -> list[int]:
         add(accounts, 1, -5, session)
         add(accounts, 2, 5, session)
@@ -57,7 +57,7 @@ def test_one_that_keeps_to_one_shard(accounts: Any, session: ClientSession) -> N
     assert [row["money"] for row in accounts.find().sort("n")] == [10, 10, 10, 10, 5, 15]
 
 
-def test_one_over_several_shards(accounts: Any, session: ClientSession) -> None:
+def test_a_cross_shard_transaction(accounts: Any, session: ClientSession) -> None:
     """Nobody sees a part of it, and nothing of it is there when it is aborted."""
 
     def transfer(session: ClientSession) -> list[int]:
@@ -78,7 +78,7 @@ def test_one_over_several_shards(accounts: Any, session: ClientSession) -> None:
     assert list(accounts.find().sort("n")) == after
 
 
-def test_one_part_that_failed_ends_all(accounts: Any, session: ClientSession) -> None:
+def test_a_failed_participant_aborts_the_transaction(accounts: Any, session: ClientSession) -> None:
     session.start_transaction()
     add(accounts, -1, 5, session)
     add(accounts, 1, -5, session)
@@ -92,7 +92,7 @@ def test_one_part_that_failed_ends_all(accounts: Any, session: ClientSession) ->
     assert accounts.distinct("money") == [10]
 
 
-def test_a_commit_that_is_sent_again(accounts: Any, session: ClientSession) -> None:
+def test_a_retried_commit(accounts: Any, session: ClientSession) -> None:
     session.start_transaction()
     add(accounts, -1, 5, session)
     add(accounts, 1, -5, session)
@@ -102,7 +102,7 @@ def test_a_commit_that_is_sent_again(accounts: Any, session: ClientSession) -> N
 
 
 @pytest.mark.parametrize("commits", [True, False])
-def test_another_router_tells_how_one_over_several_shards_has_ended(
+def test_another_router_recovers_a_cross_shard_outcome(
     sharded: Sharded, accounts: Any, session: ClientSession, commits: bool
 ) -> None:
     session.start_transaction()
@@ -132,7 +132,7 @@ def test_another_router_tells_how_one_over_several_shards_has_ended(
     assert accounts.find_one({"n": -1})["money"] == (15 if commits else 10)
 
 
-def test_two_that_change_the_same(accounts: Any, session: ClientSession) -> None:
+def test_conflicting_transactions(accounts: Any, session: ClientSession) -> None:
     with accounts.database.client.start_session() as other:
         for one, first, second in ((session, 1, -1), (other, -2, 1)):
             one.start_transaction()
@@ -149,7 +149,7 @@ def test_two_that_change_the_same(accounts: Any, session: ClientSession) -> None
     assert [row["money"] for row in accounts.find().sort("n")] == [10, 10, 11, 10, 11, 10]
 
 
-def test_collections_on_several_shards_made_in_one(
+def test_a_transaction_creates_collections_on_several_shards(
     sharded: Sharded, accounts: Any, session: ClientSession
 ) -> None:
     client, name = accounts.database.client, f"{accounts.database.name}_other"
@@ -198,7 +198,7 @@ def test_a_commit_through_another_router(
     assert accounts.find_one({"n": 1})["money"] == 11
 
 
-def test_a_chunk_that_moves_ends_it(
+def test_a_migration_aborts_the_transaction(
     sharded: Sharded, accounts: Any, session: ClientSession
 ) -> None:
     session.start_transaction()

@@ -67,7 +67,7 @@ def test_an_error_of_the_application_aborts(client: MongoClient[dict[str, Any]])
     assert things.count_documents({}) == 1
 
 
-def test_a_large_one(client: MongoClient[dict[str, Any]]) -> None:
+def test_a_large_transaction(client: MongoClient[dict[str, Any]]) -> None:
     """It is larger than any message, and read back by cursors before its end."""
     things = client.shop.large
     things.drop()
@@ -83,7 +83,7 @@ def test_a_large_one(client: MongoClient[dict[str, Any]]) -> None:
     assert things.count_documents({}) == 60
 
 
-def test_what_is_told_of_them(replica_set: Replicas) -> None:
+def test_transactions_appear_in_diagnostics(replica_set: Replicas) -> None:
     """`serverStatus` counts them, `currentOp` lists those that are open, the log the slow ones."""
     with replica_set.client() as client, client.start_session() as session:
         before = client.admin.command("serverStatus")["transactions"]
@@ -102,7 +102,7 @@ def test_what_is_told_of_them(replica_set: Replicas) -> None:
     assert any(line["attr"]["terminationCause"] == "committed" for line in lines)
 
 
-def test_one_that_lasts_too_long(replica_set: Replicas) -> None:
+def test_an_expired_transaction_is_aborted(replica_set: Replicas) -> None:
     """It gives up what it has claimed, and its client may run it again."""
     name = "transactionLifetimeLimitSeconds"
     with replica_set.client() as client, client.start_session() as session:

@@ -58,7 +58,7 @@ def coordinator(replica_set: Replicas) -> Iterator[Coordinator]:
 
 
 @pytest.mark.parametrize("committed", [True, False])
-def test_nobody_else_decides_about_what_is_prepared(
+def test_only_the_coordinator_decides_a_prepared_transaction(
     coordinator: Coordinator, committed: bool
 ) -> None:
     before = coordinator.counts()

@@ -29,8 +29,8 @@ SHOWN_BY: dict[str, tuple[str, ...]] = {
     ),
     "an answer before the log is synced, on a single member": (
         "a leader counts its own entries before its disk has them",
-        "sim/test_power_cut.py::test_a_disk_that_does_not_sync_is_noticed",
-        "sim/test_power_cut.py::test_a_reply_before_the_commit_is_noticed",
+        "sim/test_power_cut.py::test_a_disk_that_does_not_sync_is_detected",
+        "sim/test_power_cut.py::test_a_reply_before_the_commit_is_detected",
     ),
     "entries are committed whose data no disk has; all members lose their power": (
         "a follower acknowledges before its disk has it",
@@ -43,8 +43,8 @@ SHOWN_BY: dict[str, tuple[str, ...]] = {
         "unit/store/test_crash.py::test_power_cuts",
     ),
     "a torn tail is taken for damage, or damage for a torn tail": (
-        "unit/store/test_corruption.py::test_every_cut_recovers_a_prefix",
-        "unit/store/test_corruption.py::test_every_flipped_bit_is_refused_or_cut",
+        "unit/store/test_corruption.py::test_every_truncation_recovers_a_prefix",
+        "unit/store/test_corruption.py::test_every_flipped_bit_is_rejected_or_truncated",
     ),
     "a read on a leader that has committed nothing in its term, or by a lease": (
         "a read is answered before an entry of the term is committed",
@@ -64,12 +64,12 @@ SHOWN_BY: dict[str, tuple[str, ...]] = {
         "a configuration that was taken away stays in effect",
         (
             "integration/replication/test_raft_driver.py::"
-            "test_a_peer_that_needs_old_lines_hears_of_each_configuration_in_them"
+            "test_a_lagging_peer_receives_each_configuration_in_old_entries"
         ),
     ),
     "an emptied member comes back under its old address": (
-        "sim/test_replica_sets.py::test_a_replica_set_keeps_its_promises",
-        "integration/replication/test_membership.py::test_a_set_grows_from_one_loses_a_folder_and_shrinks",
+        "sim/test_replica_sets.py::test_a_replica_set_keeps_its_guarantees",
+        "integration/replication/test_membership.py::test_a_set_grows_loses_a_data_directory_and_shrinks",
     ),
     "a leader's disk hangs while its heartbeats flow": ("a leader whose disk hangs stays",),
     "a snapshot against applying, compaction and the membership; a disk that is full meanwhile": (
@@ -79,16 +79,16 @@ SHOWN_BY: dict[str, tuple[str, ...]] = {
         "unit/store/test_snapshot.py::test_a_power_cut_leaves_the_old_state_or_the_new_one",
         (
             "integration/replication/test_seed_regressions.py::"
-            "test_seed_18_a_snapshot_that_failed_is_ordered_again"
+            "test_seed_18_a_failed_snapshot_is_requested_again"
         ),
     ),
     "a busy member loses its leadership": (
         "unit/base/test_real_liveness.py::test_heartbeats_continue_while_the_loop_stalls",
         "unit/base/test_real_liveness.py::test_heartbeats_continue_while_the_loop_is_slow",
-        "sim/test_event_loop_stalls.py::test_long_turns_cost_no_election",
+        "sim/test_event_loop_stalls.py::test_event_loop_stalls_cause_no_election",
     ),
     "a statement that is sent again over a failover has its effect twice": (
         "the records of statements are not read at a start",
-        "sim/test_power_cut.py::test_a_server_that_forgets_statements_is_noticed",
+        "sim/test_power_cut.py::test_a_server_that_forgets_statements_is_detected",
     ),
 }

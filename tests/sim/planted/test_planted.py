@@ -38,7 +38,7 @@ def test_names_are_unique() -> None:
     assert len(set(names)) == len(names) >= 30
 
 
-def test_each_known_bug_is_shown_by_something() -> None:
+def test_each_known_bug_has_evidence() -> None:
     planted = {fault.name for fault in FAULTS}
     for bug, shown_by in SHOWN_BY.items():
         assert shown_by, bug
@@ -53,7 +53,7 @@ def test_each_known_bug_is_shown_by_something() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", SAMPLE)
-def test_a_planted_fault_is_noticed(name: str) -> None:
+def test_a_planted_fault_is_detected(name: str) -> None:
     code, text = find_apart(name)
     assert code == 0, text
 
@@ -61,7 +61,7 @@ def test_a_planted_fault_is_noticed(name: str) -> None:
 @pytest.mark.soak
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("name", [fault.name for fault in FAULTS])
-def test_all_planted_faults_are_noticed(name: str) -> None:
+def test_all_planted_faults_are_detected(name: str) -> None:
     code, text = find_apart(name, 3000.0)
     assert code == 0, text
 
@@ -69,6 +69,6 @@ def test_all_planted_faults_are_noticed(name: str) -> None:
 @pytest.mark.soak
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("name", [one.name for one in FAULTS if "transactions" in one.finders])
-def test_seeds_notice_a_rule_of_transactions_that_is_left_out(name: str) -> None:
+def test_seeds_detect_a_removed_transaction_rule(name: str) -> None:
     code, text = find_apart(name, 800.0, "transactions")
     assert code == 0, text

@@ -14,10 +14,10 @@ from support.sources import IMPORT_ROOTS, ROOT
 MEMBER, ROUTER = "shardsvr/psdb_shardsvr/change_streams/", "router/psdb_router/change_streams/"
 ROUTER_COMMAND = "router/psdb_router/commands/routed/change_streams.py"
 RULES = {
-    "what_is_decided_late": (MEMBER + "stream.py", "self._settled(changes),", "changes,"),
-    "events_come_in_its_order": (MEMBER + "events.py", "if not staged:", "if True:"),
-    "a_quiet_shard": (ROUTER + "merged.py", "stream.advance_time(time)", "pass"),
-    "a_shard_that_joins": (ROUTER_COMMAND, "routing.shards()) > 1", "routing.shards()) < 0"),
+    "a_late_commit": (MEMBER + "stream.py", "self._settled(changes),", "changes,"),
+    "events_keep_their_order": (MEMBER + "events.py", "if not staged:", "if True:"),
+    "an_idle_shard": (ROUTER + "merged.py", "stream.advance_time(time)", "pass"),
+    "the_addition_of_a_shard": (ROUTER_COMMAND, "routing.shards()) > 1", "routing.shards()) < 0"),
     "of_a_removed_shard": (ROUTER_COMMAND, "if begin < lost:", "if False:"),
     "each_version_within": (MEMBER + "events.py", "diff.apply(before, delta)", "before"),
     "from_before_the_upgrade": (MEMBER + "feed.py", "entry.format == 1", "False"),
@@ -34,7 +34,7 @@ def test_the_rule_is_in_the_code(script):
 @pytest.mark.soak
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("script", RULES)
-def test_it_is_missed(script, tmp_path):
+def test_removing_the_rule_fails_a_test(script, tmp_path):
     path, rule, instead = RULES[script]
     copy = tmp_path / "copy"
     shutil.copytree(ROOT, copy, symlinks=True, ignore=shutil.ignore_patterns(".*", "node_modules"))

@@ -533,7 +533,7 @@ def test_case(one: Case) -> None:
 @pytest.mark.parametrize(
     ("value", "seen"), [(MinKey(), {"": MinKey()}), (Code("x"), "x"), ("y", "y"), ([1], [1])]
 )
-def test_stages_behind_a_group_see_some_values_changed(value: Any, seen: Any) -> None:
+def test_stages_after_a_group_see_some_values_changed(value: Any, seen: Any) -> None:
     group = pushed("$v")
     assert run_case(case("", values(value), [group], [])) == [{"_id": None, "r": [value]}]
     behind = run_case(case("", values(value), [group, {"$set": {"s": 1}}], []))

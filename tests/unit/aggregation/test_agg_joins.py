@@ -792,7 +792,7 @@ def test_equality_reads_the_foreign_collection_once() -> None:
     assert world.foreign_runs == 1
 
 
-def test_an_index_is_asked_once_for_each_value() -> None:
+def test_an_index_is_probed_once_per_value() -> None:
     one = case(L, ORDERS * 50, [{"$lookup": BY_ITEM}], [], others={"stock": STOCK})
     from support.agg_kit import compile_case
     from support.agg_world import run_compiled
@@ -816,7 +816,7 @@ def test_a_foreign_collection_larger_than_memory_is_scanned_by_blocks() -> None:
     assert got == [{"_id": n, "n": 10 if n < 100 else 0} for n in range(200)]
 
 
-def test_what_may_be_seen_beside_the_pipeline() -> None:
+def test_a_pipeline_lists_its_foreign_namespaces() -> None:
     from support.agg_kit import compile_case
 
     one = case(

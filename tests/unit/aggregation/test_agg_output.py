@@ -49,7 +49,7 @@ def merged(spec: Any, *docs: Doc, let: Doc | None = None) -> list[MergeStatement
     return [statement for _, statements in world.written for statement in statements]
 
 
-def test_merge_by_default_lays_the_document_over_the_other() -> None:
+def test_merge_by_default_merges_the_documents() -> None:
     (one,) = merged("t", *DOC)
     assert one.query == {"_id": 1}
     assert one.update == {"$set": {"a": 5}}
@@ -108,7 +108,7 @@ def test_targets() -> None:
     assert compiled({"$match": {}}).writes is None
 
 
-def test_out_hands_over_everything() -> None:
+def test_out_writes_every_document() -> None:
     one = Case("out", DOC * 3, [{"$out": "t"}], [])
     world = make_world(one)
     run_compiled(compile_case(one, world), one.docs, world=world, batch=2)
@@ -414,7 +414,7 @@ def test_leading_match_sort_and_limit() -> None:
         ([{"$lookup": {"from": "x", "pipeline": [], "as": "j"}}, {"$limit": 5}], 5),
     ],
 )
-def test_how_much_of_the_source_is_looked_at(stages: list[Doc], limit: int | None) -> None:
+def test_how_much_of_the_source_is_examined(stages: list[Doc], limit: int | None) -> None:
     assert compiled(*stages).leading().limit == limit
 
 
@@ -528,7 +528,7 @@ def test_split_is_explained() -> None:
         ([{"$geoNear": NEAR}, {"$match": {"a": 1}}], 1),
     ],
 )
-def test_what_shards_run(stages: list[Doc], on_shards: int) -> None:
+def test_the_shards_part_of_a_split_pipeline(stages: list[Doc], on_shards: int) -> None:
     assert len(split_pipeline(compiled(*stages)).shard_stages) == on_shards
 
 
@@ -541,7 +541,7 @@ def test_geo_near_over_shards() -> None:
     ]
 
 
-def test_places() -> None:
+def test_stage_placement() -> None:
     with pytest.raises(MongoError) as caught:
         compiled({"$match": {}}, {"$out": "x"}, place="view")
     assert caught.value.code == 167

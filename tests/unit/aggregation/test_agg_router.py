@@ -71,7 +71,7 @@ def test_a_join_uses_only_an_index_of_its_collation(
     assert found == {"en": [1, 2], "simple": [2]}
 
 
-def test_a_join_is_not_ruled_by_the_foreign_collections_collation(cluster: Cluster) -> None:
+def test_a_join_ignores_the_foreign_collections_collation(cluster: Cluster) -> None:
     cluster.command({"create": "folded", "collation": CI})
     cluster.command({"insert": "folded", "documents": [{"_id": "A"}, {"_id": "b"}]})
     source = cluster.collection("local2", "hashed")
@@ -261,7 +261,7 @@ def test_the_routers_part_spills(cluster: Cluster, spread: str, stage: Doc) -> N
 # Writing
 
 
-def test_out_keeps_what_the_old_collection_was(cluster: Cluster, spread: str) -> None:
+def test_out_preserves_the_targets_definition(cluster: Cluster, spread: str) -> None:
     cluster.command({"create": "kept", "validator": {"v": {"$gte": 0}}, "collation": CI})
     cluster.command({"createIndexes": "kept", "indexes": [{"key": {"v": 1}, "name": "v_1"}]})
     assert cluster.aggregate(spread, [{"$out": "kept"}]) == []
@@ -280,7 +280,7 @@ def test_out_keeps_what_the_old_collection_was(cluster: Cluster, spread: str) ->
 
 
 @pytest.mark.parametrize("source", ["spread", "alone"])
-def test_merge_validates_unless_told_not_to(cluster: Cluster, spread: str, source: str) -> None:
+def test_merge_validates_unless_bypassed(cluster: Cluster, spread: str, source: str) -> None:
     name = spread if source == "spread" else "alone"
     cluster.fill(name, [{"_id": 1, "v": 1}])
     target = f"strict_{source}"

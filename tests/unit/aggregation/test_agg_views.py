@@ -55,7 +55,7 @@ def test_distinct(cluster: Cluster, view: str, key: str, values: list[Any]) -> N
     assert cluster.command({"distinct": view, "key": key})["values"] == values
 
 
-def test_a_views_collation_rules_what_reads_it(cluster: Cluster) -> None:
+def test_a_views_collation_applies_to_its_readers(cluster: Cluster) -> None:
     values = cluster.command({"distinct": "folded", "key": "s"})["values"]
     assert [value.lower() for value in values] == ["a", "b"]
     assert cluster.command({"count": "folded", "query": {"s": "a"}})["n"] == 8
@@ -140,7 +140,7 @@ def test_an_aggregate_of_a_view_needs_a_cursor(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("stage", [{"$collStats": {"count": {}}}, {"$indexStats": {}}])
-def test_stages_about_a_collection(cluster: Cluster, stage: Doc) -> None:
+def test_collection_statistics_stages(cluster: Cluster, stage: Doc) -> None:
     with pytest.raises(MongoError) as caught:
         cluster.aggregate("v", [stage])
     assert caught.value.code == (166 if "$collStats" in stage else 40602)

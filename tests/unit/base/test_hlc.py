@@ -46,7 +46,7 @@ def test_follows_other_nodes() -> None:
     assert clock.tick() == Timestamp(START + 50, 8)
 
 
-def test_a_full_second_goes_on_in_the_next() -> None:
+def test_a_counter_overflow_advances_the_second() -> None:
     clock = HybridClock(ManualClock())
     clock.observe(Timestamp(START, 2**31 - 1))
     assert clock.tick() == Timestamp(START + 1, 1)
@@ -85,7 +85,7 @@ def test_own_log_is_trusted() -> None:
     assert clock.now == Timestamp(own.time, 5)
 
 
-def test_the_end_of_time_is_an_error() -> None:
+def test_the_maximum_time_is_an_error() -> None:
     clock = HybridClock(ManualClock())
     clock.restore(Timestamp(2**31 - 1, 2**31 - 1))
     with pytest.raises(MongoError) as caught:

@@ -11,7 +11,7 @@ import pytest
 from psdb_shardsvr.change_streams.feed import Feed
 
 
-def test_an_event_at_the_end_of_the_time_is_heard(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_event_at_the_deadline_is_delivered(monkeypatch: pytest.MonkeyPatch) -> None:
     """Who is told that nothing has come goes on behind what has come."""
     monkeypatch.setattr(Feed, "_follow", lambda _: None)
 

@@ -19,7 +19,7 @@ from psdb_base.resume_tokens import (
 UUID, LATER = bytes(15) + b"\1", bytes(15) + b"\2"
 
 
-def test_texts_order_as_what_they_stand_for() -> None:
+def test_tokens_sort_like_their_contents() -> None:
     event = event_token(5, 0, UUID, b"a")
     texts = [
         high_water_mark(5),
@@ -42,7 +42,7 @@ def test_texts_order_as_what_they_stand_for() -> None:
         assert earlier < later
 
 
-def test_parts_come_back() -> None:
+def test_token_fields_round_trip() -> None:
     event = event_token(7 << 32 | 3, 300, UUID, b"a")
     assert parse({"_data": event}) == (event, 7 << 32 | 3, True, False, None)
     assert parse({"_data": event.lower()}).data == event
@@ -71,7 +71,7 @@ def test_parts_come_back() -> None:
         ({"_data": event_token(5, 0, UUID, b"a") + "FFFFFF04"}, 260),
     ],
 )
-def test_what_is_none(token: Any, code: int) -> None:
+def test_invalid_tokens_are_rejected(token: Any, code: int) -> None:
     with pytest.raises(MongoError) as caught:
         parse(token)
     assert caught.value.code == code

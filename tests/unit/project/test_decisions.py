@@ -14,7 +14,7 @@ NUMBERS = {path.name[:4] for path in DECISIONS}
 SEARCHED = (".md", ".py", ".toml", ".yaml", ".sh")
 
 
-def test_numbers_have_no_gaps_and_no_doubles() -> None:
+def test_numbers_have_no_gaps_or_duplicates() -> None:
     found = [path.name[:5] for path in DECISIONS]
     assert found == [f"{number:04}-" for number in range(1, len(found) + 1)], (
         "a new decision takes the next number"

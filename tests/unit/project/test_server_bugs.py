@@ -10,7 +10,7 @@ BUG = '{"s":"E","id":23000,"msg":"Unexpected exception in a command","attr":{"er
 OTHER = '{"s":"I","id":51803,"attr":{"errCode":23000}}\n'
 
 
-def test_each_bug_is_told_once(tmp_path: Path) -> None:
+def test_each_bug_is_reported_once(tmp_path: Path) -> None:
     logs, log, running = Logs(), tmp_path / "one.log", True
     logs.watch(tmp_path / "*.log", lambda: running)
     assert logs.bugs() == []

@@ -42,7 +42,7 @@ def test_a_soak_reaches_its_goals_in_chunks(calls: list[tuple[str, int, int]]) -
     assert totals() == {"a": {"seeds": 5, "steps": 50}}
 
 
-def test_failures_are_told_and_kept(
+def test_failures_are_reported_and_saved(
     calls: list[tuple[str, int, int]], capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert soak.main(["--only", "b"]) == 1
@@ -51,7 +51,7 @@ def test_failures_are_told_and_kept(
     assert json.loads(soak.STATE.read_text(encoding="utf-8"))["failures"] == ["seed 3"]
 
 
-def test_an_interrupted_soak_goes_on(
+def test_an_interrupted_soak_resumes(
     calls: list[tuple[str, int, int]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     part = soak.PARTS["a"]
@@ -79,7 +79,7 @@ def test_no_time_means_no_chunk(calls: list[tuple[str, int, int]]) -> None:
     assert calls == []
 
 
-def test_the_text_around_the_table_stays(calls: list[tuple[str, int, int]]) -> None:
+def test_the_text_around_the_table_is_preserved(calls: list[tuple[str, int, int]]) -> None:
     soak.main(["--count", "1"])
     text = soak.REPORT.read_text(encoding="utf-8")
     assert text.startswith(f"before\n{soak.BEGIN}\n| part |")

@@ -152,7 +152,7 @@ MULTIKEY_CASES: list[tuple[Any, list[str], bool]] = [
 
 
 @pytest.mark.parametrize(("condition", "intervals", "exact"), MULTIKEY_CASES, ids=str)
-def test_bounds_behind_arrays(condition: Any, intervals: list[str], exact: bool) -> None:
+def test_bounds_on_multikey_paths(condition: Any, intervals: list[str], exact: bool) -> None:
     found = bounds_of(condition, multikey=True)
     assert bounds_text(found) == intervals
     assert found.exact == exact

@@ -403,7 +403,7 @@ def test_errors_of_constants_surface_when_compiling() -> None:
     assert failure.value.code == 2
 
 
-def test_the_branch_behind_a_constant_true_is_only_checked_for_its_form() -> None:
+def test_a_branch_after_a_constant_true_is_only_syntax_checked() -> None:
     dead = {"case": True, "then": {"$divide": [1, 0]}}
     spec = {"$switch": {"branches": [{"case": True, "then": 1}, dead]}}
     assert run({}, spec) == 1

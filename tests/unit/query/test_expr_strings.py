@@ -583,7 +583,7 @@ TOO_LONG: list[Any] = [
 
 
 @pytest.mark.parametrize("expression", TOO_LONG, ids=lambda found: next(iter(found)))
-def test_no_string_is_as_long_as_a_document(expression: Any) -> None:
+def test_string_results_are_limited_to_the_document_size(expression: Any) -> None:
     document = {
         "a": "x" * HALF,
         "long": "x" * (HALF + 1),

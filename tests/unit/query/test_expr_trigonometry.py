@@ -217,5 +217,5 @@ def test_case(case: Case) -> None:
 
 
 @table(COMMON)
-def test_what_all_have_in_common(case: Case) -> None:
+def test_behavior_common_to_all_operators(case: Case) -> None:
     check(case)

@@ -187,7 +187,7 @@ def test_every_locale_is_one_of_icu_with_our_defaults() -> None:
             assert found.strength == attribute("STRENGTH") + 1, full
 
 
-def test_which_locales_there_are_does_not_hang_on_icu() -> None:
+def test_supported_locales_do_not_depend_on_icu() -> None:
     assert list(LOCALES["zh"]) == sorted(LOCALES["zh"])
     assert "en" in LOCALES
     assert set(DEFAULTS) <= set(LOCALES)

@@ -380,6 +380,6 @@ def test_operator(case: tuple[str, dict[str, Any], str]) -> None:
 
 
 @table(OPERATORS)
-def test_nor_gives_the_rest(case: tuple[str, dict[str, Any], str]) -> None:
+def test_nor_matches_the_complement(case: tuple[str, dict[str, Any], str]) -> None:
     _, spec, expected = case
     assert matching({"$nor": [spec]}) == all_but(expected)

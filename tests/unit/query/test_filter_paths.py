@@ -387,7 +387,7 @@ def test_properties_of_a_filter() -> None:
     assert compile_filter({"$jsonSchema": {}}, CTX).paths == {""}
 
 
-def test_costly_filters_say_so() -> None:
+def test_costly_filters_are_flagged() -> None:
     cheap = [{}, {"a": 1}, {"a": {"$regex": "^ab.*"}}, {"a": {"$in": [Regex("x")]}}]
     costly = [
         {"a": {"$regex": "(a+)+$"}},
@@ -399,7 +399,7 @@ def test_costly_filters_say_so() -> None:
     assert [compile_filter(spec, CTX).is_costly for spec in costly] == [True] * 4
 
 
-def test_what_is_left_beside_a_text_condition() -> None:
+def test_the_residual_filter_of_a_text_condition() -> None:
     filter_ = compile_filter({"$text": {"$search": "x"}, "a": {"$gt": 1}}, CTX)
     assert filter_.text is not None
     assert (filter_.text.search, filter_.text.language) == ("x", None)

@@ -167,7 +167,7 @@ def try_out(compiled: CompiledRegex, text: str) -> bool | MongoError:
         return error
 
 
-def test_a_stopped_search_says_so() -> None:
+def test_an_interrupted_search_reports_it() -> None:
     outcome = try_out(compile_regex("(a|aa)+$"), "a" * 50 + "b")
     assert isinstance(outcome, MongoError)
     assert outcome.code == 51156

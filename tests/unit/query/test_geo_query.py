@@ -617,7 +617,7 @@ def test_distance(case: tuple[Shape, Any, float | None]) -> None:
         assert found == pytest.approx(expected, rel=1e-4)
 
 
-def test_what_an_executor_reads_of_near() -> None:
+def test_near_exposes_its_parameters_to_the_executor() -> None:
     near = compile_filter(
         {"x": 1, "a.b": {"$near": [0, 0], "$minDistance": 1, "$maxDistance": 9}}, CTX
     ).near

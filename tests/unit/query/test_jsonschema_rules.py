@@ -215,7 +215,7 @@ def test_keyword(case: Case) -> None:
 
 
 @table(CASES)
-def test_its_negation(case: Case) -> None:
+def test_negated_keyword(case: Case) -> None:
     keyword, values, schema, expected = case
     present = [index for index, value in enumerate(values) if value is not ...]
     rest = [index for index in present if index not in expected]
@@ -332,12 +332,12 @@ def test_the_operand_must_be_an_object_and_not_too_deep() -> None:
     agrees("", find([], {"$jsonSchema": deep}), Err(9))
 
 
-def test_a_schema_speaks_of_the_whole_document() -> None:
+def test_a_schema_applies_to_the_whole_document() -> None:
     filter_ = compile_filter({"$jsonSchema": {"required": ["a"], "maxProperties": 2}}, CTX)
     assert filter_.matches({"_id": 1, "a": 1}, ENV)
     assert not filter_.matches({"_id": 1, "a": 1, "b": 1}, ENV)
 
 
-def test_within_elem_match_a_schema_speaks_of_the_element() -> None:
+def test_within_elem_match_a_schema_applies_to_the_element() -> None:
     spec = {"a": {"$elemMatch": {"$jsonSchema": {"required": ["x"]}}}}
     agrees("", find([[{"x": 1}], [{"y": 1}], [1]], spec), [0])

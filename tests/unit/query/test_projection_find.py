@@ -478,7 +478,7 @@ def test_positional_needs_what_the_filter_reads() -> None:
     }
 
 
-def test_failed_slice_syntax_says_both_reasons() -> None:
+def test_invalid_slice_syntax_reports_both_reasons() -> None:
     with pytest.raises(MongoError) as failure:
         compile_projection({"n": {"$slice": "x"}}, CTX)
     assert failure.value.message.startswith(

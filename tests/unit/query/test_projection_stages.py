@@ -235,7 +235,7 @@ def test_errors_name_the_stage_as_written() -> None:
         compile_add_fields({"a.": 1}, CTX, "$set")
 
 
-def test_what_a_planner_reads() -> None:
+def test_projections_expose_their_paths_to_the_planner() -> None:
     added = compile_add_fields({"a": "$b", "c.d": 1}, CTX)
     assert added.kind == "addition"
     assert added.added == {"a", "c.d"}

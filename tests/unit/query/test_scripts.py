@@ -323,7 +323,7 @@ def test_sessions_do_not_see_each_other(engine: Scripts) -> None:
     assert call(other, "function(v) { return v.map(x => x + 1); }", [1]) == [2.0]
 
 
-def test_what_a_filter_without_scripts_keeps(engine: Scripts) -> None:
+def test_without_scripts_keeps_the_other_conditions(engine: Scripts) -> None:
     ctx = CompileContext(javascript=engine)
     spec = {"a": 1, "$or": [{"b": 1}, {"$where": "true"}], "$where": "this.a"}
     chosen = compile_filter(spec, ctx)

@@ -21,7 +21,7 @@ from unit.raft.scripting import Script
     ],
     ids=["higher term", "handed over", "no quorum", "disk", "removed", "told to", "stays"],
 )
-def test_a_leader_says_why_it_stepped_down(
+def test_a_leader_reports_why_it_stepped_down(
     then: str, cause: str | None, member: str | None
 ) -> None:
     script = Script()

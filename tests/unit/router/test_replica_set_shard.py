@@ -170,7 +170,7 @@ def test_a_write_finds_the_primary_and_its_bytes_are_untouched() -> None:
     play(script)
 
 
-def test_reads_go_where_the_preference_says() -> None:
+def test_reads_follow_the_read_preference() -> None:
     async def script(group: Group) -> None:
         for _ in range(20):
             await group.forward(SECONDARY)
@@ -296,7 +296,7 @@ async def _never(_connection: Connection, _message: Message) -> bytes | None:
     return None
 
 
-def test_members_come_and_go() -> None:
+def test_members_are_added_and_removed() -> None:
     async def script(group: Group) -> None:
         await group.forward(INSERT)
         gone = group.members.pop(2)

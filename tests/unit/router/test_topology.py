@@ -137,7 +137,7 @@ def kinds(view: ReplicaSet) -> dict[str, str]:
         ),
     ],
 )
-def test_views(updates: list[tuple[str, Any]], expected: dict[str, str]) -> None:
+def test_topology_updates(updates: list[tuple[str, Any]], expected: dict[str, str]) -> None:
     assert kinds(after(*updates)) == expected
 
 

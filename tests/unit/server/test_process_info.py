@@ -12,7 +12,7 @@ from psdb_server.diagnostics import host_info, process_info
 
 
 @pytest.mark.skipif(not hasattr(os, "sched_setaffinity"), reason="only Linux binds to cores")
-def test_the_cores_that_a_process_is_bound_to_are_those_it_has() -> None:
+def test_the_core_count_follows_the_cpu_affinity() -> None:
     allowed = os.sched_getaffinity(0)
     try:
         os.sched_setaffinity(0, {min(allowed)})

@@ -70,7 +70,7 @@ def test_no_nonsense_gets_in(payload: bytes) -> None:
         conversation.finish(payload)
 
 
-def test_nobody_has_a_salt_that_stays_and_no_proof() -> None:
+def test_an_unknown_user_has_a_stable_salt_and_no_valid_proof() -> None:
     mechanism = scram.MECHANISMS[scram.SHA_256]
     one, again = (
         scram.mock_credentials(mechanism, "admin.eve", b"secret", 15_000) for _ in range(2)
@@ -90,7 +90,7 @@ def test_nobody_has_a_salt_that_stays_and_no_proof() -> None:
             conversation.finish(f"c=biws,r={nonce},p=".encode() + proof)
 
 
-def test_what_a_resource_covers() -> None:
+def test_resource_pattern_matching() -> None:
     everywhere = {("", ""): frozenset({"find"})}
     assert allows(everywhere, ("shop", "things"), "find")
     assert not allows(everywhere, ("shop", "things"), "insert")

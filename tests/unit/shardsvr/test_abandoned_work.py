@@ -14,7 +14,7 @@ from psdb_world.real import RealClock
 
 
 @pytest.mark.slow
-def test_its_error_is_not_reported_as_lost() -> None:
+def test_an_abandoned_error_is_not_reported_as_unretrieved() -> None:
     lost: list[Any] = []
 
     async def run() -> None:

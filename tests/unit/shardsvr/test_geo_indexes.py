@@ -251,7 +251,7 @@ def test_a_large_polygon_has_a_small_covering() -> None:
     assert len(cover_geometry(shape)) <= 24
 
 
-def test_near_looks_at_few_documents() -> None:
+def test_near_examines_few_documents() -> None:
     chance = random.Random(3)
     documents = [
         {"_id": n, "loc": [chance.uniform(-5, 5), chance.uniform(40, 50)]} for n in range(3000)
@@ -277,7 +277,7 @@ REFUSED = [
 
 
 @pytest.mark.parametrize(("key", "value", "code"), REFUSED)
-def test_what_is_no_place_is_refused(key: Document, value: Any, code: int) -> None:
+def test_invalid_geometry_is_rejected(key: Document, value: Any, code: int) -> None:
     kit = geo_kit([], key)
     with pytest.raises(MongoError) as caught:
         kit.insert({"loc": value})
@@ -285,7 +285,7 @@ def test_what_is_no_place_is_refused(key: Document, value: Any, code: int) -> No
 
 
 @pytest.mark.parametrize("key", ["2d", "2dsphere"])
-def test_documents_without_a_place_have_no_entry(key: str) -> None:
+def test_documents_without_geometry_have_no_entry(key: str) -> None:
     kit = geo_kit([{}, {"loc": None}, {"loc": []}], {"loc": key})
     assert kit.collection.indexes["geo"].entry_count == 0
     assert len(kit.find({"loc": None})) == 2
@@ -353,7 +353,7 @@ def test_a_flat_region_is_not_for_a_2dsphere_index() -> None:
     assert stages_of(plan) == ["COLLSCAN"]
 
 
-def test_a_changed_document_keeps_its_place_or_goes() -> None:
+def test_an_update_keeps_or_removes_the_index_entry() -> None:
     kit = geo_kit([], {"loc": "2dsphere"})
     records = [kit.insert({"_id": n, "loc": [n, 0]}) for n in range(60)]
     execution = kit.plan({"loc": {"$nearSphere": [0, 0], "$maxDistance": 1.0}}).open()
@@ -369,7 +369,7 @@ def test_a_changed_document_keeps_its_place_or_goes() -> None:
 
 
 @pytest.mark.slow
-def test_many_documents_at_one_place_are_taken_in_turns() -> None:
+def test_many_documents_at_one_point_are_returned_in_batches() -> None:
     documents = [{"_id": n, "loc": [1, 2]} for n in range(3000)]
     for key in ("2dsphere", "2d"):
         kit = geo_kit(documents, {"loc": key})

@@ -55,7 +55,7 @@ def collection(chance: random.Random, kinds: list[int]) -> tuple[Kit, list[str]]
 
 
 @pytest.mark.slow
-def test_no_plan_looks_at_three_times_the_documents_of_the_best() -> None:
+def test_no_plan_examines_three_times_the_documents_of_the_best() -> None:
     """The best plan is the one that looks at the fewest keys and documents together."""
     wrong = []
     for seed in range(size(CASES // 4, CASES) // EACH):
@@ -84,7 +84,7 @@ def looked(kit: Kit, query: Document, **options: Any) -> tuple[int, int]:
 
 
 @pytest.mark.slow
-def test_an_order_is_not_worth_a_whole_collection() -> None:
+def test_a_sort_order_does_not_justify_scanning_everything() -> None:
     # The index on `a` has a first batch long before the one on `c` has all it must sort.
     kit = Kit(
         [{"a": n * 7919 % 20_011, "c": n % 8} for n in range(20_000)],

@@ -39,7 +39,7 @@ def says(member: Member, connection: Connection, body: bytes, flags: int = 0) ->
         (CLAIM, (b"key",), False),
     ],
 )
-def test_who_is_heard(
+def test_raft_messages_are_accepted_only_from_valid_senders(
     greeting: dict[str, Any] | None,
     keys: tuple[bytes, ...],
     heard: bool,

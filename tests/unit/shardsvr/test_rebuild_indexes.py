@@ -10,7 +10,7 @@ from psdb_store.indexes.builds import check_index
 from support.planner_kit import Kit
 
 
-def test_a_damaged_index_is_whole_after_a_rebuild() -> None:
+def test_a_rebuild_repairs_a_damaged_index() -> None:
     kit = Kit(
         [{"a": n % 5, "tags": [n, n + 1]} for n in range(50)],
         [{"key": {"a": 1}}, {"key": {"tags": -1}}],

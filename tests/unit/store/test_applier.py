@@ -128,7 +128,7 @@ def test_lines_that_do_not_fit_are_refused() -> None:
 
 
 @pytest.mark.slow
-def test_a_power_cut_while_segments_are_cut_away_leaves_no_gap() -> None:
+def test_a_power_cut_during_segment_truncation_leaves_no_gap() -> None:
     """Their names went in any order: a later segment could stay without the one before it."""
     images: list[SimDisk] = []
     disk = SimDisk(1)
@@ -193,7 +193,7 @@ def test_an_index_is_built_in_slices_before_its_entry_is_applied(more: bool) -> 
 
 
 @pytest.mark.parametrize("kind", ["partial", "sequel"])
-def test_an_entry_of_a_kind_that_cannot_be_carried_out_is_refused_whole(kind: str) -> None:
+def test_an_entry_of_an_unsupported_kind_is_rejected_atomically(kind: str) -> None:
     """Its effects hold under conditions that only who knows the kind can tell."""
 
     async def main(world: World) -> None:

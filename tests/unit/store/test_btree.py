@@ -25,7 +25,7 @@ def small(monkeypatch):
 
 
 @pytest.mark.parametrize("seed", sample(range(10), 2))
-def test_they_are_a_sorted_set(small, seed):
+def test_the_tree_behaves_like_a_sorted_set(small, seed):
     def draw():
         return bytes(rng.choices(b"\0a\xff", k=rng.randrange(4))) * rng.choice([1] * 9 + [3000])
 
@@ -54,7 +54,7 @@ def test_they_are_a_sorted_set(small, seed):
 
 @pytest.mark.parametrize("count", [0, 1, 7, 300])
 @pytest.mark.parametrize("order", [list, sorted, lambda some: sorted(some, reverse=True)])
-def test_runs_give_all_back_in_order(small, count, order):
+def test_runs_return_all_entries_in_order(small, count, order):
     rng, runs = random.Random(count), btree.SortedRuns()
     given = order(rng.randbytes(1) for _ in range(count))
     for at in range(0, count, 3):
@@ -84,7 +84,7 @@ def test_an_entry_takes_little_more_than_its_bytes_once_packed(monkeypatch, open
 
 
 @pytest.mark.parametrize("seed", sample(range(30), 7))
-def test_writes_in_every_turn_of_a_build(small, seed):
+def test_writes_during_every_step_of_a_build(small, seed):
     async def scenario(world):
         rng, engine = random.Random(seed), await open_engine(world, slice_documents=3)
         c = await engine.create_collection("db", "c", {})

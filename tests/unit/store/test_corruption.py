@@ -66,7 +66,7 @@ def store() -> tuple[SimDisk, dict[int, State], bytes]:
 
 
 @pytest.mark.long
-def test_every_cut_recovers_a_prefix(store: tuple[SimDisk, dict[int, State], bytes]) -> None:
+def test_every_truncation_recovers_a_prefix(store: tuple[SimDisk, dict[int, State], bytes]) -> None:
     disk, states, data = store
     reached = []
     for size in range(len(data) + 1):
@@ -90,7 +90,7 @@ def flips(request):
 
 
 @pytest.mark.slow
-def test_every_flipped_bit_is_refused_or_cut(store, flips):
+def test_every_flipped_bit_is_rejected_or_truncated(store, flips):
     """The journal ends with a note that all is durable: only damage to that note is cut."""
     disk, states, data = store
     last_line = data.rindex(b"\n", 0, len(data) - 1) + 1
@@ -106,7 +106,9 @@ def test_every_flipped_bit_is_refused_or_cut(store, flips):
         assert f"{JOURNAL}:{line}" in str(refusal.value)
 
 
-def test_a_flip_without_a_later_note_is_cut(store: tuple[SimDisk, dict[int, State], bytes]) -> None:
+def test_a_flip_without_a_later_durability_marker_is_truncated(
+    store: tuple[SimDisk, dict[int, State], bytes],
+) -> None:
     """Nothing says that the last batch was durable: it looks like a torn write."""
     disk, states, data = store
     data = data[: data.rindex(b"\n", 0, len(data) - 1) + 1]
@@ -196,7 +198,7 @@ def test_a_data_file_that_lost_its_end_is_refused() -> None:
             _open(copy)
 
 
-def test_what_follows_the_counted_bytes_is_cut() -> None:
+def test_data_beyond_the_recorded_length_is_truncated() -> None:
     disk, state = _checkpointed()
     path = f"{DBPATH}/data/d/c/00000001.jsonl"
     data = disk.files()[path]
@@ -268,7 +270,7 @@ def _rewrite_digest(disk: SimDisk, name: str) -> None:
     disk.put(f"{DBPATH}/manifest.json", seal(fixed[16:-1]))
 
 
-def test_what_a_failed_sync_left_in_memory_only_is_not_relied_on() -> None:
+def test_data_cached_after_a_failed_sync_is_not_trusted() -> None:
     """A process whose sync failed is killed; the next one sees its bytes, the device has none."""
     disk = SimDisk(5)
     found: list[SimDisk] = []

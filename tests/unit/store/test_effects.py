@@ -75,7 +75,7 @@ async def _update(engine: Engine, kind: str, old: Any, new: Any) -> Effect:
 
 
 @pytest.mark.parametrize("case", UPDATES)
-def test_an_update_says_what_it_was(case: str) -> None:
+def test_an_update_records_its_kind(case: str) -> None:
     kind, old, new, said = UPDATES[case]
 
     async def main(world: World) -> None:
@@ -89,7 +89,7 @@ def test_an_update_says_what_it_was(case: str) -> None:
     run(main, SimDisk())
 
 
-def test_the_first_format_says_it_as_released_versions_did() -> None:
+def test_format_1_matches_released_versions() -> None:
     async def main(world: World) -> None:
         engine = await open_engine(world)
         engine.writer.entry_format = 1

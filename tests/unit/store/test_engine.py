@@ -53,7 +53,7 @@ def scenario(body: Any, disk: SimDisk | None = None) -> Any:
 # Units
 
 
-def test_effects_are_seen_at_once_and_undone_by_abort() -> None:
+def test_effects_are_visible_immediately_and_undone_by_abort() -> None:
     async def body(engine: Engine, c: Any) -> None:
         await put(engine, c, {"_id": 1, "a": 1}, {"_id": 2, "a": 2})
         await engine.create_index(c, {"key": {"a": 1}, "name": "a_1", "unique": True})
@@ -174,7 +174,7 @@ def test_putting_and_removing_by_id() -> None:
     scenario(body)
 
 
-def test_two_units_at_once_are_a_bug() -> None:
+def test_concurrent_units_are_an_error() -> None:
     async def body(engine: Engine, c: Any) -> None:
         unit = engine.unit()
         with pytest.raises(AssertionError, match="another write unit"):
@@ -222,7 +222,7 @@ def test_documents_survive_bit_for_bit() -> None:
 # Scans
 
 
-def test_scans_resume_by_record_whatever_happens_between() -> None:
+def test_scans_resume_by_record_id_despite_concurrent_changes() -> None:
     async def body(engine: Engine, c: Any) -> None:
         await put(engine, c, *({"_id": n} for n in range(10)))
         first = c.scan(None, 4)
@@ -242,7 +242,7 @@ def test_scans_resume_by_record_whatever_happens_between() -> None:
     scenario(body)
 
 
-def test_natural_order_is_tidied_when_most_of_it_is_gone() -> None:
+def test_natural_order_is_compacted_after_most_records_are_deleted() -> None:
     async def body(engine: Engine, c: Any) -> None:
         await put(engine, c, *({"_id": n} for n in range(5000)))
         with engine.unit() as unit:
@@ -318,7 +318,7 @@ def test_catalog_operations() -> None:
     scenario(body)
 
 
-def test_a_change_is_about_the_collection_as_it_was_called_when_it_was_asked_for() -> None:
+def test_a_change_fails_if_its_collection_was_renamed_concurrently() -> None:
     async def main(world: World) -> None:
         engine = await open_engine(world)
         c = await engine.create_collection("d", "c", {})
@@ -361,7 +361,7 @@ def test_a_catalog_change_takes_effect_when_it_is_committed() -> None:
     scenario(body)
 
 
-def test_a_change_whose_caller_went_away_takes_effect_all_the_same() -> None:
+def test_a_change_takes_effect_even_if_its_caller_is_canceled() -> None:
     async def body(engine: Engine, c: Any) -> None:
         change = asyncio.get_running_loop().create_task(engine.drop_collection(c))
         await asyncio.sleep(0)
@@ -463,7 +463,7 @@ def test_the_log_is_read_from_memory_and_from_segments() -> None:
     scenario(body)
 
 
-def test_a_position_before_the_log_answers_clearly() -> None:
+def test_a_position_before_the_log_gives_a_clear_error() -> None:
     async def main(world: World) -> None:
         engine = await open_engine(world, segment_bytes=1, oplog_bytes=0)
         c = await engine.create_collection("d", "c", {})
@@ -488,7 +488,7 @@ def test_a_position_before_the_log_answers_clearly() -> None:
 
 @pytest.mark.parametrize(("number", "code"), [(errno.EIO, 42), (errno.ENOSPC, 14031)])
 @pytest.mark.parametrize("nth", [0, 1])
-def test_a_failed_write_or_sync_of_the_journal_is_final(nth: int, number: int, code: int) -> None:
+def test_a_failed_write_or_sync_of_the_journal_is_fatal(nth: int, number: int, code: int) -> None:
     disk = SimDisk()
 
     async def body(engine: Engine, c: Any) -> None:
@@ -576,7 +576,7 @@ def test_a_full_disk_refuses_writes_and_recovers() -> None:
     scenario(body, disk)
 
 
-def test_gates_open_when_the_disk_fails() -> None:
+def test_a_disk_failure_releases_waiting_operations() -> None:
     disk = SimDisk()
 
     async def body(engine: Engine, c: Any) -> None:
@@ -627,7 +627,7 @@ def test_a_hung_disk_does_not_hang_the_loop() -> None:
 # Background
 
 
-def test_checkpoints_run_by_themselves() -> None:
+def test_checkpoints_run_automatically() -> None:
     async def main(world: World) -> None:
         engine = await open_engine(
             world, background=True, checkpoint_log_bytes=2000, checkpoint_seconds=30.0
@@ -645,7 +645,7 @@ def test_checkpoints_run_by_themselves() -> None:
     run(main, SimDisk())
 
 
-def test_writes_go_on_during_a_checkpoint() -> None:
+def test_writes_continue_during_a_checkpoint() -> None:
     async def main(world: World) -> None:
         engine = await open_engine(world, slice_documents=3)
         c = await engine.create_collection("d", "c", {})

@@ -139,7 +139,7 @@ def test_unknown_options_may_be_left_out() -> None:
     assert check(spec, ignore_unknown=True) == {"v": 2, "key": {"a": 1}, "name": "x"}
 
 
-def test_the_collections_collation_is_taken_over() -> None:
+def test_the_collections_collation_is_inherited() -> None:
     spec = {"key": {"a": 1}, "name": "x"}
     taken = check(spec, {"locale": "fr"})
     assert taken["collation"]["locale"] == "fr"

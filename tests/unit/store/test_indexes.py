@@ -84,7 +84,7 @@ KEYS: list[tuple[Document, Document, list[Any]]] = [
 ]
 
 
-def test_parallel_arrays_are_told_by_their_own_names() -> None:
+def test_parallel_array_errors_name_the_fields() -> None:
     index = index_of({"a.b.c": 1, "x.y": 1})
     with pytest.raises(MongoError, match=r"cannot index parallel arrays \[y\] \[b\]"):
         index.keys_of({"a": {"b": [{"c": 1}]}, "x": {"y": [1]}})
@@ -159,7 +159,7 @@ TOUCHED: list[tuple[Document, Document, Document, bool]] = [
 
 
 @pytest.mark.parametrize(("pattern", "options", "change", "touched"), TOUCHED)
-def test_what_touches_an_index(
+def test_which_updates_affect_an_index(
     pattern: Document, options: Document, change: Document, touched: bool
 ) -> None:
     old: Document = {"a": 1, "b": {"c": 1}, "s": "some words", "p": [1, 2]}
@@ -370,7 +370,7 @@ def test_indexes_follow_random_writes() -> None:
 # Builds
 
 
-def test_a_build_goes_on_while_documents_change() -> None:
+def test_a_build_continues_while_documents_change() -> None:
     async def body(engine: Engine, c: Any) -> None:
         await put(engine, c, *({"_id": n, "u": n} for n in range(100)))
         spec = {"key": {"u": 1}, "name": "u", "unique": True}
@@ -412,7 +412,7 @@ def test_a_failed_build_leaves_nothing_behind(docs: list[Document], code: int) -
     _engine_test(body)
 
 
-def test_a_build_gives_the_loop_many_turns() -> None:
+def test_a_build_yields_to_the_loop_often() -> None:
     async def main(world: World) -> None:
         engine = await open_engine(world, slice_documents=256)
         c = await engine.create_collection("d", "c", {})

@@ -141,7 +141,7 @@ def test_checkpoints() -> None:
     assert fourth == []  # nothing was written since
 
 
-def test_compaction_writes_anew_and_removes_the_old_file_last() -> None:
+def test_compaction_rewrites_and_removes_the_old_file_last() -> None:
     disk = SimDisk()
 
     async def scenario(world: World) -> list[str]:
@@ -208,7 +208,7 @@ def test_young_segments_are_kept_whatever_their_size() -> None:
     run(scenario, SimDisk())
 
 
-def test_a_quiet_journal_notes_what_is_durable_once() -> None:
+def test_an_idle_journal_writes_one_durability_marker() -> None:
     import asyncio
 
     disk = SimDisk()

@@ -88,7 +88,7 @@ INDEXES: list[dict[str, Any]] = [
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(size(3, 10)))
-def test_views_see_one_moment_whatever_is_written(seed: int) -> None:
+def test_views_see_one_snapshot_despite_writes(seed: int) -> None:
     async def main(world: World) -> None:
         rng = random.Random(seed)
         engine = await open_engine(world)
@@ -119,7 +119,7 @@ def test_views_see_one_moment_whatever_is_written(seed: int) -> None:
     run(main, SimDisk())
 
 
-def test_a_view_in_the_past_needs_versions_that_are_still_there() -> None:
+def test_a_view_in_the_past_needs_retained_versions() -> None:
     async def main(world: World) -> None:
         engine = await open_engine(world)
         c = await engine.create_collection("d", "c", {})
@@ -414,7 +414,7 @@ def test_the_window_of_history_opens_and_closes_while_the_store_runs() -> None:
     run(main, SimDisk())
 
 
-def test_small_versions_count_for_what_they_take() -> None:
+def test_small_versions_count_their_overhead() -> None:
     async def main(world: World) -> None:
         engine = await open_engine(world, history_ms=10**9, history_bytes=40_000)
         c = await engine.create_collection("d", "c", {})
@@ -429,7 +429,7 @@ def test_small_versions_count_for_what_they_take() -> None:
     run(main, SimDisk())
 
 
-def test_what_transactions_may_come_for_is_held() -> None:
+def test_versions_that_transactions_may_need_are_retained() -> None:
     """However much it is: one that reads at its time on other shards comes here late."""
 
     async def main(world: World) -> None:
@@ -466,7 +466,7 @@ def test_what_transactions_may_come_for_is_held() -> None:
     run(main, SimDisk())
 
 
-def test_a_writer_claims_what_its_view_sees() -> None:
+def test_writing_a_record_changed_since_the_view_conflicts() -> None:
     async def main(world: World) -> None:
         engine = await open_engine(world)
         c = await engine.create_collection("d", "c", {})

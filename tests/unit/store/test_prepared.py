@@ -64,7 +64,7 @@ async def reopened(world: World, engine: Engine, *, cleanly: bool) -> Engine:
 
 
 @pytest.mark.parametrize("restart", ["none", "clean", "killed"])
-def test_it_keeps_records_keys_and_numbers_until_it_is_decided(restart: str) -> None:
+def test_records_keys_and_record_ids_are_held_until_the_decision(restart: str) -> None:
     async def scenario(world: World) -> None:
         engine = await open_engine(world)
         c = await collection(engine)
@@ -114,7 +114,7 @@ def test_it_keeps_records_keys_and_numbers_until_it_is_decided(restart: str) -> 
     run(scenario, SimDisk())
 
 
-def test_the_numbers_of_its_records_are_kept_by_the_next_primary() -> None:
+def test_the_next_primary_reserves_prepared_record_ids() -> None:
     """That one has applied nothing of it, and inserts before it is decided."""
 
     async def scenario(world: World) -> None:
@@ -134,7 +134,7 @@ def test_the_numbers_of_its_records_are_kept_by_the_next_primary() -> None:
     run(scenario, SimDisk())
 
 
-def test_it_counts_at_its_commit_time_though_later_entries_stand_before_it() -> None:
+def test_a_transaction_is_visible_at_its_commit_time_despite_later_entries() -> None:
     async def scenario(world: World) -> None:
         engine = await open_engine(world, history_ms=60_000, history_bytes=10**9)
         c = await collection(engine)
@@ -164,7 +164,7 @@ def test_it_counts_at_its_commit_time_though_later_entries_stand_before_it() -> 
     run(scenario, SimDisk())
 
 
-def test_an_entry_comes_after_the_commit_time_it_tells() -> None:
+def test_a_commit_entry_is_later_than_its_commit_time() -> None:
     async def scenario(world: World) -> None:
         engine = await open_engine(world)
         c = await collection(engine)
@@ -181,7 +181,7 @@ def test_an_entry_comes_after_the_commit_time_it_tells() -> None:
 
 
 @pytest.mark.parametrize("committed", [False, True])
-def test_what_is_decided_is_decided_once(committed: bool) -> None:
+def test_a_transaction_is_decided_only_once(committed: bool) -> None:
     async def scenario(world: World) -> None:
         engine = await open_engine(world)
         c = await collection(engine)
@@ -201,7 +201,7 @@ def test_what_is_decided_is_decided_once(committed: bool) -> None:
     run(scenario, SimDisk())
 
 
-def test_a_session_that_went_on_elsewhere_does_not_lose_it() -> None:
+def test_a_prepared_transaction_survives_session_migration() -> None:
     async def scenario(world: World) -> None:
         engine = await open_engine(world)
         c = await collection(engine)
@@ -258,7 +258,7 @@ def test_changes_of_the_catalog_wait_for_the_decision(committed: bool) -> None:
 
 
 @pytest.mark.parametrize("entries", [1, 3])
-def test_a_collection_that_a_transaction_makes_comes_with_its_documents(entries: int) -> None:
+def test_a_collection_created_in_a_transaction_appears_with_its_documents(entries: int) -> None:
     """At no moment is it there without them, unless a member reads older entries only."""
 
     async def scenario(world: World) -> None:
@@ -286,7 +286,7 @@ def test_a_collection_that_a_transaction_makes_comes_with_its_documents(entries:
     run(scenario, SimDisk())
 
 
-def test_one_name_is_made_once() -> None:
+def test_a_collection_name_is_created_only_once() -> None:
     async def scenario(world: World) -> None:
         engine = await open_engine(world)
         first, second = engine.transactions.begin(), engine.transactions.begin()
@@ -306,7 +306,7 @@ def test_one_name_is_made_once() -> None:
     run(scenario, SimDisk())
 
 
-def test_a_snapshot_brings_what_is_prepared() -> None:
+def test_a_snapshot_includes_prepared_transactions() -> None:
     """The entry that prepared it may be no longer in anybody's log."""
 
     async def scenario(world: World) -> None:

@@ -49,7 +49,7 @@ async def _leader(world: World) -> tuple[Engine, Any]:
     return engine, c
 
 
-def test_what_a_step_down_undid_comes_back_when_it_is_committed_after_all() -> None:
+def test_writes_undone_by_a_step_down_are_reapplied_if_committed() -> None:
     async def main(world: World) -> None:
         engine, c = await _leader(world)
         engine.raft_log.advance_commit(_insert(engine, c, 1))
@@ -68,7 +68,7 @@ def test_what_a_step_down_undid_comes_back_when_it_is_committed_after_all() -> N
     run(main, SimDisk(1))
 
 
-def test_who_waits_for_a_commit_is_told_of_the_step_down_and_writes_are_refused() -> None:
+def test_a_step_down_fails_commit_waiters_and_rejects_writes() -> None:
     async def main(world: World) -> None:
         engine, c = await _leader(world)
         index = _insert(engine, c, 1)
@@ -114,7 +114,7 @@ def test_the_log_knows_its_configurations() -> None:
     run(main, SimDisk(3))
 
 
-def test_a_checkpoint_of_writes_that_were_undone_names_no_position() -> None:
+def test_a_checkpoint_of_undone_writes_records_no_position() -> None:
     async def main(world: World) -> None:
         engine, c = await _leader(world)
         engine.raft_log.advance_commit(_insert(engine, c, 1))
@@ -162,7 +162,7 @@ def test_indexes_hold_what_was_saved_and_undone_and_saved_again() -> None:
 
 
 @pytest.mark.parametrize("seed", sample(range(8), 2))
-def test_segments_that_a_cut_removed_do_not_come_back(seed: int) -> None:
+def test_truncated_segments_do_not_reappear(seed: int) -> None:
     disk = SimDisk(seed)
 
     async def cut(world: World) -> None:

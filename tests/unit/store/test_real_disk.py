@@ -73,7 +73,7 @@ def test_files_are_private_and_lines_are_json(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_blanks_are_there_only_while_it_is_busy(tmp_path: Path) -> None:
+def test_padding_exists_only_while_the_journal_is_busy(tmp_path: Path) -> None:
     options = StoreOptions(background=False, idle_seconds=60, segment_bytes=20_000)
 
     def ends(name):
@@ -127,7 +127,7 @@ asyncio.run(main())
 
 
 @pytest.mark.slow
-def test_a_process_that_ends_without_a_word_loses_nothing(tmp_path: Path) -> None:
+def test_an_abrupt_exit_loses_nothing(tmp_path: Path) -> None:
     dbpath = tmp_path / "db"
     acknowledged = -1
     for _ in range(3):
@@ -150,7 +150,7 @@ def test_a_process_that_ends_without_a_word_loses_nothing(tmp_path: Path) -> Non
     real_run(body)
 
 
-def test_a_lone_writer_syncs_without_a_turn_of_the_loop(tmp_path: Path) -> None:
+def test_a_single_writer_syncs_without_a_loop_iteration(tmp_path: Path) -> None:
     """Once the disk has shown that it is quick; other writes go together when their turn ends."""
 
     async def body(world: World) -> None:
@@ -183,7 +183,7 @@ def test_a_lone_writer_syncs_without_a_turn_of_the_loop(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("late", "quick"), [([2], True), ([2, 2, 2], False), ([9], False)])
-def test_little_is_forgiven_after_a_long_run(late: list[int], quick: bool) -> None:
+def test_a_long_fast_streak_tolerates_few_slow_operations(late: list[int], quick: bool) -> None:
     worker = Worker("t")
     worker.stop(5)
     for times in [0] * 100 + late:
@@ -191,7 +191,7 @@ def test_little_is_forgiven_after_a_long_run(late: list[int], quick: bool) -> No
     assert (worker.fast_streak >= FAST_STREAK_MIN) == quick
 
 
-def test_a_disk_is_quick_after_a_run_of_quick_work(tmp_path: Path) -> None:
+def test_a_disk_counts_as_fast_after_a_streak_of_fast_operations(tmp_path: Path) -> None:
     async def body(world: World) -> None:
         disk = world.disk
         assert not disk.is_fast("t")

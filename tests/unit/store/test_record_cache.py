@@ -41,7 +41,7 @@ async def filled(world: World, count: int = 40, **options: Any) -> tuple[Engine,
     return engine, c
 
 
-def test_asking_for_the_bytes_brings_a_record_back() -> None:
+def test_reading_the_bytes_reloads_an_evicted_record() -> None:
     async def scenario(world: World) -> None:
         engine, c = await filled(world)
         record = c.by_id(key(5))
@@ -58,7 +58,7 @@ def test_asking_for_the_bytes_brings_a_record_back() -> None:
 
 
 @pytest.mark.parametrize("restart", [False, True])
-def test_a_scan_reads_neighbours_at_once(restart: bool) -> None:
+def test_a_scan_reads_adjacent_records_together(restart: bool) -> None:
     async def scenario(world: World) -> None:
         disk: Any = world.disk
         engine, c = await filled(world, 2000)
@@ -79,7 +79,7 @@ def test_a_scan_reads_neighbours_at_once(restart: bool) -> None:
     run(scenario, SimDisk())
 
 
-def test_a_start_makes_no_record_before_it_is_asked_for():
+def test_startup_creates_records_lazily():
     async def scenario(world):
         engine, c = await filled(world, 1000)
         await put(engine, c, {"_id": 1000, "exact": float("inf")})
@@ -106,7 +106,7 @@ def test_a_start_makes_no_record_before_it_is_asked_for():
 
 
 @pytest.mark.parametrize("saved", [False, True], ids=["from the log", "from the file"])
-def test_extreme_values_come_back_bit_for_bit(saved):
+def test_extreme_values_round_trip_bit_for_bit(saved):
     deep = 1
     for _ in range(178):
         deep = {"a": deep}
@@ -174,7 +174,7 @@ def test_the_bound_holds_and_small_collections_stay() -> None:
 
 
 @pytest.mark.parametrize("how", ["drop", "delete"])
-def test_neither_cache_nor_tables_keep_the_room_of_what_is_gone(how):
+def test_cache_and_tables_release_the_memory_of_removed_records(how):
     async def scenario(world):
         engine = await open_engine(world)
         c = await engine.create_collection("db", "c", {})
@@ -198,7 +198,7 @@ def test_neither_cache_nor_tables_keep_the_room_of_what_is_gone(how):
 
 
 @pytest.mark.slow
-def test_superseded_records_are_forgotten_by_the_bound() -> None:
+def test_superseded_records_do_not_count_toward_the_limit() -> None:
     async def scenario(world: World) -> None:
         engine = await open_engine(world, cache_bytes=10**6)
         c = await engine.create_collection("db", "c", {})
@@ -335,7 +335,7 @@ def test_a_record_of_a_dropped_collection_is_not_read_back() -> None:
     run(scenario, SimDisk())
 
 
-def test_every_flipped_bit_of_a_cold_line_is_noticed() -> None:
+def test_every_flipped_bit_of_an_evicted_line_is_detected() -> None:
     async def scenario(world: World) -> None:
         disk: Any = world.disk
         _engine, c = await filled(world, 6)
@@ -355,7 +355,7 @@ def test_every_flipped_bit_of_a_cold_line_is_noticed() -> None:
     run(scenario, SimDisk())
 
 
-def test_a_read_error_is_told_and_changes_nothing() -> None:
+def test_a_read_error_is_reported_and_changes_nothing() -> None:
     async def scenario(world: World) -> None:
         disk: Any = world.disk
         engine, c = await filled(world)
@@ -403,7 +403,7 @@ def test_ids_of_all_kinds_are_found_without_reading_documents(ids: list[Any]) ->
     run(scenario, SimDisk())
 
 
-def test_a_large_collection_is_warmed_up_behind_the_start() -> None:
+def test_a_large_collection_is_loaded_in_the_background() -> None:
     async def scenario(world: World) -> None:
         import asyncio
 

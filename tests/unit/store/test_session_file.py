@@ -99,7 +99,7 @@ def test_the_manifest_does_not_grow_with_statements() -> None:
     run(body, disk)
 
 
-def test_neighbours_with_one_result_take_one_place() -> None:
+def test_adjacent_statements_with_one_result_share_a_run() -> None:
     async def body(world: World) -> None:
         engine = await open_engine(world)
         for part in range(5):
@@ -169,7 +169,7 @@ def test_sessions_in_a_manifest_of_the_first_format_are_read() -> None:
     run(second, disk)
 
 
-def test_sessions_with_one_uuid_are_told_apart_by_user_and_write() -> None:
+def test_sessions_with_one_uuid_are_distinguished_by_user_and_write() -> None:
     disk = SimDisk()
     ids = [
         SessionId(b"s" * 16),

@@ -52,7 +52,7 @@ async def _other(world: World, seed: int) -> tuple[World, Engine]:
 
 
 @pytest.mark.parametrize("seed", sample(range(4), 2))
-def test_the_store_is_the_snapshot_and_goes_on_behind_it(seed: int) -> None:
+def test_the_store_equals_the_snapshot_and_continues_after_it(seed: int) -> None:
     async def main(world: World) -> None:
         leader = await _leader(world, seed)
         other, engine = await _other(world, 100 + seed)
@@ -79,7 +79,7 @@ def test_the_store_is_the_snapshot_and_goes_on_behind_it(seed: int) -> None:
     run(main, SimDisk(seed))
 
 
-def test_seed_1042_a_snapshot_given_up_while_it_is_installed_keeps_its_files() -> None:
+def test_seed_1042_a_snapshot_abandoned_during_installation_keeps_its_files() -> None:
     """The member was stopped in between, and removed what its manifest named already."""
 
     async def main(world: World) -> None:
@@ -101,7 +101,7 @@ def test_seed_1042_a_snapshot_given_up_while_it_is_installed_keeps_its_files() -
 
 
 @pytest.mark.parametrize("turns", [0, 1, 2, 4, 8, 16, 32])
-def test_seed_2229_a_checkpoint_under_way_leaves_the_snapshot_alone(turns: int) -> None:
+def test_seed_2229_a_running_checkpoint_leaves_the_snapshot_intact(turns: int) -> None:
     """It went on in the store that was replaced, down to writing that one's manifest."""
 
     async def main(world: World) -> None:

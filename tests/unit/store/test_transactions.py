@@ -63,7 +63,7 @@ def seen(transaction: Transaction, c: Collection, *, reverse: bool, limit: int) 
 
 
 @pytest.mark.parametrize("seed", sample(range(20), 5))
-def test_it_sees_its_snapshot_and_its_own_writes(seed: int) -> None:
+def test_a_transaction_sees_its_snapshot_and_its_own_writes(seed: int) -> None:
     """Whatever is written beside it: by every way, in both directions, in batches of any size."""
     chance = random.Random(seed)
 
@@ -116,7 +116,7 @@ def test_it_sees_its_snapshot_and_its_own_writes(seed: int) -> None:
     run(scenario, SimDisk())
 
 
-def test_keys_that_others_have_taken_since_are_conflicts() -> None:
+def test_keys_inserted_after_the_snapshot_conflict() -> None:
     """A client runs the transaction again then: it could not have known of them."""
 
     async def scenario(world: World) -> None:
@@ -136,7 +136,7 @@ def test_keys_that_others_have_taken_since_are_conflicts() -> None:
     run(scenario, SimDisk())
 
 
-def test_claims_end_with_their_transaction() -> None:
+def test_write_intents_end_with_their_transaction() -> None:
     async def scenario(world: World) -> None:
         engine = await open_engine(world)
         c = await collection(engine)

@@ -42,7 +42,7 @@ async def ready(world, **options):
     return engine, c
 
 
-def test_the_log_goes_on_over_blanks_marks_and_segments():
+def test_the_log_continues_across_padding_markers_and_segments():
     async def scenario(world):
         engine, c = await ready(world, segment_bytes=150_000, recent_bytes=2000)
         first = engine.log_end
@@ -63,7 +63,7 @@ def test_the_log_goes_on_over_blanks_marks_and_segments():
     check_lines(disk)
 
 
-def test_views_keep_what_they_saw_and_waiters_go_on():
+def test_views_keep_their_snapshot_and_waiters_resume():
     async def scenario(world):
         engine, c = await ready(world)
         view = engine.view()
@@ -89,7 +89,7 @@ def test_nothing_overtakes_an_entry_that_is_not_durable():
     run(scenario, QuickDisk(1))
 
 
-def test_writers_wait_for_each_other_while_they_meet():
+def test_concurrent_writers_use_group_commit():
     async def scenario(world):
         engine, c = await ready(world)
         for turn in range(9):
@@ -106,7 +106,7 @@ def test_writers_wait_for_each_other_while_they_meet():
 
 
 @pytest.mark.parametrize("failing", ["write", "fdatasync"])
-def test_a_disk_that_fails_at_it_acknowledges_nothing(failing):
+def test_a_failed_inline_write_is_not_acknowledged(failing):
     def fail(operation, path):
         if operation == failing:
             raise OSError(errno.EIO, "Input/output error", path)

@@ -184,7 +184,7 @@ def test_a_closed_channel(world, through):
     through(world, test)
 
 
-def test_a_closed_local_channel_tells_the_node(world):
+def test_closing_a_local_channel_notifies_the_node(world):
     async def test(node, channel, _):
         seen = []
 
@@ -201,7 +201,7 @@ def test_a_closed_local_channel_tells_the_node(world):
     with_channel(world, test)
 
 
-def test_a_local_handler_that_answers_at_once(world):
+def test_a_local_handler_that_replies_synchronously(world):
     async def test(node, _, __):
         def handler(connection, message):
             return build_op_msg(1, message.request_id, encode({"ok": 1.0}))
@@ -241,7 +241,7 @@ def test_a_refused_handshake(world):
     with_pool(world, test)
 
 
-def test_more_requests_than_connections_wait_their_turn(world):
+def test_requests_queue_when_connections_run_out(world):
     async def test(node, pool, server):
         tasks = [asyncio.create_task(pool.command("db", {"wait": i})) for i in range(6)]
         await until(lambda: node.running == 2)
@@ -256,7 +256,7 @@ def test_more_requests_than_connections_wait_their_turn(world):
     with_pool(world, test, size_max=2)
 
 
-def test_lanes_where_connections_are_scarce(world):
+def test_priorities_when_connections_are_scarce(world):
     """Who waits for news has half of them at most; what may free the server gets through."""
 
     async def test(node, pool, server):
@@ -389,7 +389,7 @@ def test_an_idle_connection_that_was_lost_is_not_used_again(world):
     with_pool(world, test)
 
 
-def test_nobody_listens(world):
+def test_a_refused_connection(world):
     async def test(node, pool, server):
         await server.close()
         for _ in range(3):
@@ -428,7 +428,7 @@ def test_a_connection_ends_with_its_server_whatever_was_not_sent(world, runner):
     runner(run())
 
 
-def test_closing_the_pool_fails_what_is_under_way_and_waiting(world):
+def test_closing_the_pool_fails_running_and_waiting_requests(world):
     async def test(node, pool, server):
         tasks = [asyncio.create_task(pool.command("db", {"wait": i})) for i in range(3)]
         await until(lambda: node.running == 1)

@@ -54,7 +54,7 @@ def test_the_declared_size_must_be_exact(name, difference):
     assert caught.value.code == 17
 
 
-def test_zstd_frames_that_do_not_tell_their_size():
+def test_zstd_frames_without_a_content_size():
     inner = MESSAGE[16:]
     data = zstandard.ZstdCompressor(write_content_size=False).compress(inner)
     assert decompress(wrap(data, len(inner), 3), NAMES)[0] == MESSAGE

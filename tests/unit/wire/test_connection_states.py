@@ -45,7 +45,7 @@ def test_each_phase_can_be_reached_and_left() -> None:
         assert phase.after[CLOSE] is (CLOSED if phase is CLOSED else CLOSING)
 
 
-def test_a_server_stays_one() -> None:
+def test_a_peer_identified_as_a_server_stays_a_server() -> None:
     connection = Connection(1)
     for kind in (PeerKind.CLIENT, PeerKind.SERVER, PeerKind.CLIENT):
         connection.set_peer_kind(kind)
@@ -144,9 +144,7 @@ class Life:
         self.connection.connection_lost(None)
 
 
-def test_whatever_happens_a_connection_keeps_to_the_table(
-    world: Any, attach: Any, log: ListLog
-) -> None:
+def test_every_transition_is_in_the_table(world: Any, attach: Any, log: ListLog) -> None:
     seen: set[str] = set()
 
     async def live(seed: int) -> None:

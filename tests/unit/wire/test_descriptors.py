@@ -29,7 +29,7 @@ def none_left() -> Iterator[Reserve]:
         yield reserve
 
 
-def test_files_open_when_sockets_have_taken_all(none_left: Reserve) -> None:
+def test_files_open_when_sockets_exhaust_the_limit(none_left: Reserve) -> None:
     first = none_left.open("/dev/null", os.O_RDONLY)
     second = none_left.open("/dev/null", os.O_RDONLY)
     assert not none_left.is_full
@@ -40,7 +40,7 @@ def test_files_open_when_sockets_have_taken_all(none_left: Reserve) -> None:
     assert none_left.is_full
 
 
-def test_other_errors_are_told() -> None:
+def test_other_errors_are_raised() -> None:
     with pytest.raises(FileNotFoundError):
         Reserve(0).open("/no/such/file", os.O_RDONLY)
 

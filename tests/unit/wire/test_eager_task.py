@@ -71,7 +71,7 @@ def test_results_and_errors(loop_factory, via):
 
 
 @pytest.mark.parametrize("loop_factory", LOOPS)
-def test_the_first_step_takes_no_turn_of_the_loop(loop_factory):
+def test_the_first_step_needs_no_loop_iteration(loop_factory):
     async def at_once():
         return "done"
 
@@ -185,7 +185,7 @@ def test_a_stray_cancellation_between_coroutines(loop_factory):
 @pytest.mark.parametrize("loop_factory", LOOPS)
 @pytest.mark.parametrize("via", ["loop", "task"])
 @pytest.mark.parametrize("settled", [False, True])
-def test_the_end(loop_factory, via, settled):
+def test_canceling_the_stepper(loop_factory, via, settled):
     async def waits(cancelled):
         try:
             await asyncio.Event().wait()
@@ -213,7 +213,7 @@ def test_the_end(loop_factory, via, settled):
 
 
 @pytest.mark.parametrize("loop_factory", LOOPS)
-def test_the_end_of_a_coroutine_that_will_not_be_cancelled(loop_factory):
+def test_canceling_a_coroutine_that_ignores_cancellation(loop_factory):
     async def stubborn():
         try:
             await asyncio.Event().wait()

@@ -186,7 +186,7 @@ def test_op_msg(name, flags, sequences):
     assert message.raw is SAMPLES[name]
 
 
-def test_the_body_may_stand_after_a_sequence():
+def test_the_body_may_follow_a_sequence():
     message = parse(SAMPLES["sequence before body"])
     assert message.body == BODY
     assert message.sequences == [("documents", DOCUMENTS)]

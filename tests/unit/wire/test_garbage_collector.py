@@ -37,7 +37,7 @@ print(max(looked_at), gc.collect())
 
 
 @pytest.mark.slow
-def test_growing_data_are_set_apart_and_garbage_is_not() -> None:
+def test_growing_data_is_frozen_and_garbage_is_not() -> None:
     """The collector never has many containers to look at, and what it set apart is in use."""
     done = subprocess.run(
         [sys.executable, "-c", PROGRAM], capture_output=True, text=True, cwd=ROOT, check=True

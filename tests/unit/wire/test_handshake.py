@@ -67,7 +67,7 @@ def greet(greeting: Any, acceptor: Acceptor) -> dict[str, Any]:
         ((NEW, OLD), (OLD, NEW), True),
     ],
 )
-def test_who_may_pass(
+def test_which_peers_are_accepted(
     world: Any, own: tuple[bytes, ...], theirs: tuple[bytes, ...], passes: bool
 ) -> None:
     acceptor = Acceptor(world, theirs)
@@ -113,7 +113,7 @@ def test_members_of_an_earlier_release_are_greeted_without_a_key(world: Any) -> 
     assert greet(as_server(world), released)["name"] == "acceptor"
 
 
-def test_a_client_claims_nothing(world: Any) -> None:
+def test_a_client_sends_no_member_credentials(world: Any) -> None:
     acceptor = Acceptor(world, ())
     assert greet(client_handshake({"hello": 1}), acceptor)["name"] == "acceptor"
     assert acceptor.heard == [{"hello": 1, "$db": "admin"}]

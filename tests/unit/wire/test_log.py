@@ -78,7 +78,7 @@ def test_severities():
     assert [json.loads(line)["s"] for line in log.recent()] == ["I", "W", "E", "F"]
 
 
-def test_the_time_moves_on():
+def test_timestamps_advance():
     clock = Clock()
     log = RealLog(clock).logger
     for now in (0, 999, 1000, 951_782_400_005):
@@ -92,7 +92,7 @@ def test_the_time_moves_on():
     ]
 
 
-def test_people_on_a_terminal_read_one_line():
+def test_the_text_format_has_one_line_per_entry():
     output = Written()
     log = logger(output, readable=True, colors=True)
     log.info(23016, "Waiting for connections", port=27017, tls=[1, 2])
@@ -105,7 +105,7 @@ def test_people_on_a_terminal_read_one_line():
     assert attributes(log)[0] == {"port": 27017, "tls": [1, 2]}
 
 
-def test_a_client_cannot_steer_the_terminal():
+def test_terminal_control_characters_are_escaped():
     output = Written()
     log = logger(output, readable=True)
     log.warning(1, "x", app="\033[2J\n\x07evil", o=["\033"])
@@ -258,7 +258,7 @@ def test_a_log_that_is_no_file_does_not_rotate():
     assert json.loads(os.read(reader, 1000))["id"] == 1
 
 
-def test_lines_that_nobody_takes_are_dropped_and_counted(monkeypatch):
+def test_lines_are_dropped_and_counted_when_the_reader_stalls(monkeypatch):
     monkeypatch.setattr(log_writer, "_FLUSH_SECONDS", 0.05)
     monkeypatch.setattr(log_writer, "WAITING_BYTES_MAX", 200_000)
     reader, writer = os.pipe()

@@ -79,7 +79,7 @@ def test_modes(disk, tmp_path, umask):
         assert stat.S_IMODE((tmp_path / file).stat().st_mode) == 0o600
 
 
-def test_folders(disk, tmp_path):
+def test_directories(disk, tmp_path):
     folder = str(tmp_path / "a")
     assert disk.list(folder) == []
     disk.make_dirs(folder)
@@ -100,7 +100,7 @@ def test_folders(disk, tmp_path):
         disk.read(folder)
 
 
-def test_a_file_in_the_way_of_a_folder(disk, tmp_path):
+def test_a_file_in_place_of_a_directory(disk, tmp_path):
     disk.open(str(tmp_path / "f")).close()
     with pytest.raises(OSError):
         disk.make_dirs(str(tmp_path / "f" / "g"))
@@ -114,7 +114,7 @@ def test_symbolic_links_are_not_followed(disk, tmp_path):
     assert disk.exists(str(tmp_path / "link"))
 
 
-def test_a_failed_sync_is_final(disk, tmp_path, monkeypatch):
+def test_a_failed_sync_is_fatal(disk, tmp_path, monkeypatch):
     file = disk.open(str(tmp_path / "f"))
 
     def fail(descriptor):
@@ -131,7 +131,7 @@ def test_a_failed_sync_is_final(disk, tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize(("number", "falls_back"), [(0, False), (5, False), (22, True)])
-def test_files_and_folders_are_synced_as_macos_wants_it(
+def test_files_and_directories_are_fully_synced_on_macos(
     disk, tmp_path, monkeypatch, number, falls_back
 ):
     """By F_FULLFSYNC, or by `fsync` where the file system does not know that."""
@@ -211,7 +211,7 @@ def test_threads_of_other_names_do_not_wait(disk):
     asyncio.run(main())
 
 
-def test_what_work_raises_is_raised_where_it_is_awaited(disk):
+def test_an_exception_in_work_reaches_the_awaiter(disk):
     def stop():
         raise StopIteration
 
@@ -228,7 +228,7 @@ def test_what_work_raises_is_raised_where_it_is_awaited(disk):
     asyncio.run(main())
 
 
-def test_work_nobody_awaits_any_more_is_done_all_the_same(disk):
+def test_abandoned_work_still_completes(disk):
     async def main():
         done = []
         gate = threading.Event()
@@ -331,7 +331,7 @@ def test_ipv6(host):
     asyncio.run(main())
 
 
-def test_a_seed_repeats_the_random_part():
+def test_a_seed_makes_randomness_repeatable():
     first, second = real_world(seed=5), real_world(seed=5)
     assert first.random.uuid() == second.random.uuid()
     assert real_world().random.uuid() != real_world().random.uuid()
@@ -366,7 +366,7 @@ def test_a_nameless_file_leaves_nothing(tmp_path, monkeypatch):
 
 @pytest.mark.skipif(not hasattr(socket, "TCP_USER_TIMEOUT"), reason="Linux has it")
 @pytest.mark.parametrize("runner", [asyncio.run, uvloop.run])
-def test_the_kernel_is_told_how_long_a_connection_may_be_silent(runner):
+def test_the_kernel_gets_a_timeout_for_silent_connections(runner):
     class Kept(asyncio.Protocol):
         def connection_made(self, transport):
             self.transport = transport

@@ -239,7 +239,7 @@ def test_op_query_is_answered_by_op_reply(world, attach):
 # -- exhaust ------------------------------------------------------------------------------------
 
 
-def test_a_stream_of_replies_answers_each_the_one_before(world, attach, ping):
+def test_each_streamed_reply_responds_to_the_previous_one(world, attach, ping):
     async def stream(connection, message):
         for i in range(3):
             await asyncio.sleep(0)
@@ -364,7 +364,7 @@ def test_commands_that_must_not_be_compressed(world, attach, log, command, refus
 # -- refusals -----------------------------------------------------------------------------------
 
 
-def test_before_hello_only_small_messages_are_taken(world, attach, ping, log):
+def test_before_hello_only_small_messages_are_accepted(world, attach, ping, log):
     async def run():
         _, transport = attach(Server(world, echo))
         transport.protocol.data_received(ping(1, size=PRE_HELLO_MESSAGE_BYTES_MAX - 21))
@@ -420,7 +420,7 @@ def test_a_bad_message_is_answered_after_those_before_it(world, attach, ping, lo
     asyncio.run(run())
 
 
-def test_http_is_told_where_it_is(world, attach):
+def test_an_http_request_gets_an_explanation(world, attach):
     async def run():
         _, transport = attach(Server(world, echo))
         transport.protocol.data_received(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n")
@@ -516,7 +516,7 @@ def test_unacknowledged_writes_outlive_the_end_of_their_stream(world, attach, pi
     asyncio.run(run())
 
 
-def test_the_end_of_the_stream_cancels_what_is_to_be_answered(world, attach, ping):
+def test_the_end_of_the_stream_cancels_pending_requests(world, attach, ping):
     async def run():
         _, transport = attach(Server(world, Gated()))
         assert not transport.protocol.eof_received()

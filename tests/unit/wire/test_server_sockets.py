@@ -54,7 +54,7 @@ def test_unacknowledged_writes_before_a_close_are_carried_out(world, ping, run):
 
 
 @LOOPS
-def test_a_client_that_does_not_read_is_not_served_on(world, ping, run):
+def test_a_client_that_does_not_read_gets_backpressure(world, ping, run):
     """Replies of 1 MB each stop at what the sockets hold; then all of them come, in order."""
 
     async def main():
