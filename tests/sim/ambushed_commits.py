@@ -23,9 +23,10 @@ LOOK_SECONDS = 0.004
 
 
 class Receipts(ShardedTransfers):
-    """Inserts pairs of documents that lie far apart, and is impatient for the commit's answer.
+    """Inserts pairs of documents with distant keys, and does not wait long for the commit's reply.
 
-    No two meet, so many get as far as a commit. A pair is there exactly if its commit was answered.
+    The transactions never conflict, so many reach the commit. A pair must exist if and only if its
+    commit was acknowledged.
     """
 
     async def attempt(self, mark: str, source: str, target: str) -> bool:
@@ -93,7 +94,8 @@ class AmbushedCommits(TransactionsOverShards):
 
     async def ambush(self) -> None:
         """Hit primaries that have something prepared, one every few seconds."""
-        await asyncio.sleep(self.rng.random() * 6)  # much stands still after the first
+        # much of the cluster stalls after the first fault
+        await asyncio.sleep(self.rng.random() * 6)
         while not self.stopping:
             await asyncio.sleep(LOOK_SECONDS)
             group = self.groups[self.rng.choice(self.shards)]
@@ -105,7 +107,7 @@ class AmbushedCommits(TransactionsOverShards):
                     await asyncio.sleep(self.rng.random() * 6)
 
     async def hit(self, node: SimNode, group: list[SimNode]) -> None:
-        """Cut a primary off from its set, while others still hear it; then its power."""
+        """Partition a primary from its set but not from other machines, then cut its power."""
         others = [other.name for other in group if other is not node]
         for other in others:
             self.fabric.cut(node.name, other, both=True)
@@ -116,7 +118,7 @@ class AmbushedCommits(TransactionsOverShards):
 
 
 def has_prepared(node: SimNode) -> bool:
-    """Tell whether a machine is a primary between prepare and commit."""
+    """Return whether a machine is a primary between prepare and commit."""
     if node.node is None or not node.member.is_primary:
         return False
     return bool(len(node.member.engine.state.prepared))

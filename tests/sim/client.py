@@ -31,7 +31,7 @@ class ConnectionLost(Exception):
 
 
 def statement_errors(reply: Document) -> list[int]:
-    """Return the codes of the statements that failed: `writeErrors`, or those of a bulkWrite."""
+    """Return the codes of the failed statements, from `writeErrors` or a `bulkWrite` reply."""
     rows = [*reply.get("writeErrors", [])]
     if "nErrors" in reply:
         rows += [row for row in reply["cursor"]["firstBatch"] if not row["ok"]]

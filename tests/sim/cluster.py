@@ -34,11 +34,11 @@ ROUTER_ADDRESS = ("router", 27017)
 SHARD_ADDRESS = ("shard0", 27018)
 START_SECONDS_MAX = 60.0
 DISK_FAILURE_LINES = frozenset({7100003, 7100004})
-"""What a server logs as errors when its disk fails."""
+"""The errors that a server logs when its disk fails."""
 
 
 class CannotStart(SimulationError):
-    """A machine does not come up on what its disk holds."""
+    """A machine failed to start from the contents of its disk."""
 
 
 @dataclass
@@ -46,15 +46,14 @@ class SimNode:
     """A machine and the server that runs on it while it has power.
 
     Attributes:
-        machine: What outlives the power.
-        port: Where the server listens.
-        make: Makes the server in a world.
-        owner: The present life; None while it is off.
-        node: The server of the present life.
-        store_options: Settings of a member's store in its coming lives.
-        cuts: How often the power went.
-        note: Told of each start and end of a life.
-
+        machine: The state that survives a power failure.
+        port: The server's port.
+        make: Creates the server in a world.
+        owner: The current incarnation, or None while the machine is off.
+        node: The server of the current incarnation.
+        store_options: The store settings for future incarnations.
+        cuts: The number of power failures.
+        note: Called whenever an incarnation starts or ends.
     """
 
     machine: SimMachine
@@ -95,7 +94,7 @@ class SimNode:
             raise CannotStart(f"{self.name}: {error!r}") from error
 
     async def _serve(self, owner: Owner) -> None:
-        """Do what `psdb.launch.serve` does."""
+        """The simulated equivalent of `psdb.launch.serve`."""
         world = self.machine.world()
         node = self.make(world)
         if isinstance(node, Member):
@@ -124,11 +123,10 @@ class SimNode:
             self._end_life(keeps_cache=True)
 
     def cut_power(self, *, keeps_cache: bool = False) -> None:
-        """Take the power away now.
+        """Cut the power immediately.
 
         Args:
-            keeps_cache: Only the process ends: what it wrote is there, synced or not.
-
+            keeps_cache: Kill only the process, so that unsynced writes survive.
         """
         if self.owner is not None:
             self.cuts += 1
@@ -148,9 +146,9 @@ class SimNode:
         self.owner = self.node = None
 
     def wipe(self, source: SimNode | None = None) -> None:
-        """Take the power away and put another disk in: what comes back is another member.
+        """Cut the power and replace the disk, so that the machine restarts as a different member.
 
-        The disk is empty, or a copy of what another machine's has at this moment.
+        The new disk is empty, or a copy of another machine's current disk.
         """
         self.cut_power()
         self.note(f"{self.name} gets {f'a copy of {source.name}' if source else 'an empty disk'}")
@@ -184,7 +182,7 @@ class SimNode:
         self.machine.log.expected = DISK_FAILURE_LINES
 
     def hang_disk(self, thread: str, seconds: float) -> None:
-        """Let a thread of the disk do nothing for a while; what is submitted to it waits."""
+        """Stall a disk thread for some time. Work submitted to it waits."""
         owner, disk = self.owner, self.machine.disk
         assert owner is not None
 
@@ -196,7 +194,7 @@ class SimNode:
         self.machine.loop.start_for(owner, hang())
 
     async def run(self, work: Awaitable[Any]) -> Any:
-        """Run something on this machine; PowerLost when its power goes meanwhile."""
+        """Run work on this machine. Raises PowerLost if the power fails first."""
         if self.owner is None:
             raise PowerLost(self.name)
 
@@ -253,7 +251,7 @@ class SimCluster:
         await client.close()
 
     async def start_missing(self) -> None:
-        """Switch on what is off, whatever it takes."""
+        """Start the machine if it is off, retrying until it runs."""
         for node in self.nodes:
             while not node.is_on:
                 try:

@@ -23,11 +23,10 @@ class Appends:
     """One transaction.
 
     Attributes:
-        name: Each has its own.
-        appended: Lists and values, in order.
-        read: Lists and what was seen in them, without its own values.
-        committed: None while that is not known.
-
+        name: A unique name.
+        appended: The appended lists and values, in order.
+        read: The values read from each list, excluding the transaction's own.
+        committed: The outcome, or None while it is unknown.
     """
 
     name: str
@@ -36,7 +35,7 @@ class Appends:
     committed: bool | None = None
 
     def note_read(self, key: str, values: list[str]) -> None:
-        """Take in what was read; its own values stand at the end."""
+        """Record a read. The transaction's own values must be at the end of the list."""
         own = [value for name, value in self.appended if name == key]
         count = len(values) - len(own)
         expect(values[count:] == own, f"{self.name} does not see what it appended: {values}")
@@ -79,7 +78,7 @@ def check(history: Iterable[Appends], lists: dict[str, list[str]]) -> int:
 def _edges(
     committed: list[Appends], lists: dict[str, list[str]], owner: dict[str, Appends]
 ) -> tuple[Edges, Edges]:
-    """Return who is followed by whom (ww, wr), and who has not seen whom (rw)."""
+    """Return the dependency edges (ww, wr) and the anti-dependency edges (rw)."""
     depends: Edges = {one.name: set() for one in committed}
     before: Edges = {one.name: set() for one in committed}
 
@@ -105,7 +104,7 @@ def _edges(
 
 
 def cycles(edges: Edges) -> list[list[str]]:
-    """Return the groups of those that reach each other (Tarjan), without those that are alone."""
+    """Return the strongly connected components with more than one node (Tarjan's algorithm)."""
     number: dict[str, int] = {}
     low: dict[str, int] = {}
     path: list[str] = []

@@ -37,10 +37,10 @@ class Undecided(Exception):
 
 
 def is_linearizable(history: list[Operation], first: Any = None) -> bool:
-    """Tell whether some order that respects the times explains every answer.
+    """Return whether some order consistent with real time explains every response.
 
-    An unanswered write whose value was never seen is left out: without it the order is as good.
-    A compare-and-set that did not find its value is not to be given.
+    An unanswered write whose value was never read is omitted, which does not affect the result. The
+    history must not contain failed compare-and-set operations.
     """
     seen = {op.value for op in history if op.kind == "read" and op.end != INFINITE}
     seen |= {op.old for op in history if op.kind == "cas"}
@@ -74,7 +74,7 @@ def is_linearizable(history: list[Operation], first: Any = None) -> bool:
 
 
 def _candidates(ops: list[Operation], done: int) -> list[int]:
-    """Return what may come next: whatever began before the first answer still to be explained."""
+    """Return the candidates for the next operation: all invoked before the next response."""
     number = (~done & (done + 1)).bit_length() - 1
     found = []
     limit = INFINITE

@@ -15,11 +15,10 @@ PULSE_SECONDS = 0.1
 
 
 class SimLiveness:
-    """`psdb_world.ports.Liveness` of a machine; to be made in the life that it is for.
+    """A machine's `psdb_world.ports.Liveness`. Create it within the incarnation that it serves.
 
     Attributes:
-        thread: For whom it runs: a machine that is stopped as a whole stops this too.
-
+        thread: The owner that it runs as. Pausing the whole machine pauses this owner too.
     """
 
     def __init__(self, loop: SimLoop, network: SimNetwork) -> None:
@@ -59,7 +58,7 @@ class SimLiveness:
                     way.push(message)
 
     async def _connect(self, address: tuple[str, int]) -> None:
-        """Open a way to a peer, which greets while the others go on hearing from this machine."""
+        """Connect to a peer. Signals to the other peers continue during the handshake."""
 
         def lost(way: ClientConnection) -> None:
             if self._ways.get(address) is way:

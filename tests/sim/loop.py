@@ -35,7 +35,7 @@ _pack_time = struct.Struct("<d").pack
 
 
 class SimulationError(Exception):
-    """A run that cannot go on, or must not: the base of all that the simulator itself raises."""
+    """The base class of the errors with which the simulator aborts a run."""
 
 
 class Deadlock(SimulationError):
@@ -59,14 +59,13 @@ class PowerCut(BaseException):
 
 
 class Owner:
-    """A machine from power-on to power-off; what runs for it carries it.
+    """One incarnation of a machine, from power-on to power-off. Its tasks and callbacks inherit it.
 
     Attributes:
-        name: The machine's name, as the network knows it.
-        dead: Its power is gone.
-        paused: It does not run now, and will not notice; see `SimLoop.pause`.
-        texts: What the trace says of its steps, by label.
-
+        name: The machine's network name.
+        dead: Whether it has lost power.
+        paused: Whether it is suspended; see `SimLoop.pause`.
+        texts: The trace text of its steps, by label.
     """
 
     __slots__ = ("_at_death", "_prune_at", "dead", "held", "name", "paused", "tasks", "texts")
@@ -106,20 +105,19 @@ OWNER: contextvars.ContextVar[Owner] = contextvars.ContextVar("OWNER", default=W
 
 
 class SimLoop(asyncio.BaseEventLoop):
-    """The loop of one run.
+    """The event loop of one run.
 
     Args:
-        seed: Decides the order of what is ready at the same time.
-        steps_max: More steps than this raise LimitExceeded.
-        seconds_max: So do more virtual seconds.
-        expected: The checksums of an earlier run with the same seed, to be compared step by step.
-        shuffles: Whether ready callbacks are shuffled; otherwise they run first in, first out.
+        seed: Determines the order of callbacks that are ready at the same time.
+        steps_max: The step limit, above which LimitExceeded is raised.
+        seconds_max: The corresponding limit in virtual seconds.
+        expected: The checksums of an earlier run with the same seed, compared step by step.
+        shuffles: Whether ready callbacks are shuffled. Otherwise they run in FIFO order.
 
     Attributes:
-        steps: Callbacks run so far.
-        checksum: Of everything that ran so far.
-        checksums: One for each step.
-
+        steps: The number of callbacks run so far.
+        checksum: The checksum of all steps so far.
+        checksums: The checksum after each step.
     """
 
     def __init__(
@@ -195,7 +193,7 @@ class SimLoop(asyncio.BaseEventLoop):
         return task
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
-        """Fail the run: an exception that nobody took is a bug."""
+        """Fail the run, because an unhandled exception is a bug."""
         error = context.get("exception")
         if self._over or isinstance(error, PowerCut):
             return
@@ -232,7 +230,7 @@ class SimLoop(asyncio.BaseEventLoop):
     # -- steps ---------------------------------------------------------------------------------
 
     def _jump(self) -> None:
-        """Move time to the next timer that anybody alive waits for."""
+        """Advance time to the next timer of a live owner."""
         timers = self._timers
         while timers:
             handle = timers[0][2]
@@ -301,16 +299,16 @@ class SimLoop(asyncio.BaseEventLoop):
         return self.create_task(work, context=context)
 
     def pause(self, owner: Owner) -> None:
-        """Stop a machine's process as SIGSTOP does: whatever comes for it waits."""
+        """Suspend a machine's process as SIGSTOP does. Its callbacks are held until it resumes."""
         owner.paused = True
 
     def resume(self, owner: Owner) -> None:
-        """Let a paused process go on, with all that became due, in the order in which it did."""
+        """Resume a paused process, running its held callbacks in their original order."""
         if owner.paused and not owner.dead:
             self.call_soon(self._catch_up, owner)
 
     def _catch_up(self, owner: Owner) -> None:
-        """Run what is held one by one; what comes meanwhile waits behind it."""
+        """Run the held callbacks one by one. New callbacks queue after them."""
         held, owner.held = owner.held, []
         if owner.dead:
             return
@@ -324,7 +322,7 @@ class SimLoop(asyncio.BaseEventLoop):
             self.call_soon(self._catch_up, owner)
 
     async def run_for(self, owner: Owner, work: Coroutine[Any, Any, T]) -> T:
-        """Run a coroutine on a machine; PowerLost when its power goes meanwhile."""
+        """Run a coroutine on a machine. Raises PowerLost if the power fails first."""
         ended: asyncio.Future[None] = self.create_future()
 
         def end(_: object = None) -> None:
@@ -363,7 +361,7 @@ def _owner_of(handle: asyncio.Handle) -> Owner:
 
 
 def label_of(handle: asyncio.Handle) -> str:
-    """Name what a handle runs: the same in every process."""
+    """Return a label for a handle's callback that is the same in every process."""
     callback = handle._callback  # type: ignore[attr-defined]
     bound = getattr(callback, "__self__", None)
     if type(bound) is asyncio.Task:

@@ -32,17 +32,16 @@ _LOCAL_NAMES = ("", "0.0.0.0", "127.0.0.1", "::", "localhost")
 
 @dataclass
 class Conditions:
-    """How bad the network is.
+    """The fault parameters of the network.
 
     Attributes:
-        delay_seconds: Longest usual time of a packet; the shortest is a tenth of it.
-        spike: How likely a packet takes up to `spike_seconds` instead.
-        split: How likely what arrived together is cut in two.
-        refuse: How likely a connection to a listening machine fails all the same.
-        back_off: Whether what was lost on a cut link is sent again ever more rarely, as TCP does,
-            so that nothing arrives for up to as long again after the link is healed.
-        silent: How likely it goes unnoticed for up to `silent_seconds` that an end is gone.
-
+        delay_seconds: The maximum normal packet delay. The minimum is a tenth of it.
+        spike: The probability that a packet takes up to `spike_seconds` instead.
+        split: The probability that data which arrived together is delivered in two parts.
+        refuse: The probability that a connection to a listening machine fails.
+        back_off: Whether retransmissions back off exponentially, as in TCP. After a partition
+            heals, data may then be delayed for as long as the partition lasted.
+        silent: The probability that a lost peer goes undetected for up to `silent_seconds`.
     """
 
     delay_seconds: float = 0.001
@@ -70,17 +69,17 @@ class Pipe:
         self._due = False
 
     def push(self, data: bytes | bytearray | memoryview) -> None:
-        """Take what was written."""
+        """Queue written data."""
         self.data += data
         self.wake()
 
     def finish(self) -> None:
-        """Let the reader see the end of the stream after what is under way."""
+        """Deliver the end of the stream after the data in flight."""
         self.ending = True
         self.wake()
 
     def wake(self) -> None:
-        """See that what is under way arrives."""
+        """Schedule the delivery of the data in flight."""
         if not self._due and not self.broken and (self.data or self.ending):
             self._due = True
             seconds = max(self.fabric.delay(), self.quiet_until - self.fabric.loop.time())
@@ -217,7 +216,7 @@ class SimTransport(asyncio.Transport):
             self._finished = True
             self.out.finish()
         if len(self.out.data) <= self._high:
-            self._lose(None)  # the rest is the kernel's, which goes on sending
+            self._lose(None)  # the kernel keeps sending the remaining data
 
     def abort(self) -> None:
         if self.lost or self.owner.dead:
@@ -228,7 +227,7 @@ class SimTransport(asyncio.Transport):
         self.fabric.reset(self.peer, self.fabric.notice())
         self._lose(None)
 
-    # -- what pipes and fabric call ------------------------------------------------------------
+    # -- called by pipes and the fabric --------------------------------------------------------
 
     def relieved(self) -> None:
         """Note that the peer took something."""
@@ -245,7 +244,7 @@ class SimTransport(asyncio.Transport):
             self.protocol.resume_writing()
 
     def ended(self) -> None:
-        """Tell the protocol that the peer writes no more."""
+        """Notify the protocol that the peer has closed its sending side."""
         if not self._closing and not self.protocol.eof_received():
             self.close()
 
@@ -270,7 +269,7 @@ class SimTransport(asyncio.Transport):
 
     def _lost(self, error: Exception | None) -> None:
         self.lost = True
-        self.peer.out.wake()  # what still comes is answered with a reset
+        self.peer.out.wake()  # further data is answered with a reset
         self.fabric.forget(self)
         self.protocol.connection_lost(error)
 
@@ -339,7 +338,7 @@ class Fabric:
         return self.delay()
 
     def cut_size(self, size: int) -> int:
-        """Draw how many of the bytes under way arrive together."""
+        """Choose how many of the bytes in flight arrive together."""
         if self.random.random() < self.conditions.split:
             return self.random.randint(1, size)
         return size
@@ -349,7 +348,7 @@ class Fabric:
         self.loop.call_later(seconds, callback, context=end.context)
 
     def soon(self, end: SimTransport, callback: Callable[..., None], *args: Any) -> None:
-        """Call something at one end of a connection in the loop's next turn."""
+        """Schedule a callback at one end of a connection for the next loop iteration."""
         self.loop.call_soon(callback, *args, context=end.context)
 
     # -- connections ---------------------------------------------------------------------------
@@ -392,7 +391,7 @@ class Fabric:
             pipe.source.was_silent()
 
     def _until_sent_again(self, pipe: Pipe) -> float:
-        """Return the time at which TCP sends again what was lost: the pauses double."""
+        """Return the time of the next TCP retransmission, with exponential backoff."""
         if not self.conditions.back_off or pipe.lost_at is None:
             return 0.0
         at, pause = pipe.lost_at, RETRANSMIT_SECONDS
@@ -408,7 +407,7 @@ class Fabric:
     # -- faults --------------------------------------------------------------------------------
 
     def is_cut(self, source: str, target: str) -> bool:
-        """Tell whether packets from one machine to another are lost."""
+        """Return whether packets from one machine to another are lost."""
         return (source, target) in self._cut
 
     def cut(self, source: str, target: str, *, both: bool = True) -> None:
@@ -418,7 +417,7 @@ class Fabric:
             self._cut[target, source] = True
 
     def heal(self, one: str = "", other: str = "") -> None:
-        """Connect two machines again, or all; what was under way goes on."""
+        """Heal one partition or all of them. Data in flight is then delivered."""
         if one:
             self._cut.pop((one, other), None)
             self._cut.pop((other, one), None)
@@ -448,7 +447,7 @@ class Fabric:
                 continue
             self.forget(end)
             end.lost = True
-            if self.random.random() < 0.5:  # what left the machine may arrive or not
+            if self.random.random() < 0.5:  # data that has left the machine may or may not arrive
                 end.out.broken = True
             self.reset(end.peer, self.notice())
 
@@ -491,7 +490,7 @@ class SimNetwork:
             raise TimeoutError(errno.ETIMEDOUT, "Connection timed out")
         listening = fabric.listening.get((target, port))
         if listening is None and fabric.random.random() < conditions.silent:
-            await asyncio.sleep(conditions.silent_seconds)  # a machine without power says nothing
+            await asyncio.sleep(conditions.silent_seconds)  # a machine without power sends nothing
             raise OSError(errno.EHOSTUNREACH, "No route to host")
         if listening is None or fabric.random.random() < conditions.refuse:
             raise ConnectionRefusedError(errno.ECONNREFUSED, "Connection refused")

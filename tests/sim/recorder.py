@@ -7,7 +7,7 @@ from typing import cast
 
 
 class Recorder(asyncio.Protocol):
-    """Notes what its transport tells it."""
+    """Records the callbacks from its transport."""
 
     def __init__(self, *, half_open: bool = False) -> None:
         self.half_open = half_open

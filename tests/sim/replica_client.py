@@ -28,10 +28,10 @@ UNKNOWN = NOT_PRIMARY | {
     int(Code.LOG_WRITE_FAILED),
     int(Code.OUT_OF_DISK_SPACE),
 }
-"""Errors after which nobody knows whether a write was carried out."""
+"""Errors that leave the outcome of a write unknown."""
 PAUSE_SECONDS = 0.1
 FIND_SECONDS = 0.5
-"""Between two rounds of asking for the primary, at most: drivers ask no oftener."""
+"""The maximum pause between two rounds of primary discovery. Drivers poll no more often."""
 
 
 class SetClient:
@@ -73,7 +73,7 @@ class SetClient:
         return self._rng.choice(list(self.members.values()))
 
     async def find_primary(self) -> SimClient:
-        """Ask all members until one says that it is primary."""
+        """Poll all members until one reports that it is primary."""
         while self.primary is None:
             members = list(self.members.values())
             self._rng.shuffle(members)

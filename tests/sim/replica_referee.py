@@ -35,20 +35,19 @@ Entry = tuple[int, str]
 
 
 class InvariantChecker:
-    """What all members did, by their machines' names.
+    """The observed behavior of all members, by machine name.
 
     Attributes:
-        logs: What each member's log holds: index to (term, hash).
-        committed: Index to (term, hash), as the first member that committed it has it.
+        logs: Each member's log, as index to (term, hash).
+        committed: Index to (term, hash), from the first member that committed the entry.
         leaders: Term to member id.
-        homes: Member id to the machine that had it first; a copy may have it for a while.
-        violations: What it found; a task of a member may have swallowed it.
-        promised: Member id to the highest term that it spoke in.
+        homes: Member id to its first machine. A copy may have the same id for a while.
+        violations: The violations found, kept because a member's task may swallow the exception.
+        promised: Member id to the highest term in which it sent a message.
         statements: Session to entry to transaction number and statements.
-        elections: How many terms began.
-        snapshots: How many were installed.
-        loss, again, late: How likely a message between members is lost, comes twice, or later.
-
+        elections: The number of terms that began.
+        snapshots: The number of installed snapshots.
+        loss, again, late: The probabilities that a Raft message is lost, duplicated or delayed.
     """
 
     def __init__(self, rng: random.Random, disk_of: Callable[[str], SimDisk]) -> None:
@@ -143,7 +142,7 @@ class InvariantChecker:
         }  # fmt: skip
 
     def _undid(self, state: StateMachine, index: int) -> None:
-        """Compare the records of statements with what is left of the log."""
+        """Compare the retryable write records with the remaining log."""
         log = self._log()
         for lsid in self._undoing:
             left = [
@@ -170,7 +169,7 @@ class InvariantChecker:
             self.undone += 1
 
     def _started(self, driver: Driver, *_: Any) -> None:
-        """Read what a member found on its disk, at its start or after a snapshot."""
+        """Read the log that a member loaded from disk, at startup or after a snapshot."""
         name = OWNER.get().name
         self._check_promises(name, driver)
         log = self.logs[name] = {}
@@ -206,10 +205,10 @@ class InvariantChecker:
         self.snapshots += 1
 
     def _check_promises(self, name: str, driver: Driver) -> None:
-        """Compare what a member remembers with what it has said."""
+        """Compare a member's recovered state with the messages that it has sent."""
         core = driver.core
         if self.homes.setdefault(core.id, name) != name:
-            return  # a copy that nobody has told yet: the others answer to the original
+            return  # a copy that has not been detected yet: the others reply to the original
         if core.term < self.promised.get(core.id, 0):
             said = self.promised[core.id]
             raise self.violation(f"{name} spoke in term {said}, knows {core.term}")
@@ -235,7 +234,7 @@ class InvariantChecker:
                 raise self.violation(f"leader completeness: {OWNER.get().name} lacks entry {index}")
 
     def _serves(self, member: Member) -> None:
-        """Compare what a member that begins to serve knows to be committed with what is."""
+        """Check that a new leader serves only after it has committed all earlier commits."""
         replica_set = member.replica_set
         if replica_set is None or replica_set.driver is None:
             return

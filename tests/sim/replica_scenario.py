@@ -54,7 +54,7 @@ SECONDS = 60.0
 
 @dataclass
 class Plan:
-    """What is drawn before a run begins."""
+    """The parameters that the seed determines before a run."""
 
     seed: int
     members: int = 3
@@ -101,7 +101,7 @@ class Plan:
 
 @dataclass
 class Result:
-    """What a run was."""
+    """The result of a run."""
 
     seed: int
     trace: str
@@ -208,7 +208,7 @@ class ReplicaScenario(Trial):
         )
 
     def run(self) -> Result:
-        """Run it; raises what broke."""
+        """Run the scenario, raising any violation."""
         with knobs(random.Random(self.rng.getrandbits(32))), self.referee.watching():
             try:
                 run(self.loop, self.main())
@@ -264,7 +264,7 @@ class ReplicaScenario(Trial):
         await client.close()
 
     def workers(self) -> list[Worker]:
-        """Draw who takes part."""
+        """Choose the workers."""
         books = self.books
         workers: list[Worker] = []
         for group in range(2):
@@ -324,7 +324,7 @@ class ReplicaScenario(Trial):
         return None
 
     def victim(self) -> SimNode:
-        """Draw whom a fault hits: often the leader."""
+        """Choose the target of a fault, often the leader."""
         leader = self.leader()
         return leader if leader and self.rng.random() < 0.5 else self.rng.choice(self.nodes)
 
@@ -371,7 +371,7 @@ class ReplicaScenario(Trial):
         self._background.append(self.guarded(save()))
 
     async def part(self) -> None:
-        """Cut machines off from each other for a while: a pair, a side, a ring; maybe one way."""
+        """Partition a pair, a side or a ring of machines, possibly in one direction."""
         rng, names = self.rng, [node.name for node in self.nodes]
         both = rng.random() < 0.6
         shape = rng.choice(["pair", "alone", "side", "ring", "leader"])
@@ -440,7 +440,7 @@ class ReplicaScenario(Trial):
             node.wipe()
 
     async def copy_folder(self) -> None:
-        """Put a copy of another member's files in place of a member's own, as a way to resync."""
+        """Resynchronize a member by replacing its files with a copy of another member's."""
         node = self._dispensable()
         if node is not None:
             source = self.rng.choice([one for one in self.nodes if one is not node])
@@ -454,8 +454,8 @@ class ReplicaScenario(Trial):
     def _dispensable(self) -> SimNode | None:
         """Return a member whose disk may be lost.
 
-        What a majority acknowledged must not depend on it: so nobody loses it before the one who
-        lost it last votes again, nor where the set needs all of its voters.
+        No acknowledged write may depend on that disk. A disk is therefore not lost until the
+        previous victim votes again, or if the set needs all of its voters.
         """
         leader = self.leader()
         if leader is None:
@@ -502,7 +502,7 @@ class ReplicaScenario(Trial):
             node.machine.clock.skew_ms += hours * 3_600_000
 
     async def step_down(self) -> None:
-        """Ask the primary to hand leadership over."""
+        """Request a leadership transfer from the primary."""
         seconds = self.rng.choice([1, 3, 10])
         await self.administer(
             {
@@ -513,7 +513,7 @@ class ReplicaScenario(Trial):
         )
 
     async def administer(self, command: Document) -> None:
-        """Send a command to the primary, come of it what may."""
+        """Send a command to the primary and ignore the outcome."""
         node = self.leader()
         if node is None:
             return
@@ -551,10 +551,10 @@ class ReplicaScenario(Trial):
         document["version"] += 1
         await self.administer({"replSetReconfig": document})
 
-    # -- the books ---------------------------------------------------------------------------------
+    # -- final checks ------------------------------------------------------------------------------
 
     async def check(self, workers: list[Worker]) -> None:
-        """Compare what the set holds with what the clients know, and its members."""
+        """Compare the set's data with the clients' histories, and the members with each other."""
         self.note("check")
         client = self.client()
         state = {name: await self.read(client, name) for name in self.COLLECTIONS}

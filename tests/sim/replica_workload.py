@@ -20,14 +20,13 @@ CLIENTS_OF_A_KEY = 6
 
 
 class ClientHistory:
-    """What all workers of a run know together.
+    """The state that all workers of a run share.
 
     Attributes:
-        stopping: Begin nothing new.
-        operations, unknown: Requests answered, and not.
+        stopping: Whether workers must stop starting operations.
+        operations, unknown: The numbers of answered and unanswered requests.
         history: Operations on registers, by key.
-        witnessed: Documents that were seen at the majority's state.
-
+        witnessed: Documents that a majority read returned.
     """
 
     def __init__(self, rng: random.Random, now: Callable[[], float]) -> None:
@@ -76,7 +75,7 @@ class Worker:
         raise NotImplementedError
 
     def check(self, state: dict[str, dict[Any, Document]]) -> None:
-        """Compare what is known with what there is in the end."""
+        """Compare the recorded results with the final data."""
 
 
 class Registers(Worker):
@@ -213,8 +212,8 @@ class Inserter(Worker):
             body["writeConcern"] = concern
         self.unknown |= dict.fromkeys(keys, True)
         reply = await self.client.write(DB, body)
-        # Answered at its wtimeout before it was done, a write counts nothing; it goes on. Of a
-        # batch for several shards that may be true of some.
+        # A write that reaches its wtimeout before it completes reports a count of 0 but continues.
+        # In a multi-shard batch, this may apply to only some statements.
         counts = range(size + 1) if "writeConcernError" in reply else (size,)
         expect("writeErrors" not in reply and reply["n"] in counts, f"{self.name}: {reply}")
         if "writeConcernError" not in reply:
@@ -242,7 +241,7 @@ class Inserter(Worker):
 
 
 class Witness(Worker):
-    """Reads at the majority's state, anywhere; what it saw may never be gone."""
+    """Runs majority reads on any member. A document that it has read must never disappear."""
 
     async def step(self) -> None:
         body: Document = {

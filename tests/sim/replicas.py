@@ -22,12 +22,11 @@ WAIT_SECONDS_MAX = 60.0
 
 
 class SimReplicas:
-    """Members on simulated machines.
+    """Replica set members on simulated machines.
 
     Attributes:
         nodes: The machines.
-        client: Finds the primary, and repeats what was not answered.
-
+        client: A client that discovers the primary and retries unanswered requests.
     """
 
     def __init__(self, count: int, seed: int = 7) -> None:

@@ -68,7 +68,7 @@ class WithReshardings(ShardedScenario):
                 for node in self.groups["config"]
                 for change in node.member.coordinators.running
             ]
-            + [  # what a primary has yet to take up
+            + [  # work that a primary has yet to resume
                 row
                 for node in self.groups["config"]
                 if not any(one.member.replica_set.is_primary for one in self.groups["config"])

@@ -56,12 +56,12 @@ KNOBS: dict[str, Callable[[random.Random], Any]] = {
     "psdb_server.dispatch.operations.YIELD_DOCUMENTS": lambda rng: rng.choice([1, 3, 256]),
     "psdb_shardsvr.writes.units.DOCUMENTS_MAX": lambda rng: rng.choice([1, 4, 256]),
 }
-"""What a run draws anew: module attributes, by their dotted name."""
+"""The module attributes that each run randomizes, by dotted name."""
 
 
 def draw_store_options(rng: random.Random) -> StoreOptions:
     """Draw a store's settings, often such that everything happens often."""
-    aside = random.Random(rng.getstate()[1][0])  # what is drawn of `rng` stays what it was
+    aside = random.Random(rng.getstate()[1][0])  # leaves the sequence of `rng` unchanged
     return StoreOptions(
         cache_bytes=aside.choice([0, 3000, 10**8]),
         eager_documents=aside.choice([0, 20, 10_000]),
@@ -96,7 +96,7 @@ def knobs(rng: random.Random) -> Iterator[None]:
 
 @dataclass
 class Plan:
-    """What is drawn before a run begins."""
+    """The parameters that the seed determines before a run."""
 
     seed: int
     seconds: float = 6.0
@@ -135,7 +135,7 @@ class Plan:
 
 @dataclass
 class Result:
-    """What a run was."""
+    """The result of a run."""
 
     seed: int
     trace: str
@@ -217,7 +217,7 @@ class Scenario(Trial):
         )
 
     def run(self) -> Result:
-        """Run it; raises what broke."""
+        """Run the scenario, raising any violation."""
         with knobs(random.Random(self.rng.getrandbits(32))):
             run(self.loop, self.main())
         loop = self.loop
@@ -270,7 +270,7 @@ class Scenario(Trial):
         await client.close()
 
     def workers(self) -> list[Worker]:
-        """Draw who takes part."""
+        """Choose the workers."""
         rng, session = self.rng, self.session
         answers: dict[str, dict[int, str]] = {}
         owners: dict[int, str] = {}
@@ -307,7 +307,7 @@ class Scenario(Trial):
     # -- faults --------------------------------------------------------------------------------
 
     def victims(self) -> list[SimNode]:
-        """Draw whom a fault hits: one machine, mostly the shard, or several, or all."""
+        """Choose the targets of a fault: one machine (usually the shard), several, or all."""
         cluster, roll = self.cluster, self.rng.random()
         if roll < 0.45:
             return [cluster.shard]
@@ -343,7 +343,7 @@ class Scenario(Trial):
             self._background.append(self.guarded(_checkpoint(node)))
 
     async def cut_network(self) -> None:
-        """Cut two machines off from each other for a while, both ways or one way."""
+        """Partition two machines for some time, in one or both directions."""
         names = [node.name for node in self.cluster.nodes]
         one, other = self.rng.sample(names, 2)
         self.fabric.cut(one, other, both=self.rng.random() < 0.6)
@@ -378,10 +378,10 @@ class Scenario(Trial):
         if node.is_on:
             node.hang_disk(thread, self.rng.random() * 2)
 
-    # -- the books -----------------------------------------------------------------------------
+    # -- final checks --------------------------------------------------------------------------
 
     async def check(self, workers: list[Worker]) -> None:
-        """Compare what the cluster holds with what the workers know."""
+        """Compare the cluster's data with the workers' records."""
         self.note("check")
         client = self.connect()
         state: State = {}
@@ -399,7 +399,7 @@ class Scenario(Trial):
             check_lines(node.machine.disk, running=True)
 
     async def check_groups(self, client: SimClient, state: State) -> None:
-        """Have the shard count by group what was read document by document."""
+        """Compare the shard's grouped counts with the documents that were read individually."""
         group: Document = {"$group": {"_id": "$w", "n": {"$sum": 1}}}
         body: Document = {"aggregate": "docs", "pipeline": [group], "cursor": {}}
         reply = await client.command(DB, body)

@@ -79,7 +79,7 @@ UNKNOWN = LOST | {
     9001,
     13388,
 }
-"""Errors that an application would try again after: nobody answered, or it was a bad moment."""
+"""Transient errors that an application would retry after."""
 SHARDED = {
     "causal": {"_id": 1},
     "docs": {"_id": "hashed"},
@@ -92,7 +92,7 @@ SHARDED = {
 
 @dataclass
 class Plan:
-    """What is drawn before a run begins."""
+    """The parameters that the seed determines before a run."""
 
     seed: int
     shards: int = 2
@@ -135,7 +135,7 @@ class Plan:
 
 @dataclass
 class Result:
-    """What a run was."""
+    """The result of a run."""
 
     seed: int
     trace: str
@@ -150,7 +150,7 @@ class Result:
 
 
 class RouterClient:
-    """A client of one router, with the ways of `SetClient` that workers use."""
+    """A client of one router, with the methods of `SetClient` that workers use."""
 
     def __init__(self, inner: SimClient) -> None:
         self.inner = inner
@@ -218,10 +218,10 @@ class Adder(Worker):
 
 
 class Upserter(Worker):
-    """Counts under tags by upserts that do not name the shard key: each tag is there once.
+    """Increments counters by tag, using upserts without the shard key. Each tag must exist once.
 
-    Where a tag goes is drawn anew by every attempt's router, so that a statement that is sent
-    again may choose another shard.
+    The router chooses a tag's shard at random on every attempt, so a retried statement may go to
+    another shard.
     """
 
     def __init__(self, books: ClientHistory, name: str, client: Any) -> None:
@@ -291,9 +291,9 @@ class Everyone(Worker):
 
 
 class Scanner(Worker):
-    """Looks at all items, in small batches, on primaries or anywhere: each is there once.
+    """Scans all items in small batches, on primaries or any member. Each must appear exactly once.
 
-    A secondary that was away may not have them yet: it is asked for what was there by a time.
+    A lagging secondary may not have the items yet, so the read specifies a minimum cluster time.
     """
 
     scans = 0
@@ -389,7 +389,7 @@ class Mover(Worker):
 
 
 BAD_CHANGES = {2, 20, 26, 67, 72, 96, 178, 11000}
-"""What a change drawn at random may be refused with."""
+"""The errors with which a random DDL command may be rejected."""
 
 
 # -- the scenario --------------------------------------------------------------------------------
@@ -531,7 +531,7 @@ class ShardedScenario(ReplicaScenario):
         )
 
     def run(self) -> Result:  # type: ignore[override]
-        """Run it; raises what broke."""
+        """Run the scenario, raising any violation."""
         with knobs(random.Random(self.rng.getrandbits(32))):
             run(self.loop, self.main())
         loop, books = self.loop, self.books
@@ -542,7 +542,7 @@ class ShardedScenario(ReplicaScenario):
         )  # fmt: skip
 
     def changes(self) -> dict[str, int]:
-        """Count what the movers have done, by command."""
+        """Count the movers' completed changes, by command."""
         done: dict[str, int] = {}
         for mover in self.movers:
             for name, count in mover.done.items():
@@ -626,7 +626,7 @@ class ShardedScenario(ReplicaScenario):
                 return
 
     def workers(self) -> list[Worker]:
-        """Draw who takes part."""
+        """Choose the workers."""
         books, client = self.books, self.router_client
         workers: list[Worker] = [
             Adder(books, f"add{n}", client(), list(range(n, ITEMS, 2))) for n in range(2)
@@ -682,7 +682,7 @@ class ShardedScenario(ReplicaScenario):
                 await self.bring_back(node)
 
     async def bring_back(self, node: SimNode) -> None:
-        """Start a machine that is off, after a while; its power may go again meanwhile."""
+        """Restart a machine after a delay. It may lose power again while it starts."""
         if node.is_on:
             return
         await asyncio.sleep(self.rng.random() ** 3 * self.AWAY_SECONDS_MAX)
@@ -761,12 +761,12 @@ class ShardedScenario(ReplicaScenario):
         """End a router's process; it comes back and knows nothing."""
         self.rng.choice(self.routers).cut_power()
 
-    # -- the books ---------------------------------------------------------------------------------
+    # -- final checks ------------------------------------------------------------------------------
 
     async def check(self, workers: list[Worker]) -> None:
-        """Compare what the cluster holds with what the clients know, and what the shards hold."""
+        """Compare the cluster's data with the clients' histories and with the shards' own data."""
         self.note("check")
-        for node in self.nodes:  # those of clients that are gone would stay for ten minutes
+        for node in self.nodes:  # the cursors of disconnected clients would remain for ten minutes
             for cursor in list(node.member.cursors.open.values()):
                 await node.run(node.member.cursors.kill(cursor.id))
         end = self.loop.time() + SETTLE_SECONDS_MAX
@@ -793,7 +793,7 @@ class ShardedScenario(ReplicaScenario):
             check_lines(node.machine.disk, running=True)
 
     def members(self) -> list[SimNode]:
-        """Return the members of all sets; a machine that was taken out of its set hears nothing."""
+        """Return the members of all sets. A machine removed from its set receives no updates."""
         found: list[SimNode] = []
         for group in self.groups.values():
             self.group = group
@@ -802,7 +802,7 @@ class ShardedScenario(ReplicaScenario):
         return found
 
     async def check_changes(self, client: RouterClient) -> None:
-        """Nothing is left that is in the way of further changes."""
+        """Check that no leftover state blocks further changes."""
         last = self.loop.time() + SETTLE_SECONDS_MAX
         undrained: Document = {"q": {}, "u": {"$unset": {"draining": 1}}, "multi": True}
         wanted: list[Document] = [
@@ -815,7 +815,7 @@ class ShardedScenario(ReplicaScenario):
         ]
         for command in wanted:
             while True:
-                if "addShard" in command:  # a change of membership may have ended meanwhile
+                if "addShard" in command:  # a membership change may have completed since
                     command["addShard"] = self.present_host_of(command["name"])
                 try:
                     db = "config" if "update" in command else "admin"
@@ -829,7 +829,7 @@ class ShardedScenario(ReplicaScenario):
                     await asyncio.sleep(0.5)
 
     async def empty(self, shard: str) -> None:
-        """Drop what is left on a shard that was removed, as is asked for before it is added."""
+        """Drop the remaining data of a removed shard, as required before it is added again."""
         client = self.set_client(self.groups[shard])
         await client.sure(DB, {"dropDatabase": 1})
         await client.close()
@@ -856,7 +856,7 @@ class ShardedScenario(ReplicaScenario):
         """The shards together hold each document once, when they had time to tidy up."""
         end = self.loop.time() + 2 * SETTLE_SECONDS_MAX
         while True:
-            # One that has left may keep what was deleted.
+            # A removed member may still have deleted documents.
             there = list(await self.read_all(client, "shards", "config"))
             held = {}
             for name in self.sharded:

@@ -36,12 +36,11 @@ LEVELS: dict[str, tuple[str, Any]] = {
 
 
 class Consumer(Worker):
-    """One consumer.
+    """One change stream consumer.
 
     Attributes:
-        state: The documents that its events have made, by collection and `_id`.
-        token: After what it goes on.
-
+        state: The documents that its events produced, by collection and `_id`.
+        token: Its resume token.
     """
 
     def __init__(self, books: ClientHistory, level: str, clients: list[Any], since: Any) -> None:
@@ -90,7 +89,7 @@ class Consumer(Worker):
             raise ConnectionLost(str(error.code)) from error
 
     def take(self, cursor: Document, events: list[Document]) -> None:
-        """Apply a batch; go on after it, or after what the reply says."""
+        """Apply a batch and take the resume token from its last event or from the reply."""
         for event in events:
             data = event["_id"]["_data"]
             expect(
@@ -106,7 +105,7 @@ class Consumer(Worker):
             )
 
     def apply(self, event: Document) -> None:
-        """Do what an event tells."""
+        """Apply an event to the state."""
         kind, ns = event["operationType"], event["ns"]
         expect(kind in _KINDS, f"{self.name}: nobody did {event}")
         self.events += 1
@@ -121,7 +120,7 @@ class Consumer(Worker):
             rows[key] = event["fullDocument"]
 
     async def finish(self, time: Any, now: Any) -> None:
-        """Read up to a time, with nobody in the way."""
+        """Read events up to a cluster time, after all faults have ended."""
         mark, end = resume_tokens.high_water_mark(number_of(time) + 1), now() + SETTLE_SECONDS_MAX
         while self.token is None or self.token["_data"] < mark:
             expect(now() < end, f"{self.name} does not reach {time}, only {self.token}")
@@ -149,7 +148,7 @@ _KINDS = frozenset({"delete", "insert", "replace", "update"})
 
 
 def update(row: Document, said: Document) -> None:
-    """Change a document as an `updateDescription` says."""
+    """Apply an `updateDescription` to a document."""
     expect(not said["truncatedArrays"], f"nobody has cut an array: {said}")
     for path, value in said["updatedFields"].items():
         place, last = _place(row, path)
@@ -174,13 +173,13 @@ def _place(row: Document, path: str) -> tuple[Any, str]:
 
 @dataclass
 class Result(sharded.Result):
-    """What a run was, and how many events its consumers have applied."""
+    """The result of a run, with the number of events that its consumers applied."""
 
     events: int = 0
 
 
 class Resharder(Mover):
-    """Changes who owns what; the shards stay the same."""
+    """Changes data ownership without adding or removing shards."""
 
     def draw(self) -> Document:
         while True:
@@ -194,7 +193,7 @@ class StreamScenario(TransactionsOverShards):
 
     async def surely(self, client: Any, command: Document) -> None:
         await super().surely(client, command)
-        if "balancerStop" in command:  # the shards are there, and nothing else
+        if "balancerStop" in command:  # only the shards exist so far
             reply = await client.command("admin", {"ping": 1})
             self.since = reply["$clusterTime"]["clusterTime"]
 
@@ -217,7 +216,7 @@ class StreamScenario(TransactionsOverShards):
     async def settle(self, workers: list[Worker], tasks: list[asyncio.Task[None]]) -> None:
         await super().settle(workers, tasks)
         client = self.router_client()
-        # The end is later than all that any shard has logged, also what this router has not heard.
+        # The end time is later than every entry on any shard, even one unknown to this router.
         latest = max(node.member.engine.state.last_time for node in self.members())
         for node in self.members():
             node.member.engine.clock.observe(latest)
@@ -229,6 +228,6 @@ class StreamScenario(TransactionsOverShards):
         await client.close()
 
     def run(self) -> Result:  # type: ignore[override]
-        """Run it; raises what broke."""
+        """Run the scenario, raising any violation."""
         found = super().run()
         return Result(**vars(found), events=sum(one.events for one in self.consumers))

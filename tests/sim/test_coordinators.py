@@ -28,7 +28,7 @@ WRONG = MongoError(Code.BAD_VALUE, "wrong")
 
 
 class Recorded:
-    """A kind of change whose steps fail as they are told, and note what they found written."""
+    """A kind of change whose steps fail on demand and record the persisted state that they find."""
 
     def __init__(self, *errors: MongoError, attempts: int | None = 3) -> None:
         self.errors = list(errors)
@@ -192,7 +192,7 @@ async def prepare(cluster: SimCluster) -> None:
 def test_a_change_resumes_after_a_crash(
     monkeypatch: pytest.MonkeyPatch, module: Any, command: Document, step: str
 ) -> None:
-    """The config server dies before it commits, and when it has; nobody asks a second time."""
+    """The config server dies before or after its commit, and the client does not retry."""
     kinds = {"shard_collection": "SHARD_COLLECTION", "refine_key": "REFINE"}
     name = kinds[module.__name__.rpartition(".")[2]]
     kind: Kind = getattr(module, name)
@@ -309,7 +309,7 @@ def shards_document(phase: str, row: Document) -> Document:
 
 
 async def commit(cluster: SimCluster, document: Document) -> None:
-    """Do what the donor of a migration asks the config server for."""
+    """Make the config server request that a migration's donor would make."""
     donor = SimClient(cluster.fabric.network("shard0"), CONFIG_ADDRESS, 1)
     await donor.claim()
     await donor.command(
@@ -361,12 +361,12 @@ def test_a_shard_completes_work_started_by_an_earlier_release(
         assert decided["outcome"] == (outcome or "aborted")
         part = cluster.shard.member.engine.collection(DB, "s")
         assert part is not None
-        assert part.count == (0 if outcome else 1)  # what it gave away it deletes
+        assert part.count == (0 if outcome else 1)  # the donor deletes the migrated range
 
     play(script)
 
 
-# -- what is shown of them -----------------------------------------------------------------------
+# -- diagnostics ---------------------------------------------------------------------------------
 
 
 def test_current_op_shows_changes_in_progress() -> None:

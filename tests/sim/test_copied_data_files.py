@@ -102,7 +102,7 @@ def test_a_copy_of_a_single_member_set_is_not_a_second_primary() -> None:
 
 
 def test_a_data_directory_restored_in_place_works_as_before() -> None:
-    """It is at its own address: nobody else has its id."""
+    """The directory is at its original address, so no other member has its id."""
 
     async def script(replicas: SimReplicas) -> None:
         await _insert(replicas, 1)

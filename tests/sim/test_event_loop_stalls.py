@@ -24,7 +24,7 @@ from sim.world import SimMachine
 
 OPTIONS: Document = {"replication": {"replSetName": "rs0"}}
 GAP_SECONDS = 0.004
-"""Between two long turns: a packet or two come in, and what is due runs."""
+"""The time between two stalls, enough for a packet or two and the due timers."""
 WAIT_SECONDS_MAX = 60.0
 
 
@@ -67,7 +67,7 @@ class Trio:
             await first.command("admin", {"replSetInitiate": {"_id": "rs0", "members": rows}})
             await client.find_primary()
             await self.until(lambda: all(len(_voters(node)) == 3 for node in self.nodes))
-            await asyncio.sleep(3.0)  # virtual ones: all connections are there
+            await asyncio.sleep(3.0)  # virtual seconds, until all connections are established
             await what(self)
 
         run(self.loop, main())
@@ -88,7 +88,7 @@ class Trio:
         return self.loop.time() - began
 
     async def long_turns(self, nodes: list[SimNode], turn_seconds: float, count: int) -> None:
-        """Have the loops of some members take long turns, one after the other."""
+        """Stall the event loops of some members repeatedly."""
         for _ in range(count):
             for node in nodes:
                 assert node.owner is not None

@@ -12,7 +12,7 @@ from sim.workload import Violation
 
 
 def one(name: str, *steps: tuple[str, Any], committed: bool | None = True) -> Appends:
-    """Make a transaction of appends (a list and a value) and reads (a list and what it had)."""
+    """Build a transaction from appends (list, value) and reads (list, contents)."""
     found = Appends(name, committed=committed)
     for key, what in steps:
         if type(what) is str:
@@ -83,7 +83,7 @@ def test_write_skew_is_allowed_and_counted() -> None:
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_write_skew_happens() -> None:
-    """Else the workload would be too tame to show what is forbidden."""
+    """Otherwise the workload would have too little concurrency to expose forbidden anomalies."""
     scenario = TransactionScenario(0, seconds=15.0)
     scenario.run()
     assert scenario.appending[0].skewed

@@ -289,7 +289,7 @@ def test_a_migration_does_not_copy_a_partial_transaction() -> None:
         await trial.direct(trial.routers[1]).command("admin", move)
         await fails(one.commit())
         assert await values(client) == [0, 0]
-        # What is prepared is waited for instead: nobody but its coordinator ends it.
+        # A prepared transaction is awaited instead, because only its coordinator may end it.
         await client.command("admin", {**move, "to": "shard0"})
         found = await near.run(prepare(near.member.engine, NEAR))
         moving = asyncio.ensure_future(client.command("admin", move))

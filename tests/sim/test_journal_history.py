@@ -17,7 +17,7 @@ from sim.world import SimMachine
 
 
 def said(node: SimNode) -> dict[str, list[tuple[Any, ...]]]:
-    """Return what happened by collection: operation, writer, what it says of the document, key."""
+    """Return each collection's history: operation, origin, document content and key."""
     found: dict[str, list[tuple[Any, ...]]] = {}
     for path, data in sorted(node.machine.disk.files().items()):
         if "/journal/" not in path:

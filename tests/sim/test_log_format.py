@@ -26,7 +26,7 @@ PORT = 27018
 
 
 class Set:
-    """Three machines, some of whose members say nothing of formats, as released ones do."""
+    """Three machines, of which some advertise no log formats, like members of earlier releases."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, old: set[str]) -> None:
         self.loop = SimLoop(1, seconds_max=600.0)
@@ -108,7 +108,7 @@ def test_the_format_is_upgraded_when_the_last_old_member_is_replaced(
             segments, entries = replicas.formats(name)
             assert segments == [1, FORMAT]
             assert entries == sorted(entries)  # it never goes back
-        # Whoever leads from now on goes on with it, and takes in nobody who does not read it.
+        # Every later leader keeps the new format, and rejects members that cannot read it.
         replicas.old.add("m3")
         for node in replicas.nodes[:3]:
             await node.stop()

@@ -9,7 +9,7 @@ import pytest
 from sim.replicas import SimReplicas, set_of
 
 BACK_SECONDS_MAX = 5.0
-"""To connect anew, and for an election, whose timeout is 1 to 1.5 s."""
+"""The time to reconnect and to hold an election, whose timeout is 1 to 1.5 s."""
 
 
 @pytest.mark.parametrize("outage_seconds", [5.0, 14.0, 31.0, 55.0])

@@ -66,7 +66,7 @@ def test_long_polling_cursors_do_not_block_other_requests() -> None:
         async with asyncio.timeout(1):
             await client.command("db", {"insert": "c", "documents": [{"_id": 1}]})
             await client.command("db", {"insert": "log", "documents": [{"_id": 1}]})
-        async with asyncio.timeout(5):  # each of them has its turn
+        async with asyncio.timeout(5):  # each of them is eventually served
             await asyncio.gather(*tails)
 
     _few_connections(script)

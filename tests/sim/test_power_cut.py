@@ -88,8 +88,8 @@ def test_the_first_diverging_step_is_reported() -> None:
         other.run()
 
 
-# -- the scenario can fail ----------------------------------------------------------------------
-# Each planted fault breaks one promise; some seed must notice.
+# -- planted faults -----------------------------------------------------------------------------
+# Each fault breaks one guarantee, and some seed must detect it.
 
 
 def no_fdatasync(node: SimNode) -> None:
@@ -131,7 +131,7 @@ def no_turns() -> Iterator[None]:
 
 
 def broken_seed(spoil: Callable[[SimNode], None] | None) -> str:
-    """Return what the first seed that notices a planted fault says; empty if none does."""
+    """Return the error of the first seed that detects a planted fault, or an empty string."""
     for seed in range(SEEDS_UNTIL_FOUND):
         try:
             run_seed(seed, spoil=spoil)

@@ -39,7 +39,7 @@ def test_a_set_has_three_or_five_members() -> None:
     assert sorted(dict.fromkeys(sizes)) == [3, 5]
 
 
-# -- the checker of registers can say no ---------------------------------------------------------
+# -- the linearizability checker rejects invalid histories ---------------------------------------
 
 
 def test_sequential_operations_are_linearizable() -> None:

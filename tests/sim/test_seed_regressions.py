@@ -85,7 +85,7 @@ async def _ask_shard(cluster: SimCluster, command: Document, *, give_up_after: f
 
 
 def test_sharded_seed_463_a_critical_section_is_released_when_its_caller_dies() -> None:
-    """The config server died while it waited for the answer: the handler ended half way."""
+    """The config server died while it awaited the reply, which canceled the handler midway."""
 
     async def script(cluster: SimCluster) -> None:
         await _sharded(cluster)
@@ -113,7 +113,7 @@ def test_an_abandoned_critical_section_is_released() -> None:
 
 
 def test_sharded_seed_99_a_removed_shard_reports_stale_routing() -> None:
-    """It would ask the config server, of which it knew nothing any more: 203, and no other try."""
+    """The shard had lost its config server and failed with ShardingStateNotInitialized (203)."""
 
     async def script(cluster: SimCluster) -> None:
         await _sharded(cluster)

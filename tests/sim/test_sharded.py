@@ -60,7 +60,7 @@ def test_a_seed_repeats_every_step() -> None:
 
 
 async def _nothing(*_args: Any, **_more: Any) -> None:
-    """Stand in for a step that is left out."""
+    """Replace a step that the planted fault omits."""
 
 
 def without_versions(patch: pytest.MonkeyPatch) -> None:

@@ -23,12 +23,11 @@ from sim.workload import DB
 
 
 class Scripted(ShardedScenario):
-    """Two shards and config servers of three machines each, under a script.
+    """Two shards and a config server set of three machines each, controlled by a script.
 
     Args:
-        script: What is done once all serve.
-        first: How many machines of each set belong to it in the beginning.
-
+        script: Runs once all servers are ready.
+        first: The initial number of members in each set.
     """
 
     def __init__(
@@ -61,7 +60,7 @@ class Scripted(ShardedScenario):
         return SimClient(self.fabric.network("direct"), (node.name, port), 1)
 
     async def until(self, what: str, holds: Callable[[], Coroutine[Any, Any, Any]]) -> Any:
-        """Ask until the answer is true."""
+        """Poll until the condition holds."""
         end = self.loop.time() + 60
         answer: Any = None
         while self.loop.time() < end:
@@ -113,7 +112,7 @@ def run(script: Callable[[Scripted], Coroutine[Any, Any, None]], **options: Any)
 
 @pytest.mark.slow
 def test_the_catalog_follows_the_members_of_the_sets() -> None:
-    """All that a set began with may be gone: who starts later finds it all the same."""
+    """A server that starts later finds a set even if all its original members are gone."""
 
     async def replace(trial: Scripted, name: str) -> None:
         first, *others = [f"{node.name}:{PORT}" for node in trial.groups[name]]
@@ -167,7 +166,7 @@ def test_the_catalog_follows_the_members_of_the_sets() -> None:
         assert found["map"]["shard1"] == wanted
         assert found["map"]["config"] == f"config/config-1:{PORT},config-2:{PORT}"
 
-    # The router was told of all config servers, the shards of the first one alone.
+    # The router was configured with all config servers, and the shards with only the first.
     run(script, first=1)
 
 
@@ -181,7 +180,8 @@ def test_a_change_completes_without_its_client() -> None:
         other = cluster.client()
         before = cluster.loop.time()
         assert (await other.command("db", {"find": "c"}))["cursor"]["firstBatch"] == [{"_id": 1}]
-        assert cluster.loop.time() - before < 10  # virtual seconds: the section opened at once
+        # virtual seconds: the critical section was released immediately
+        assert cluster.loop.time() - before < 10
         rows = await other.command("config", {"find": "collections"})
         assert [row["_id"] for row in rows["cursor"]["firstBatch"]] == ["db.c"]
 
@@ -191,10 +191,10 @@ def test_a_change_completes_without_its_client() -> None:
 def test_a_shard_with_stale_metadata_can_donate_a_received_range(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Found by a seed: the donor that had not heard of its range refused to give it away (118)."""
+    """A donor unaware of its new range refused to donate it, with NamespaceNotSharded (118)."""
 
     async def end(state: Any, args: Document) -> None:
-        """Stand in for a recipient that cannot ask the config servers when it is told the end."""
+        """Simulate a recipient that cannot reach the config servers when the migration ends."""
         state.incoming.pop(bytes(args["id"]), None)
 
     async def script(trial: Scripted) -> None:
@@ -208,7 +208,7 @@ def test_a_shard_with_stale_metadata_can_donate_a_received_range(
 
 
 def test_a_recipient_that_missed_the_outcome_requests_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It used to refuse what came next for 15 seconds; and an outcome may be forgotten."""
+    """The recipient must not block the next migration, even if the outcome is forgotten."""
 
     async def tell_nobody(*_: Any, **__: Any) -> None:
         return
@@ -291,7 +291,7 @@ def test_a_secondary_cursor_is_killed_before_its_range_is_deleted(how: Document)
 
 @pytest.mark.slow
 def test_unreachable_shards_and_config_servers() -> None:
-    """What can be answered is; all else fails with MongoDB's errors and within its time."""
+    """Requests succeed where possible, and otherwise fail in time with MongoDB's errors."""
 
     async def script(trial: Scripted) -> None:
         client = trial.router_client().inner
@@ -348,7 +348,7 @@ def test_unreachable_shards_and_config_servers() -> None:
         ]
         await fails("admin", {"shardCollection": f"{DB}.other", "key": {"_id": 1}}, 50, 133)
         await fails("fresh", {"create": "c"}, 50, 133)
-        # Where things are a secondary can say, too; not that a database is not there.
+        # A secondary can report placement too, but cannot confirm that a database is absent.
         await client.command("admin", {"flushRouterConfig": 1})
         assert (await client.command(DB, {"count": "items", "maxTimeMS": 1000}))["n"] == ITEMS
         assert (await client.command(DB, {"count": "never seen", "maxTimeMS": 1000}))["n"] == 0
@@ -365,7 +365,7 @@ def test_no_data_is_assigned_to_a_concurrently_removed_shard(
     monkeypatch: pytest.MonkeyPatch, change: str
 ) -> None:
     def take_out(catalog: Any, _identifier: Any) -> None:
-        """Stand in for the last check: a shard that is drained leaves at this moment."""
+        """Replace the last check, and remove a draining shard at that moment."""
         catalog.write([], [("shards", "shard1")])
 
     async def script(trial: Scripted) -> None:

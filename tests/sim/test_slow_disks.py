@@ -9,13 +9,13 @@ import pytest
 from sim.replicas import SimReplicas, set_of
 
 SYNCS_OF_AN_ELECTION = 6
-"""The candidate's vote, the voters' votes (two each: file and folder), an entry; one for luck."""
+"""Syncs per election: two per candidate and voter (file and directory), one entry, one spare."""
 
 
 @pytest.mark.parametrize("sync_seconds", [0.7, 1.2, 2.0])
 @pytest.mark.parametrize("count", [1, 3])
 def test_a_set_with_slow_disks_elects_a_primary(count: int, sync_seconds: float) -> None:
-    """After all its members were started anew, and once: a slow disk costs no further terms."""
+    """After a restart of all members, one election suffices: a slow disk costs no extra terms."""
 
     async def script(replicas: SimReplicas) -> None:
         for node in replicas.nodes:

@@ -20,7 +20,7 @@ BIG = 8_000_000
 
 
 async def until(condition: Callable[[], bool]) -> None:
-    """Wait for what must happen."""
+    """Wait for a required event."""
     async with asyncio.timeout(10):
         while not condition():
             await asyncio.sleep(0.001)

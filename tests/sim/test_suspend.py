@@ -35,7 +35,7 @@ def test_a_write_retried_after_a_suspend_takes_effect_once() -> None:
         await client.command("db", _count(client.lsid))
         reply = await client.command("db", {"find": "c", "batchSize": 0, "lsid": client.lsid})
         _sleep(cluster.nodes)
-        await asyncio.sleep(120)  # servers have looked for what is over
+        await asyncio.sleep(120)  # the servers have run their expiration passes
         assert (await client.command("db", _count(client.lsid)))["n"] == 1
         more = {"getMore": reply["cursor"]["id"], "collection": "c", "lsid": client.lsid}
         assert (await client.command("db", more))["cursor"]["nextBatch"] == [{"_id": 1, "n": 1}]

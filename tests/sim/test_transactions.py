@@ -28,7 +28,7 @@ def test_transfers_are_atomic(seed: int) -> None:
 
 
 def test_a_lost_update_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Without the rule that a record must be as the snapshot shows it, the books do not agree."""
+    """Without the check that a record is unchanged since the snapshot, the balances are wrong."""
     monkeypatch.setattr(ReadView, "latest_for_write", lambda view, c, rid: c.records[rid])
     with pytest.raises(Violation, match=r"total|not whole|lost"):
         run_some()

@@ -28,7 +28,7 @@ TRANSIENT = "TransientTransactionError"
 
 
 def check_total(who: str, rows: list[Document]) -> None:
-    """Check what was read at one moment."""
+    """Check the accounts read in one snapshot."""
     total = sum(row["money"] for row in rows)
     expect(total == 0, f"{who} sees a total of {total}: {rows}")
     marks: dict[str, int] = {}
@@ -61,7 +61,7 @@ class Transfers(Worker):
         self.acknowledged.append(mark)
 
     async def attempt(self, mark: str, source: str, target: str) -> bool:
-        """Run one transaction; False when nothing of it is there."""
+        """Run one transaction. Return False if it had no effect."""
         self.txn_number += 1
         first = self.BEGIN
         amount = self.rng.randrange(1, 9)
@@ -98,7 +98,7 @@ class Transfers(Worker):
                 return True
 
     def failed(self, error: MongoError) -> bool:
-        """Go on after an error that says that nothing was done; raise others."""
+        """Ignore an error that guarantees no effect, and raise any other."""
         if TRANSIENT not in error.labels:
             raise error
         self.conflicts += 1
@@ -125,19 +125,18 @@ class Transfers(Worker):
 
 
 class ListAppends(Transfers):
-    """Appends to lists and reads them, several in one transaction.
+    """Appends to and reads several lists in each transaction.
 
     Attributes:
-        history: What all who do so have done.
-        skewed: So many took part in write skew.
-
+        history: The transactions of all such workers.
+        skewed: The number of transactions involved in write skew.
     """
 
     history: list[Appends]
     skewed = 0
 
     async def attempt(self, mark: str, source: str, target: str) -> bool:
-        """Run one transaction; False when nothing of it is there."""
+        """Run one transaction. Return False if it had no effect."""
         del source, target
         self.txn_number += 1
         one = Appends(f"{mark}/{self.txn_number}")

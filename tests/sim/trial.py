@@ -25,9 +25,8 @@ class Trial(ABC):
     """One run of a scenario.
 
     Attributes:
-        happened: What was done to the machines, with its time.
-        counts: How often each fault was injected.
-
+        happened: The actions applied to the machines, with their times.
+        counts: The number of injections of each fault.
     """
 
     LOOK_SECONDS: ClassVar[float]
@@ -50,7 +49,7 @@ class Trial(ABC):
 
     @abstractmethod
     def run(self) -> Any:
-        """Run it; raises what broke."""
+        """Run the scenario, raising any violation."""
 
     @property
     @abstractmethod
@@ -65,10 +64,10 @@ class Trial(ABC):
     @property
     @abstractmethod
     def faults(self) -> Mapping[str, Callable[[Any], Coroutine[Any, Any, None]]]:
-        """What may be injected, by name; `plan.faults` has the weights."""
+        """The injectable faults, by name. `plan.faults` has their weights."""
 
     def note(self, text: str) -> None:
-        """Remember what was done."""
+        """Record an action."""
         self.happened.append((self.loop.time(), f"*** {text}"))
 
     def guarded(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
@@ -97,7 +96,7 @@ class Trial(ABC):
             await self.faults[name](self)
 
     async def supervise(self, node: SimNode) -> None:
-        """Bring a machine back whenever it lost its power; it may lose it again meanwhile."""
+        """Restart a machine after each power failure. It may lose power again while it starts."""
         while not self.stopping:
             await asyncio.sleep(self.LOOK_SECONDS)
             if node.is_on:

@@ -29,7 +29,7 @@ TRANSIENT = DISK_FAILED | {
     int(Code.SHUTDOWN_IN_PROGRESS),
     int(Code.INTERRUPTED_AT_SHUTDOWN),
 }
-"""Errors after which nobody knows whether the write was carried out."""
+"""Errors that leave the outcome of a write unknown."""
 
 
 CURSOR_GONE = {int(Code.CURSOR_NOT_FOUND), int(Code.QUERY_PLAN_KILLED)}
@@ -37,7 +37,7 @@ CURSOR_GONE = {int(Code.CURSOR_NOT_FOUND), int(Code.QUERY_PLAN_KILLED)}
 
 
 class Violation(SimulationError):
-    """The cluster broke a promise."""
+    """The cluster violated a guarantee."""
 
 
 def expect(condition: bool, text: str) -> None:
@@ -60,14 +60,13 @@ def document_of(name: str, number: int) -> Document:
 
 
 class Session:
-    """What all workers of a run share.
+    """The state that all workers of a run share.
 
     Attributes:
-        stopping: Begin nothing new.
-        operations: Requests answered so far.
-        unknown: Requests that got no answer.
-        think_seconds: Longest pause between two requests.
-
+        stopping: Whether workers must stop starting operations.
+        operations: The number of answered requests.
+        unknown: The number of unanswered requests.
+        think_seconds: The longest pause between two requests.
     """
 
     def __init__(self, rng: random.Random, connect: Callable[[], SimClient]) -> None:
@@ -133,7 +132,7 @@ class Worker:
             await asyncio.sleep(0.05)
 
     async def check(self, state: State) -> None:
-        """Compare the ledger with what there is in the end."""
+        """Compare the ledger with the final data."""
 
 
 State = dict[str, dict[Any, Document]]
@@ -195,7 +194,7 @@ class Inserter(Worker):
         self.session.documents |= {key: (document, False) for key, document in by_id.items()}
 
     async def insert_unacknowledged(self) -> None:
-        """Send an insert that nobody answers; it may be carried out or not."""
+        """Send an unacknowledged insert, which may or may not take effect."""
         document = document_of(self.name, self.number)
         self.number += 1
         self.unknown[document["_id"]] = document
@@ -347,7 +346,7 @@ class Versioner(Worker):
 
 
 class Racer(Worker):
-    """Inserts values that may be there once only, against others who try the same."""
+    """Inserts values into a unique index in competition with other workers."""
 
     def __init__(self, session: Session, name: str, owners: dict[int, str], spread: int) -> None:
         super().__init__(session, name)
@@ -412,7 +411,7 @@ class Creator(Worker):
 
 
 class Reader(Worker):
-    """Reads what was acknowledged, and remembers what a majority read has shown."""
+    """Reads acknowledged writes, and records the results of majority reads."""
 
     def __init__(self, session: Session, name: str, counters: int) -> None:
         super().__init__(session, name)
@@ -496,7 +495,7 @@ INDEXES: list[Document] = [
 
 
 class Indexer(Worker):
-    """Builds and drops indexes while writes go on."""
+    """Builds and drops indexes during writes."""
 
     def __init__(self, session: Session, name: str) -> None:
         super().__init__(session, name)

@@ -43,16 +43,15 @@ class UnexpectedLogLine(SimulationError):
 
 
 class SimLog:
-    """Keeps the last lines in memory; an error line fails the run unless it is expected.
+    """Keeps the last log lines in memory. An unexpected error line fails the run.
 
     Args:
-        loop: Told of an unexpected error.
-        name: The machine's.
+        loop: Notified of an unexpected error.
+        name: The machine's name.
 
     Attributes:
-        logger: What the machine's world takes as its log.
+        logger: The log of the machine's world.
         expected: Ids of lines of severity `E` or `F` that the injected faults explain.
-
     """
 
     def __init__(self, loop: SimLoop, name: str) -> None:
@@ -91,13 +90,12 @@ def _is_dead() -> bool:
 
 
 class SimMachine:
-    """What outlives a machine's power: its name, its disk, its clock's error, its log.
+    """The state of a machine that survives a power failure: name, disk, clock skew and log.
 
     Attributes:
-        disk: What the next start finds.
-        starts: How often it was switched on.
-        keys: The cluster's, by which its servers know each other; every fourth seed has one.
-
+        disk: The disk that the next incarnation starts from.
+        starts: The number of times that it was started.
+        keys: The cluster's keys for internal authentication. Every fourth seed has one.
     """
 
     def __init__(self, loop: SimLoop, fabric: Fabric, name: str, seed: int) -> None:

@@ -21,7 +21,7 @@ pytestmark = [
 
 
 def mongosh(server: Server, script: str, db: str = "shell") -> str:
-    """Run a script and return what it prints."""
+    """Run a script and return its output."""
     done = subprocess.run(
         [
             str(MONGOSH),

@@ -42,7 +42,7 @@ Client = MongoClient[dict[str, Any]]
 
 
 class Visitors:
-    """The clients of one process, and what was acknowledged to them."""
+    """The clients of one process and their acknowledged writes."""
 
     def __init__(self, uri: str, first: int, over: Any) -> None:
         self.uri = uri
@@ -83,7 +83,7 @@ class Visitors:
 
 
 def visit(uri: str, first: int, over: Any, answers: Any) -> None:
-    """Run the clients of a process; tell in the end what was acknowledged."""
+    """Run the clients of one process, then report their acknowledged writes."""
     visitors = Visitors(uri, first, over)
     threads = [threading.Thread(target=visitors.client, daemon=True) for _ in range(CLIENTS)]
     for thread in threads:
@@ -128,7 +128,7 @@ def figures(address: str) -> tuple[int, int]:
 
 
 def fill_log_pipe(cluster: ShardedCluster, address: str) -> None:
-    """Start a server anew with a full pipe for its log, which stays open and is never read."""
+    """Restart a server with its log directed to a full pipe that stays open and is never read."""
     with MongoClient(address, directConnection=True) as client:
         log = Path(f"/proc/{client.admin.command('serverStatus')['pid']}/fd/2").resolve()
     log.unlink()

@@ -39,7 +39,7 @@ class Round:
 
 @dataclass
 class Written:
-    """What one writer knows of its writes."""
+    """One writer's record of its writes."""
 
     inserted: list[int] = field(default_factory=list)
     unsure_inserts: list[int] = field(default_factory=list)
@@ -70,7 +70,7 @@ class Workload:
             thread.start()
 
     def end(self) -> None:
-        """Let each finish what it does."""
+        """Wait for each writer to finish its current operation."""
         self._ending.set()
         for thread in self._threads:
             thread.join(60)
@@ -111,10 +111,10 @@ class Workload:
             time.sleep(0.01)
 
     def knows(self, members: list[str]) -> bool:
-        """Tell whether all clients watch all members.
+        """Return whether every client is monitoring every member.
 
-        A driver looks for one that was away every 10 s. Until then it does not hear of its
-        election, and sends its retry to a frozen primary again.
+        A driver polls a member that was down only every 10 s. Until then it misses that member's
+        election and sends its retry to the frozen primary again.
         """
         return all(
             len(client.topology_description.readable_servers) == len(members)
@@ -127,7 +127,7 @@ class Workload:
         return max(later - earlier for earlier, later in itertools.pairwise(moments))
 
     def check(self) -> None:
-        """Hold what the set has against what was acknowledged."""
+        """Compare the replica set's data with the acknowledged writes."""
         database = self.cluster.client()[DATABASE]
         stored = {row["_id"] for row in database.inserts.find({}, {"_id": 1})}
         for number, mine in enumerate(self.written):
@@ -149,7 +149,7 @@ class Workload:
 
 
 def kill_primary(cluster: Cluster, members: list[str]) -> None:
-    """End the primary's process at once."""
+    """Kill the primary's process."""
     cluster.signal(_primary(cluster, members), signal.SIGKILL)
 
 
@@ -166,7 +166,7 @@ def step_down(cluster: Cluster, members: list[str]) -> None:
 
 
 def restart_all(cluster: Cluster, members: list[str]) -> None:
-    """End all members' processes at once; the supervisor starts them again."""
+    """Kill all members simultaneously. The supervisor restarts them."""
     for address in members:
         cluster.signal(address, signal.SIGKILL)
 
@@ -224,10 +224,10 @@ def _settle(work: Workload) -> None:
 
 
 def _is_quiet(cluster: Cluster, members: list[str]) -> bool:
-    """Tell whether no member had news for its clients for a moment.
+    """Return whether the clients have seen no topology change for a short time.
 
-    News that a primary sent before its death may be read after its death was noticed: the driver
-    takes it for the primary again then, and its one retry finds nobody there.
+    A driver may read a primary's last `hello` reply after it has detected that primary's death. It
+    then selects the dead member again and wastes its single retry on it.
     """
     before = _counters(cluster, members)
     time.sleep(0.3)

@@ -26,7 +26,7 @@ ETC_NETNS = Path("/etc/netns")
 
 
 def why_not() -> str | None:
-    """Tell why services cannot be run here, None when they can."""
+    """Return the reason that services cannot run on this machine, or None if they can."""
     if not sys.platform.startswith("linux") or os.geteuid() != 0:
         return "network namespaces need Linux and root"
     if shutil.which("ip") is None or shutil.which("unshare") is None:
@@ -153,7 +153,7 @@ class Service:
             time.sleep(0.2)
 
     def run(self, seconds: float = 180) -> str:
-        """Run a one-off service to its end; return what it printed."""
+        """Run a one-off service to completion and return its output."""
         self.start()
         assert self.process is not None
         code = self.process.wait(seconds)
@@ -161,7 +161,7 @@ class Service:
         return self.text()
 
     def text(self) -> str:
-        """Return what the service has printed."""
+        """Return the service's output so far."""
         return self.log.read_text(errors="replace") if self.log.exists() else ""
 
     def kill(self) -> None:
@@ -201,7 +201,7 @@ class Service:
 
 
 class Network:
-    """The compose network and its services. A context manager that leaves nothing behind."""
+    """The Compose network and its services, as a context manager that cleans up on exit."""
 
     def __init__(self, folder: Path, services: dict[str, dict[str, Any]]) -> None:
         self.folder = folder
@@ -253,7 +253,7 @@ class Network:
         return self.services[name]
 
     def one_offs(self) -> list[Service]:
-        """Services that run once: those that are not restarted."""
+        """Return the one-off services, which are never restarted."""
         return [
             service
             for service in self.services.values()

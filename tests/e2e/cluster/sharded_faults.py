@@ -28,7 +28,7 @@ PAD = "x" * 900
 
 @dataclass
 class Known:
-    """What one writer knows: its documents with their counts, and those it cannot be sure of."""
+    """One writer's expected counts by document, and the documents whose state is uncertain."""
 
     counts: dict[int, int] = field(default_factory=dict)
     unsure: set[int] = field(default_factory=set)
@@ -38,9 +38,8 @@ class Writers:
     """Eight clients of two routers.
 
     Attributes:
-        known: What each may expect.
-        errors: What the driver could not hide.
-
+        known: The expected state of each writer.
+        errors: The errors that the driver's retries did not absorb.
     """
 
     def __init__(self, cluster: Cluster, documents: int) -> None:
@@ -58,7 +57,7 @@ class Writers:
         ]
 
     def load(self) -> None:
-        """Insert what is there from the beginning: `k` of writer w is w modulo the writers."""
+        """Insert the initial documents. The owner of key `k` is `k` modulo the writer count."""
         items = self.routers[0].get_database("balanced").items
         items.insert_many([{"_id": k, "k": k, "n": 0, "pad": PAD} for k in range(self.documents)])
         for k in range(self.documents):
@@ -70,7 +69,7 @@ class Writers:
             thread.start()
 
     def end(self) -> None:
-        """Let each finish what it does."""
+        """Wait for each writer to finish its current operation."""
         self._ending.set()
         for thread in self._threads:
             thread.join(90)
@@ -105,7 +104,7 @@ class Writers:
             time.sleep(0.005)
 
     def _scan(self) -> None:
-        """See that what was there from the beginning is seen once by every scan."""
+        """Check that every scan returns each initial document exactly once."""
         items = self.routers[-1].balanced.items
         while not self._ending.is_set():
             try:
@@ -126,7 +125,7 @@ class Writers:
             time.sleep(0.2)
 
     def check(self) -> None:
-        """Hold what the cluster has against what was acknowledged."""
+        """Compare the cluster's data with the acknowledged writes."""
         for router in self.routers:
             rows = list(router.balanced.items.find({}, {"n": 1}))
             found = {row["_id"]: row["n"] for row in rows}
@@ -171,7 +170,7 @@ def kill(cluster: Cluster, client: Client, role: str, pause: float) -> None:
 
 
 def is_balanced(client: Client, shards: int) -> bool:
-    """Tell whether the balancer has nothing to do and each shard has a part."""
+    """Return whether the balancer is idle and every shard owns some data."""
     if not client.admin.command("balancerCollectionStatus", NS)["balancerCompliant"]:
         return False
     uuid = client.config.collections.find_one({"_id": NS})
@@ -261,14 +260,14 @@ class Adders:
             time.sleep(0.002)
 
     def end(self) -> None:
-        """Let each finish what it does."""
+        """Wait for each writer to finish its current operation."""
         self._ending.set()
         for thread in self._threads:
             thread.join(90)
             assert not thread.is_alive(), "a writer hangs"
 
     def check(self, collection: Any) -> None:
-        """Hold what is there against what was acknowledged."""
+        """Compare the stored data with the acknowledged writes."""
         rows = list(collection.find({}, {"k": 1, "n": 1}))
         assert sorted(row["k"] for row in rows) == sorted(self.counts)
         found = {row["k"]: row["n"] for row in rows}
@@ -291,17 +290,16 @@ def change_over_failover(
     gently: bool,
     documents: int = 2000,
 ) -> None:
-    """Change a collection of a new database, and have a primary fail meanwhile.
+    """Run a DDL command on a collection of a new database while a primary fails.
 
     Args:
-        cluster: Two shards or more.
-        name: The database's.
+        cluster: A cluster of at least two shards.
+        name: The database name.
         change: `movePrimary`, `shardCollection` or `moveChunk`.
-        victim: Whose primary: `from` (the database's shard), `to` (another) or `config`.
+        victim: The set whose primary fails: `from` (the primary shard), `to` or `config`.
         pause: Seconds between the command and the failure.
-        gently: `replSetStepDown` instead of `kill -9`.
-        documents: How many the collection has.
-
+        gently: Use `replSetStepDown` instead of `kill -9`.
+        documents: The number of documents in the collection.
     """
     routers = [
         cluster.direct(address)
@@ -342,7 +340,7 @@ def change_over_failover(
     failing = threading.Thread(target=fail)
     failing.start()
     try:
-        # Whoever carries it out may fail, with an error; then it can be asked for again.
+        # The command may fail with its coordinator, and can then be retried.
         with contextlib.suppress(PyMongoError):
             client.admin.command(command)
         failing.join()

@@ -55,7 +55,7 @@ def test_the_image_has_every_package_and_can_drop_root() -> None:
     directories = {path.relative_to(ROOT).parts[0] for path in PACKAGES.values()}
     copied = re.findall(r"^COPY (\w+) \1$", text, re.MULTILINE)
     assert sorted(copied) == sorted(directories)
-    assert "--user-group" in text  # whom the entry point goes on as
+    assert "--user-group" in text  # the user that the entry point switches to
     assert 'ENTRYPOINT ["python", "-m", "psdb.container"]' in text
 
 
@@ -125,7 +125,7 @@ def test_a_cluster_of_services(network: Network, client: MongoClient[Any]) -> No
     victim.start()
     victim.wait_healthy()
 
-    # One is cut off: writes go on, and what it knows is right again afterwards.
+    # Writes continue while one service is partitioned, and it catches up afterward.
     cut = primary_of(network, "b1", "b2", "b3")
     cut.cut_off()
     try:

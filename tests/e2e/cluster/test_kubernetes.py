@@ -21,7 +21,7 @@ def manifests() -> list[dict[str, Any]]:
 
 
 def pods() -> dict[str, dict[str, Any]]:
-    """Return what runs, by the name that others reach it by, as services of a compose file."""
+    """Return the pods as Compose services, keyed by host name."""
     found = {}
     for one in manifests():
         if one["kind"] == "Service":

@@ -21,7 +21,7 @@ LOADED = 3000
 
 
 class Members:
-    """A replica set of processes that nobody supervises."""
+    """A replica set of unsupervised processes."""
 
     def __init__(self, folder: Path, count: int) -> None:
         self.servers = [self.server(folder, number) for number in range(count)]

@@ -24,7 +24,7 @@ pytestmark = [
 
 
 def mongosh(uri: str, script: str) -> str:
-    """Run a script and return what it prints."""
+    """Run a script and return its output."""
     done = subprocess.run(
         [str(MONGOSH), uri, "--quiet", "--norc", "--eval", script],
         capture_output=True,

@@ -64,7 +64,7 @@ def test_a_request_fails_within_seconds_under_packet_loss(tmp_path: Path) -> Non
 @pytest.mark.skipif(why_not() is not None, reason=str(why_not()))
 def test_a_set_has_a_primary_soon_after_an_outage_of_all_its_links(tmp_path: Path) -> None:
     def write(client: MongoClient[Any], seconds: float) -> float:
-        """Insert a document as soon as somebody takes it; return how long that took."""
+        """Retry an insert until a primary accepts it, and return the elapsed time."""
         began = time.monotonic()
         while time.monotonic() < began + seconds:
             try:

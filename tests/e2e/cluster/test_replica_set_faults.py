@@ -30,7 +30,7 @@ def test_writers_over_failovers(tmp_path: Path) -> None:
             for one in rounds:
                 row = {"kind": one.kind, "seconds": round(one.unavailable, 3)}
                 record.write(json.dumps(row) + "\n")
-    # Where much else runs on the machine, the times are not those of the replica set.
+    # On a loaded machine, the timings do not reflect the replica set.
     if os.getloadavg()[0] <= 2 * (os.cpu_count() or 1):
         assert found["median"] <= MEDIAN_SECONDS_MAX, found
         assert found["longest"] <= LONGEST_SECONDS_MAX, found

@@ -25,7 +25,7 @@ CHANGES = ("movePrimary", "shardCollection", "moveChunk")
 
 
 def look_at_it(cluster: Cluster) -> None:
-    """See that both routers answer, what `psdb status` shows, and that it takes little memory."""
+    """Check both routers, the output of `psdb status`, and the memory use."""
     memory = cluster.memory_bytes()
     print(f"ready in {cluster.ready_seconds:.1f} s, {memory / 2**20:.0f} MiB")
     assert len(cluster.tree()) == 2 + len(cluster.processes())
@@ -40,7 +40,7 @@ def look_at_it(cluster: Cluster) -> None:
             direct.admin.command("shardCollection", "seen.items", key={"_id": "hashed"})
         direct.seen.items.insert_one({"_id": number})
         assert direct.seen.items.count_documents({}) == number + 1
-    # A primary tells of the others by their last heartbeats: some may have been starting then.
+    # A primary reports the others' last heartbeats, when some may still have been starting.
     found = wait_until(lambda: status_of_all_at_work(routers[1]), "all members are at work")
     assert found["chunks"] == {"seen.items": {"shard0": 1, "shard1": 1}}
     assert [row["address"].rpartition(":")[2] for row in found["routers"]] == sorted(
@@ -65,7 +65,7 @@ def look_at_it(cluster: Cluster) -> None:
 
 
 def status_of_all_at_work(router: str) -> dict[str, Any] | None:
-    """Return what `psdb status` tells once each set has a primary and two secondaries in it."""
+    """Return the output of `psdb status` once each set shows a primary and two secondaries."""
     found: dict[str, Any] = json.loads(psdb_status(router, "--json").stdout)
     roles = [sorted(member["role"] for member in one["members"]) for one in found["sets"]]
     return found if roles == [["PRIMARY", "SECONDARY", "SECONDARY"]] * 3 else None

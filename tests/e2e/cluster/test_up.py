@@ -39,7 +39,7 @@ def test_a_replica_set_of_one(tmp_path: Path) -> None:
 
 
 def test_servers_started_without_fork(tmp_path: Path) -> None:
-    """As on macOS, where a fork may not go on as it is."""
+    """This is the mode on macOS, where a forked process is unsafe without exec."""
     cluster = Cluster(tmp_path / "data", "--replset", "solo")
     cluster.program = (
         "-c",
@@ -145,7 +145,7 @@ def test_a_member_that_cannot_start_stops_the_cluster(tmp_path: Path) -> None:
 
 
 def test_the_first_client_finds_all_shards(tmp_path: Path) -> None:
-    """One that does not wait for the line "PSDB is ready", but for the port."""
+    """The client waits for the port, not for the line "PSDB is ready"."""
     cluster = Cluster(tmp_path / "data")
     command = [
         sys.executable,

@@ -23,13 +23,12 @@ PARTIES = ("shard0", "shard1", "config", "mongos")
 
 
 class Transfers:
-    """Eight clients, each with a session of its own.
+    """Eight clients, each with its own session.
 
     Attributes:
-        done: How many transfers have returned.
-        errors: What has reached the application.
-        longest: The longest that one has taken, in seconds.
-
+        done: The number of completed transfers.
+        errors: The errors that reached the application.
+        longest: The duration of the slowest transfer, in seconds.
     """
 
     def __init__(self, cluster: Cluster) -> None:
@@ -48,7 +47,7 @@ class Transfers:
             thread.start()
 
     def end(self) -> None:
-        """Let each finish what it does."""
+        """Wait for each client to finish its current transfer."""
         self._ending.set()
         for thread in self._threads:
             thread.join(90)
@@ -78,7 +77,7 @@ class Transfers:
 
 
 def found(client: Client) -> tuple[int, int]:
-    """Return the total of all accounts, and how many transfers are there, at one moment."""
+    """Return the total balance and the number of transfers in one snapshot."""
     with client.start_session(snapshot=True) as session:
         rows = list(client.bank.accounts.find(session=session))
     assert len(rows) == ACCOUNTS
@@ -94,7 +93,7 @@ def victims(cluster: Cluster) -> dict[str, list[str]]:
 
 
 def play(cluster: Cluster, rounds: int, seed: int = 0) -> Transfers:
-    """Kill a process in each round, mostly a primary; compare the books in the end."""
+    """Kill a process in each round, usually a primary, and finally check the balances."""
     client, chance = cluster.client(), random.Random(seed)
     client.admin.command("shardCollection", "bank.accounts", key={"k": 1})
     client.admin.command("split", "bank.accounts", middle={"k": 0})

@@ -30,10 +30,9 @@ class Cluster:
     """A running `psdb up`.
 
     Attributes:
-        uri: What it prints when it is ready.
-        ready_seconds: How long that took.
-        program: What Python runs.
-
+        uri: The connection string that it prints when ready.
+        ready_seconds: The startup time.
+        program: The program that Python runs.
     """
 
     program: tuple[str, ...] = PSDB
@@ -144,7 +143,7 @@ class Cluster:
                 status = (entry / "stat").read_text(encoding="utf-8")
                 words = (entry / "cmdline").read_bytes().decode().replace("\0", " ").split()
             except OSError:
-                continue  # it ended meanwhile
+                continue  # the process has already exited
             fields = status.rpartition(")")[2].split()
             parents[int(entry.name)] = int(fields[1])
             if fields[0] != "Z" and "--supervised" in words and "--port" in words[:-1]:
@@ -165,7 +164,7 @@ class Cluster:
         return found
 
     def memory_bytes(self) -> int:
-        """Return the memory of all its processes, what they share counted once (PSS)."""
+        """Return the memory of all processes, counting shared pages once (PSS)."""
         total = 0
         for pid in self.tree():
             text = Path(f"/proc/{pid}/smaps_rollup").read_text(encoding="utf-8")
@@ -193,7 +192,7 @@ class Cluster:
         return client
 
     def primary(self, addresses: list[str]) -> str | None:
-        """Return the member of a set that says it is the primary."""
+        """Return the member of a set that reports itself as primary."""
         for address in addresses:
             with MongoClient(
                 f"mongodb://{address}/",
@@ -209,7 +208,7 @@ class Cluster:
         return None
 
     def all_serve(self, addresses: list[str]) -> bool:
-        """Tell whether a set has a primary and all others are secondaries."""
+        """Return whether a set has a primary and all others are secondaries."""
         states = []
         for address in addresses:
             with MongoClient(
@@ -223,13 +222,13 @@ class Cluster:
         return sorted(states) == [(False, True)] * (len(addresses) - 1) + [(True, False)]
 
     def same_data(self, addresses: list[str], database: str) -> bool:
-        """Tell whether all members of a set hold the same documents."""
+        """Return whether all members of a set hold the same documents."""
         digests = [self.direct(address)[database].command("dbHash")["md5"] for address in addresses]
         return len(set(digests)) == 1
 
 
 def runs(pid: int) -> bool:
-    """Tell whether a process runs; one that ended and was not waited for does not."""
+    """Return whether a process is running. A zombie does not count."""
     try:
         status = Path(f"/proc/{pid}/stat").read_text(encoding="utf-8")
     except FileNotFoundError:

@@ -23,13 +23,12 @@ KNOWN_PATH: Final = Path(__file__).with_name("known_failures.txt")
 
 @dataclass(slots=True)
 class Verdict:
-    """What a run says beside the known failures.
+    """The differences between a run and the known failures.
 
     Attributes:
-        new: Failures that are not listed, as `id: first line`.
+        new: Unlisted failures, as `id: first line`.
         fixed: Listed tests that pass.
-        unused: Patterns that no test of the files run has matched.
-
+        unused: Patterns that matched no test in the files that ran.
     """
 
     new: list[str] = field(default_factory=list)

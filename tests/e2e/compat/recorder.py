@@ -29,7 +29,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def _no_such_name(*_arguments: Any, **_options: Any) -> Any:
-    """Stand in for the Internet's DNS, which some of the suite's tests would ask."""
+    """Replace the public DNS, which some of the suite's tests would query."""
     raise dns.resolver.NXDOMAIN
 
 

@@ -52,7 +52,7 @@ TOPOLOGIES: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
         ("--replset", "rs0", "--replicas", "1", "--auth", "--tlsMode", "requireTLS", *_TESTS),
     ),
 }
-"""By name: what is run, and the flags of `psdb up`."""
+"""The description and the `psdb up` flags of each topology, by name."""
 RESULTS: Final = ("passed", "failed", "skipped", "not eligible")
 
 
@@ -85,7 +85,7 @@ def run_all(topology: str, files: list[str], *, resume: bool) -> list[suite.File
 
 @contextmanager
 def _start(topology: str, dbpath: Path) -> Iterator[Callable[[], int]]:
-    """Start what a topology is; give the port, after a look whether it still runs."""
+    """Start a topology, and provide its port after checking that it is still running."""
     flags = TOPOLOGIES[topology][1]
     if topology == "secured":  # the suite finds that out, and makes its user, by itself
         folder = suite.fetch() / "test" / "certificates"
@@ -164,7 +164,7 @@ def _reasons(runs: list[suite.FileRun], known: KnownFailures) -> list[str]:
 
 
 def show_verdict(verdict: Verdict) -> None:
-    """Print what differs from the list."""
+    """Print the differences from the known failures."""
     for title, items in (
         ("Failures that are not listed", verdict.new),
         ("Listed failures that pass: take them off the list", verdict.fixed),
@@ -177,7 +177,7 @@ def show_verdict(verdict: Verdict) -> None:
 
 
 def main() -> int:
-    """Run what the command line asks for."""
+    """Run the files and topologies that the command line selects."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("files", nargs="*", help="test files; all of them when none is named")
     parser.add_argument("--resume", action="store_true", help="go on with an unfinished run")

@@ -47,7 +47,7 @@ NOT_ELIGIBLE: Final = re.compile(
     r"|supports retryable writes|fips|encrypt|pymongocrypt|ipv6|auth mechanism",
     re.IGNORECASE,
 )
-"""Reasons of skips that ask for another topology, server version or server feature."""
+"""Skip reasons that require another topology, server version or server feature."""
 
 
 class SuiteUnavailableError(Exception):
@@ -55,11 +55,11 @@ class SuiteUnavailableError(Exception):
 
 
 def fetch() -> Path:
-    """Return the folder with the suite's `test/`, fetched when it is not there.
+    """Return the directory that contains the suite's `test/`, downloading it if necessary.
 
     Raises:
-        SuiteUnavailableError: The registry cannot be reached or the archive is not the locked one.
-
+        SuiteUnavailableError: The registry is unreachable, or the archive does not match the lock
+            file.
     """
     if (FOLDER / "test" / "__init__.py").exists():
         return FOLDER
@@ -227,14 +227,14 @@ _PYTEST_ENDINGS: Final = (0, 1, 5)
 
 
 def _end(process: subprocess.Popen[bytes]) -> None:
-    """End pytest and whatever its tests have started (they are one process group)."""
+    """Kill the process group of pytest, including the processes that its tests started."""
     with contextlib.suppress(ProcessLookupError):
         os.killpg(process.pid, signal.SIGKILL)
     process.wait()
 
 
 def read_record(names: Sequence[str], record: Path) -> list[FileRun]:
-    """Read what a run has written, by file."""
+    """Read the results of a run, by file."""
     outcomes: dict[str, list[Outcome]] = {name: [] for name in names}
     ended_early, open_id = "", ""
     for line in record.read_text(encoding="utf-8").splitlines():

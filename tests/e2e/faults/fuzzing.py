@@ -85,7 +85,7 @@ def send(connection: socket.socket, message: bytes) -> bool:
         raise AssertionError(f"no answer within {REPLY_SECONDS_MAX} s to {message!r}") from None
     except OSError:
         return False
-    # A stream of replies (exhaust) goes on by itself: begin afresh.
+    # An exhaust stream keeps sending replies, so reconnect.
     return not flags & (1 << 16)
 
 

@@ -81,7 +81,7 @@ def test_a_full_disk_refuses_writes_and_loses_nothing(small_disk: Path, tmp_path
             {"drop": "c"},
         ):
             assert refusal(partial(client.shop.command, command)) == full
-        # Reads go on, by scan and by index.
+        # Reads still work, by scan and by index.
         seen = {row["_id"] for row in coll.find({}, {"_id": 1})}
         assert seen >= set(acknowledged)
         assert coll.count_documents({"n": 3}) == sum(i % 7 == 3 for i in seen)
@@ -91,7 +91,7 @@ def test_a_full_disk_refuses_writes_and_loses_nothing(small_disk: Path, tmp_path
     with server("has_room") as running, MongoClient[dict[str, Any]](running.uri) as client:
         coll = client.shop.c
         held = {row["_id"] for row in coll.find({}, {"_id": 1})}
-        # Nothing acknowledged is lost; what was sent and refused may be there or not.
+        # No acknowledged write is lost. A rejected write may or may not be present.
         assert set(acknowledged) <= held <= seen
         report = client.shop.command("validate", "c", full=True)
         assert (report["valid"], report["errors"]) == (True, [])
@@ -125,7 +125,7 @@ def test_a_failed_checkpoint_at_shutdown_is_reported(small_disk: Path, tmp_path:
 def test_a_replica_set_survives_a_full_disk_on_its_primary(
     small_disk: Path, tmp_path: Path
 ) -> None:
-    """No client is told of it, and the member comes back when it has room again."""
+    """No client sees an error, and the member rejoins when it has free space again."""
     folders = [small_disk / "db", tmp_path / "m1", tmp_path / "m2"]
     members = [
         Server(["shardsvr", "--replSet", "rs0", "--dbpath", str(folder)], folder)

@@ -19,7 +19,7 @@ WRITERS = 4
 
 
 class Writer(threading.Thread):
-    """Inserts numbered documents until the server is gone; notes what was acknowledged."""
+    """Inserts numbered documents until the server dies, and records the acknowledged ones."""
 
     def __init__(self, uri: str, name: int, round_: int) -> None:
         super().__init__(daemon=True)

@@ -33,7 +33,7 @@ SAMPLES = {
     "JSON": ("{}",),
     "NAME=VALUE": ("ttlMonitorSleepSecs=5",),
 }
-"""Values by what the help calls them."""
+"""Sample values by metavariable name."""
 SETTINGS = (
     True,
     False,
@@ -50,12 +50,12 @@ SETTINGS = (
 )
 ROLES = ("up", "router", "shardsvr", "configsvr")
 INTERNAL = ("--supervised",)
-"""What a release's own processes say to each other."""
+"""Internal arguments that a release passes between its own processes."""
 Needs = dict[str, list[str]]
 
 
 def accepts(argv: list[str]) -> bool:
-    """Tell whether `psdb` takes a command line."""
+    """Return whether `psdb` accepts a command line."""
     from psdb.cli.options import parse
 
     with contextlib.redirect_stderr(io.StringIO()), contextlib.redirect_stdout(io.StringIO()):
@@ -78,7 +78,7 @@ def line(command: str, needs: Needs, name: str, *values: str) -> list[str]:
 
 
 def values_of(action: argparse.Action) -> tuple[str, ...]:
-    """Return what an argument may take, some of it perhaps not."""
+    """Return candidate values for an argument, some of which may be invalid."""
     if action.choices:
         return tuple(map(str, action.choices))
     if action.metavar in SAMPLES:
@@ -112,7 +112,7 @@ def arguments_of(command: str, parser: argparse.ArgumentParser) -> dict[str, Any
 
 
 def accepts_file(role: str, name: str, value: Any, folder: str) -> bool:
-    """Tell whether a role takes a configuration file with one option."""
+    """Return whether a role accepts a configuration file with one option."""
     for part in reversed(name.split(".")):
         value = {part: value}
     file = Path(folder) / "config"
@@ -122,7 +122,7 @@ def accepts_file(role: str, name: str, value: Any, folder: str) -> bool:
 
 
 def files() -> Iterator[list[Any]]:
-    """Yield role, option and value for what a configuration file may hold."""
+    """Yield the role, option and value of each valid configuration file setting."""
     from psdb.cli.config_file import OPTIONS
 
     with tempfile.TemporaryDirectory() as folder:

@@ -35,9 +35,9 @@ PASSING = frozenset(
         "opTime",
     )
 )
-"""Fields of a reply that tell of the moment, not of the data."""
+"""Reply fields that vary between requests and do not describe the data."""
 CATALOG = ("chunks", "collections", "databases", "shards", "tags")
-"""Collections of `config` that say where a sharded cluster's data are."""
+"""The collections of `config` that describe the placement of sharded data."""
 
 
 class Refused(AssertionError):
@@ -95,12 +95,11 @@ async def collection_of(ask: Ask, db: str, row: Document, *, ordered: bool) -> D
 
 
 async def contents(ask: Ask, *, sharded: bool = False) -> Document:
-    """Describe all that users stored: databases, collections, settings.
+    """Describe all user data: databases, collections and settings.
 
     Args:
-        ask: Asks the server.
-        sharded: It has several shards: the order of documents says nothing, the chunks do.
-
+        ask: Sends a command to the server.
+        sharded: The cluster has several shards, so chunks are compared and document order is not.
     """
     listed = await ask_for(ask, "admin", {"listDatabases": 1, "nameOnly": True})
     names = [row["name"] for row in listed["databases"] if row["name"] not in INTERNAL]
@@ -145,6 +144,6 @@ async def validated(ask: Ask, found: Document) -> list[str]:
 
 
 async def answer(ask: Ask, command: Document) -> Any:
-    """Run a retryable write and return what its answer says of the data."""
+    """Run a retryable write and return the reply fields that describe the data."""
     reply = bson.decode(await ask("shop", command), ANY_DATE)
     return readable({key: value for key, value in reply.items() if key not in PASSING})

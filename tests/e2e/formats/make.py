@@ -129,7 +129,7 @@ class Running:
         return asyncio.run(contents.ask_for(self.ask, db, command))
 
     def is_primary(self) -> bool:
-        """Tell whether it takes writes."""
+        """Return whether the server accepts writes."""
         return bool(self.send("admin", {"hello": 1})["isWritablePrimary"])
 
 
@@ -168,13 +168,13 @@ def write_retryably(server: Running, collection: str, session: int = 1) -> list[
 
 
 def describe(server: Running, retried: list[Document], *, sharded: bool = False) -> Document:
-    """Return what the test compares: contents, answers, and when that was."""
+    """Return the data that the test compares: contents, replies and the current time."""
     found = asyncio.run(contents.contents(server.ask, sharded=sharded))
     return {"at_ms": int(time.time() * 1000), "contents": found, "retried": retried}
 
 
 def keep(target: Path, folder: Path, described: Document) -> None:
-    """Write a folder's archive and description."""
+    """Write the archive and the description of a data directory."""
     data = io.BytesIO()
     with tarfile.open(fileobj=data, mode="w", format=tarfile.PAX_FORMAT) as archive:
         for path in sorted(folder.rglob("*")):
@@ -195,7 +195,7 @@ def keep(target: Path, folder: Path, described: Document) -> None:
 
 
 def laid_out(value: Any, depth: int = 0) -> str:
-    """Return JSON with what fits in a line in one."""
+    """Return JSON text in which each value that fits on one line is written on one line."""
     short = json.dumps(value, ensure_ascii=False)
     if len(short) + depth < COLUMNS_MAX or not isinstance(value, dict | list):
         return short
@@ -210,7 +210,7 @@ def laid_out(value: Any, depth: int = 0) -> str:
     return f"{{{indent}{f',{indent}'.join(rows)}{indent[:-1]}}}"
 
 
-# -- the folders -----------------------------------------------------------------------------------
+# -- fixtures --------------------------------------------------------------------------------------
 
 
 def one_process(release: Release, scratch: Path, target: Path) -> None:
@@ -447,7 +447,7 @@ def _spread(router: Running) -> list[Document]:
 
 
 def processes(release: Release, scratch: Path, target: Path) -> None:
-    """`psdb up` with a process for each member: `cluster.json` says where they are."""
+    """`psdb up` with one process per member, whose addresses are in `cluster.json`."""
     folder = scratch / "processes"
     command = [release.python, "-m", "psdb", "up", "--dbpath", str(folder), *PROCESSES]
     process = subprocess.Popen(command, cwd=release.tree, stdout=subprocess.PIPE, text=True)
@@ -466,7 +466,7 @@ def processes(release: Release, scratch: Path, target: Path) -> None:
 
 
 def command_line(release: Release, scratch: Path, target: Path) -> None:
-    """No folder: the flags, options and parameters that the program takes."""
+    """Record the accepted flags, options and parameters. This fixture has no data directory."""
     command = [release.python, str(HERE / "command_line.py")]
     done = subprocess.run(command, cwd=scratch, check=True, capture_output=True, text=True)
     found = json.loads(done.stdout)
@@ -485,7 +485,7 @@ FOLDERS: dict[str, Callable[[Release, Path, Path], None]] = {
 
 
 def main() -> None:
-    """Make all folders of the release whose work tree is named."""
+    """Generate all fixtures for the release in the given work tree."""
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("tree", type=Path, help="the release's work tree, installed")
     parser.add_argument("folders", nargs="*", help=f"of {', '.join(FOLDERS)}; all unless named")

@@ -32,7 +32,7 @@ FAR = datetime(2999, 1, 1)
 
 
 def raw(*elements: tuple[int, str, bytes]) -> bytes:
-    """Return BSON of any elements, also those that a driver does not write."""
+    """Return BSON with arbitrary elements, including ones that a driver cannot encode."""
     body = b"".join(bytes([kind]) + name.encode() + b"\0" + value for kind, name, value in elements)
     return struct.pack("<i", len(body) + 5) + body + b"\0"
 
@@ -90,7 +90,7 @@ EXACT: dict[str, bytes] = {
     "symbol": raw((14, "v", text("a symbol"))),
     "undefined": raw((6, "v", b"")),
 }
-"""Values that the drivers' codec changes on the way: stored as they came."""
+"""Values that the drivers' codec would alter, and that must be stored unchanged."""
 
 
 def one_of_each_type() -> list[Any]:
@@ -286,7 +286,7 @@ def change_documents(send: Send) -> None:
 
 
 def change_settings(send: Send) -> None:
-    """Store what the cluster's settings commands store."""
+    """Run the commands that store cluster-wide settings."""
     for command in SETTINGS:
         send("admin", dict(command))
 

@@ -51,11 +51,10 @@ WAIT_SECONDS_MAX = 60.0
 
 
 class Stored:
-    """A folder of a release, and what clients saw in it.
+    """A data directory of a release and its expected contents.
 
     Attributes:
-        described: What `make.py` wrote beside it.
-
+        described: The description that `make.py` stored with it.
     """
 
     def __init__(self, release: str, name: str) -> None:
@@ -64,13 +63,13 @@ class Stored:
         self.described: Document = json.loads(text)
 
     def unpack(self, folder: Path) -> Path:
-        """Write the files to a folder."""
+        """Extract the files into a directory."""
         with tarfile.open(self._archive) as archive:
             archive.extractall(folder, filter="data")
         return folder
 
     def files(self, below: str, root: str) -> dict[str, bytes]:
-        """Return the files below a folder as a simulated disk takes them."""
+        """Return the files under a directory in the form that a simulated disk uses."""
         found = {}
         with tarfile.open(self._archive) as archive:
             for member in archive:
@@ -81,7 +80,7 @@ class Stored:
         return found
 
     async def check(self, ask: Ask, *, sharded: bool = False, retry: bool = True) -> None:
-        """Compare what a server shows with what was stored; retried writes change nothing."""
+        """Compare a server's data with the fixture, and check that retries change nothing."""
         if retry:
             for row in self.described["retried"]:
                 command = bson.decode(base64.b64decode(row["command"]))
@@ -95,7 +94,7 @@ class Stored:
 
 
 def _keep_set_parameters(found: Document, expected: Document) -> None:
-    """Leave the cluster parameters that nobody had set out of both: releases know others."""
+    """Omit unset cluster parameters from both sides, because they differ between releases."""
     name = "reply to getClusterParameter"
     if name in expected:
         rows = expected[name]["clusterParameters"]
@@ -106,7 +105,7 @@ def _keep_set_parameters(found: Document, expected: Document) -> None:
 
 
 def _show_bounds_as_doubles(expected: Document) -> None:
-    """Bounds of `2d` indexes are doubles, as in MongoDB; c3f0074 showed what was given."""
+    """Bounds of `2d` indexes are doubles, as in MongoDB. Release c3f0074 listed them as given."""
     for described in expected.values():
         for index in described.get("indexes", ()) if type(described) is dict else ():
             for name in {"min", "max"} & index.keys():
@@ -115,7 +114,7 @@ def _show_bounds_as_doubles(expected: Document) -> None:
 
 
 async def use(ask: Ask) -> None:
-    """Write to what is there: by indexes, by validators, to collections of each kind."""
+    """Write to collections of every type, exercising their indexes and validators."""
     for name in ("capped", "collated", "types", "with images"):
         await ask_for(ask, "shop", {"insert": name, "documents": [{"_id": "fresh", "n": 1}]})
     reply = await ask_for(
@@ -151,7 +150,7 @@ class UpNode(SimNode):
 
 
 class Site:
-    """Simulated machines on which a stored folder lies."""
+    """Simulated machines that hold a stored data directory."""
 
     def __init__(self, stored: Stored) -> None:
         self.stored = stored
@@ -162,7 +161,7 @@ class Site:
     def add(
         self, host: str, make: Callable[[World], Any], below: str | None, kind: type = SimNode
     ) -> SimNode:
-        """Set up a machine with the files below a folder."""
+        """Create a machine whose disk has the files under a directory."""
         machine = SimMachine(self.loop, self.fabric, host, 1)
         began_ms = EPOCH_MS + int(START_SECONDS * 1000)
         machine.clock.skew_ms = self.stored.described["at_ms"] + MINUTE_MS - began_ms
@@ -173,7 +172,7 @@ class Site:
         return node
 
     def ask(self, host: str) -> Ask:
-        """Return what asks a machine's server."""
+        """Return a function that sends commands to a machine's server."""
         return SimClient(self.fabric.network("client"), (host, PORT), 1).reply_to
 
     async def start(self) -> None:
@@ -182,13 +181,13 @@ class Site:
             await node.start()
 
     async def restart(self) -> None:
-        """Shut all down in order, those in front first, and start them again."""
+        """Shut all servers down cleanly, routers first, and restart them."""
         for node in reversed(self.nodes):
             await node.stop()
         await self.start()
 
     async def until(self, holds: Callable[[], Coroutine[Any, Any, Any]]) -> Any:
-        """Ask until the answer is true."""
+        """Poll until the condition holds."""
         async with asyncio.timeout(WAIT_SECONDS_MAX):
             while True:
                 try:
@@ -199,7 +198,7 @@ class Site:
                 await asyncio.sleep(0.1)
 
     async def primary(self, hosts: tuple[str, ...]) -> Ask:
-        """Return what asks the primary, once there is one."""
+        """Wait for a primary and return a function that sends commands to it."""
 
         async def look() -> Ask | None:
             for host in hosts:
@@ -212,7 +211,7 @@ class Site:
 
 
 def member_of(name: str) -> Callable[[World], Member]:
-    """Return what makes a member of a replica set."""
+    """Return a factory for a replica set member."""
     options: Document = {"replication": {"replSetName": name}}
     if name == "config":
         return lambda world: ConfigServer(world, options, "/data")
@@ -321,7 +320,7 @@ def test_a_sharded_cluster(release: str) -> None:
 async def check_and_use(
     stored: Stored, address: tuple[str, int], *, first: bool, retry: bool = False
 ) -> Document:
-    """Compare what a process shows, the first time, and write to it; return what is there now."""
+    """Check a process's data on the first start, write to it, and return its new contents."""
     client = RawClient(address)
 
     async def ask(db: str, command: Document) -> bytes:
@@ -367,7 +366,7 @@ def test_a_cluster_of_processes(release: str, tmp_path: Path) -> None:
 
 
 def is_free(port: int) -> bool:
-    """Tell whether nobody listens at a port."""
+    """Return whether a port has no listener."""
     with socket.socket() as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:

@@ -30,7 +30,7 @@ time.sleep(600)
 
 
 def servers_of(folder: Path) -> list[int]:
-    """Return the processes that have a folder in their command line."""
+    """Return the processes whose command line contains a directory."""
     found = []
     for entry in Path("/proc").iterdir():
         if entry.name.isdigit():
@@ -57,7 +57,7 @@ def holder(request: pytest.FixtureRequest) -> Iterator[subprocess.Popen[str]]:
 
 @pytest.mark.skipif(not Path("/proc/self").exists(), reason="looks at /proc")
 def test_a_killed_test_run_leaves_nothing(holder: subprocess.Popen[str]) -> None:
-    """Not even where a process that it has forked goes on, or a member is frozen."""
+    """This holds even if a forked child survives or a member is frozen."""
     assert holder.stdout is not None
     folder = Path(holder.stdout.readline().strip())
     assert folder.is_absolute(), "the child process failed before it printed its directory"
@@ -99,7 +99,8 @@ def test_a_failed_start_is_reported_with_its_log() -> None:
 
 
 def test_a_dead_server_process_is_reported_and_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(control, "_server", None)  # that of the other tests goes on
+    # the server process of the other tests keeps running
+    monkeypatch.setattr(control, "_server", None)
     with Standalone() as lost:
         os.kill(control._server._process.pid, signal.SIGKILL)  # type: ignore[attr-defined]
         wait_until(lambda: not servers_of(Path(lost._running["folder"])), "its servers are gone")
@@ -120,7 +121,7 @@ def test_a_server_process_startup_error_is_reported(
 
 
 def test_the_plugin_loads_nothing() -> None:
-    """It stands in every test run of every project that has PSDB installed."""
+    """The plugin is loaded in every test run of every project that has PSDB installed."""
     code = """
 import sys, pytest
 before = set(sys.modules)

@@ -31,7 +31,7 @@ def test_four(mongo_db, psdb_faults):
 
 
 def run(folder: Path, *flags: str) -> str:
-    """Run tests in a folder; return what pytest has written."""
+    """Run tests in a directory and return pytest's output."""
     (folder / "test_it.py").write_text(TESTS)
     (folder / "pytest.ini").write_text("[pytest]\n")
     done = subprocess.run(

@@ -66,7 +66,7 @@ def test_writes_survive_the_loss_of_the_primary(
 
 
 def test_a_change_stream_survives_a_kill(replica_set: ReplicaSet) -> None:
-    # pymongo waits for so long for the member that had the cursor, then it asks another one.
+    # PyMongo waits this long for the cursor's member before it tries another one.
     items = replica_set.client(serverSelectionTimeoutMS=1500).shop.items
     items.insert_one({"_id": 1})
     with items.watch(max_await_time_ms=100) as stream:

@@ -126,5 +126,5 @@ def test_a_wrong_length_in_a_compressed_message(guarded: Server, said: int) -> N
     head = struct.pack("<iiiiiiB", 25 + len(packed), 2, 0, 2012, 2013, said, 2)
     reply = somebody.exchange(head + packed)
     assert reply["ok"] == 0
-    assert len(str(reply)) < 400  # nothing of what the server's memory holds
+    assert len(str(reply)) < 400  # no server memory is disclosed
     assert RawClient(("127.0.0.1", guarded.port)).command({"ping": 1, "$db": "admin"})["ok"] == 1

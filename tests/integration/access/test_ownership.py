@@ -21,7 +21,7 @@ Client = MongoClient[dict[str, Any]]
 
 @pytest.fixture(scope="module")
 def users(guarded: Server) -> Iterator[tuple[Client, Client, Client]]:
-    """Give the administrator and two users who may do the same."""
+    """Provide the administrator and two users with equal privileges."""
     with logged_in(guarded, "root") as root:
         roles = [{"role": "readWrite", "db": "x"}]
         for name in ("ada", "bob"):
@@ -91,7 +91,7 @@ def test_user_roles_variable_has_the_callers_roles(users: tuple[Client, Client, 
         ).modified_count
         == 1
     )
-    # Nobody is given roles by saying so.
+    # A client cannot grant itself roles by setting the variable.
     forged = {"$impersonatedRoles": [{"role": "root", "db": "admin"}]}
     found = ada.x.command(
         {
@@ -114,7 +114,7 @@ def test_a_retried_write_is_done_once(users: tuple[Client, Client, Client]) -> N
         "lsid": lsid,
         "txnNumber": Int64(1),
     }
-    for client in (ada, ada, bob):  # bob's session is another one, whatever its id
+    for client in (ada, ada, bob):  # Bob's session is a different one, even with the same id
         with client._conn_for_writes(None, operation="update") as connection:
             reply = connection.command("x", bson.SON(write))
             assert reply["n"] == 1

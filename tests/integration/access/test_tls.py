@@ -85,7 +85,7 @@ def test_each_mode(
 
 @pytest.fixture(scope="module")
 def secure(tmp_path_factory: pytest.TempPathFactory, authority: Authority) -> Iterator[Server]:
-    """Give a member with users, to whom clients need not show a certificate."""
+    """Provide a member with users that does not require client certificates."""
     dbpath = tmp_path_factory.mktemp("secure") / "data"
     given = flags(authority, "preferTLS", "--tlsAllowConnectionsWithoutCertificates", "--auth")
     with Server(["shardsvr", "--dbpath", str(dbpath), *given], dbpath) as server:
@@ -217,7 +217,8 @@ def test_tools_connect_and_log_in(secure: Server, authority: Authority, tmp_path
         run_psdb("ping", f"mongodb://{address}/?tls=true&tlsCAFile={authority.file}").returncode
         == 0
     )
-    assert run_psdb("ping", address, "--tls").returncode == 1  # nobody vouches for the server
+    # the server's certificate is not trusted
+    assert run_psdb("ping", address, "--tls").returncode == 1
     assert run_psdb("status", address, *tls, *login).returncode == 0
     uri = f"mongodb://{address}/test"
     document = tmp_path / "document.json"
@@ -249,7 +250,7 @@ def test_servers_authenticate_each_other_by_certificate(
         with MongoClient(cluster.uri, tlsCertificateKeyFile=shown, **options) as root:
             root.test.things.insert_one({})
             assert root.test.things.count_documents({}) == 1
-        # A client's certificate is none of a server's: it logs nobody in between servers.
+        # A client certificate is not valid for internal authentication.
         with MongoClient(
             cluster.uri, tlsCAFile=authority.file, tlsCertificateKeyFile=shown
         ) as stranger:

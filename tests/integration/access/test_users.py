@@ -18,7 +18,7 @@ Client = MongoClient[dict[str, Any]]
 
 @pytest.fixture
 def ada(root: Client, guarded: Server) -> Iterator[Client]:
-    """Give a client of a user who may read the database `shop`."""
+    """Provide a client whose user may read the database `shop`."""
     root.shop.command("createUser", "ada", pwd="p", roles=["read"])
     root.shop.things.insert_one({"_id": 1})
     with logged_in(guarded, "ada", "shop") as client:

@@ -16,7 +16,7 @@ from psdb_wire.frames import BODY_AT, build_op_msg
 
 VICTIMS = ("c", "d", "e", "x", "y", "x.c", "x.d", "y.c", "x.$cmd", "admin.system.users")
 DECOYS = {"c": "mine", "d": "mine", "e": "mine", "x": "home", "y": "home"}
-"""For each name that the intruder has no privilege on, one that the intruder may use freely."""
+"""Maps each name that the intruder may not access to one that the intruder owns."""
 OTHER_COMMANDS = (
     "_configsvrRenameCollection", "aggregate", "delete", "find", "insert", "renameCollection",
     "update",

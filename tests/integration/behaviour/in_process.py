@@ -45,7 +45,7 @@ class Target:
 
 
 class Client:
-    """What the runner takes for its connection."""
+    """The connection object that the runner uses."""
 
     def __init__(self, target: Target, connection: Connection, number: int) -> None:
         self.target = target
@@ -67,7 +67,7 @@ class Client:
         reply = await self.target.node.handle(self.connection, parse(head + body))
         assert type(reply) is bytes
         document = bson.decode(reply[_HEADER.size :], _CODEC)
-        # No test may pass that has met a bug of the server, whatever error it expects.
+        # An internal server error fails the test, regardless of the expected error.
         assert not str(document.get("errmsg")).startswith("Internal error"), (command, document)
         return document
 
@@ -88,7 +88,7 @@ def _world() -> Any:
 
 
 def _rotate_nothing() -> None:
-    """Stand for a log that is no file, which is left alone."""
+    """A placeholder for a log that is not a file and is not rotated."""
 
 
 @contextmanager

@@ -10,9 +10,9 @@ from pathlib import Path
 
 KNOWN_PATH = Path(__file__).with_name("known_differences.txt")
 HEAD = """\
-# Recorded cases that PSDB answers otherwise than MongoDB: `case | reason`. `@router` marks those
-# of a router's sample. One that passes fails the tests: take it off the list then, or
-# write the list anew with `PYTHONPATH=tests python -m integration.behaviour.run --write-known`.
+# Recorded cases in which PSDB differs from MongoDB: `case | reason`. `@router` marks the cases
+# of the router sample. If a listed case passes, the tests fail until it is removed. Regenerate
+# the list with `PYTHONPATH=tests python -m integration.behaviour.run --write-known`.
 """
 NEW = "not looked into:"
 
@@ -39,7 +39,7 @@ def save(known: Known) -> None:
 
 
 def first_words(wrong: str) -> str:
-    """Say shortly what is wrong with an answer, for a case that nobody has looked into."""
+    """Summarize how a reply differs, for a case that has not been investigated."""
     codes = re.fullmatch(r"expected \{'code': (\d+).*?\}, got \{(?:.*'code': (\d+))?.*", wrong)
     if codes:
         return f"{NEW} {codes[2] or 'no error'} instead of {codes[1]}"

@@ -24,18 +24,18 @@ AGAIN_MAX = 3
 LATE = "'code': 50,"
 
 Results = dict[str, str]
-"""By case: what is wrong, or ''."""
+"""The difference found in each case, or ''."""
 
 
 def folder() -> Path | None:
-    """Return the folder of the cases, None where it is not there."""
+    """Return the directory of the cases, or None if it does not exist."""
     named = os.environ.get("PSDB_BEHAVIOUR")
     found = Path(named) if named else _beside() / "shared" / "behaviour"
     return found if (found / "run.py").exists() else None
 
 
 def _beside() -> Path:
-    """Return the folder that the repository lies in, also for a work tree somewhere else."""
+    """Return the parent directory of the main repository, even from a linked work tree."""
     git = ROOT / ".git"
     if git.is_file():  # "gitdir: /path/to/repository/.git/worktrees/name"
         return Path(git.read_text("utf-8").split(maxsplit=1)[1].strip()).parents[3]
@@ -46,13 +46,13 @@ def load_runner(cases: Path) -> ModuleType:
     """Import the runner that lies beside the cases: it knows how they are read and judged."""
     module = ModuleType("behaviour_runner")
     module.__file__ = str(cases / "run.py")
-    # An import would leave bytecode in a folder that is not ours.
+    # An import would write bytecode into a directory outside the repository.
     exec(compile((cases / "run.py").read_bytes(), module.__file__, "exec"), vars(module))
     return module
 
 
 def in_sample(line: str) -> bool:
-    """Tell whether a case is one of those that a router gets."""
+    """Return whether a case also runs on a router."""
     return zlib.crc32(line.split('"', 4)[3].encode()) % SAMPLE == 0
 
 
@@ -60,7 +60,7 @@ TARGETS: dict[str, tuple[Callable[[], AbstractContextManager[Target]], Callable[
     "": (in_process.member, bool),
     "@router ": (in_process.router, in_sample),
 }
-"""By the prefix of their cases in the list of known differences: the server, and what it gets."""
+"""The server and its cases, keyed by their prefix in the list of known differences."""
 
 
 def run(cases: Path, target: str, only: str = "", *, later: bool = False, each: int = 1) -> Results:

@@ -18,7 +18,7 @@ Seen = list[tuple[int, int]]
 
 
 def write(things: Any, writer: int, stop: threading.Event, written: list[int]) -> None:
-    """Insert documents with ascending numbers, each until it is there."""
+    """Insert documents with ascending numbers, retrying each until it is stored."""
     while not stop.is_set():
         by = [writer, written[writer]]
         try:

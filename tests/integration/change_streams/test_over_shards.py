@@ -45,7 +45,7 @@ def spread(db: Db) -> list[str]:
 
 
 def apply(event: dict[str, Any], state: dict[Any, dict[str, Any]]) -> None:
-    """Do to a copy of the collection what an event tells."""
+    """Apply an event to a copy of the collection."""
     key, kind = event["documentKey"]["_id"], event["operationType"]
     if kind == "insert":
         assert key not in state
@@ -64,7 +64,7 @@ def apply(event: dict[str, Any], state: dict[Any, dict[str, Any]]) -> None:
 
 
 def write(db: Db, seed: int, stop: threading.Event) -> None:
-    """Write whatever comes to mind until told to stop."""
+    """Run random writes until stopped."""
     chosen = random.Random(seed)
     while not stop.is_set():
         key, value = chosen.randrange(KEYS), chosen.randrange(1000)

@@ -16,7 +16,7 @@ Db = Database[dict[str, Any]]
 
 
 def take(stream: Any, count: int) -> list[dict[str, Any]]:
-    """Return the next events; those of a stream that has ended are fewer."""
+    """Return the next events, or fewer if the stream ends."""
     events = []
     deadline = time.monotonic() + 10
     while len(events) < count and stream.alive and time.monotonic() < deadline:

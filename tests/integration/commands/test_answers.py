@@ -40,7 +40,7 @@ def target(request: pytest.FixtureRequest) -> Iterator[tuple[str, in_process.Cli
 
 
 def kept(reply: dict[str, Any]) -> Any:
-    """Return what the table keeps of an answer."""
+    """Return the summary of a reply that the table records."""
     if not reply["ok"]:
         return reply["code"]
     if "writeErrors" in reply:

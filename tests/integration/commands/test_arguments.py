@@ -27,7 +27,7 @@ VALUES: Final[dict[str, Any]] = {
 
 
 class Section:
-    """A command, what runs before it, and the rows for its fields."""
+    """A command, its setup, and the rows for its fields."""
 
     def __init__(self, text: str) -> None:
         head, *lines = text.strip().splitlines()

@@ -64,7 +64,7 @@ def fails(expected: Any) -> bool:
 
 
 def sendable(row: Any) -> bool:
-    """Tell whether a driver can send it, and whether it gives the same at any time."""
+    """Return whether a driver can send the case and its result is independent of time."""
     parts = (
         list(row[1:3])
         if type(row) is tuple

@@ -25,7 +25,7 @@ def caseless(request: pytest.FixtureRequest) -> Any:
 
 
 def check_indexes(collection: Any) -> None:
-    """Check that `own` tells x from X, and `taken` does not."""
+    """Check that `own` distinguishes x from X, and that `taken` does not."""
     locales = {
         spec["name"]: spec.get("collation", {}).get("locale") for spec in collection.list_indexes()
     }

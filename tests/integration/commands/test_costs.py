@@ -136,7 +136,7 @@ ROWS: Final[dict[str, tuple[Doc, int]]] = {
 
 @pytest.fixture(scope="module")
 def own_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
-    """Give a server that nobody else waits for when it stands still."""
+    """Provide a private server, so that a stall does not block other tests."""
     with Server.up(tmp_path_factory.mktemp("costs") / "data") as running:
         client = RawClient(("127.0.0.1", running.port))
         documents = [

@@ -19,7 +19,7 @@ SECONDS = float(os.environ.get("PSDB_CHANGES_SECONDS", "2"))
 SEED = int(os.environ.get("PSDB_CHANGES_SEED", "1"))
 NAMES = ("a", "b", "c")
 GIVEN_UP = 249
-"""What a router says, as mongos does, when a database was dropped at each of many attempts."""
+"""The error of a router, as of mongos, when a database is dropped during every attempt."""
 Change = Callable[[Any, random.Random], Any]
 
 

@@ -16,7 +16,7 @@ WHOLE: Doc = {"t": EMPTY, "in": {"t": EMPTY}, "list": [EMPTY]}
 
 
 def update(spec: Any, **options: Any) -> Doc:
-    """Return an update of the one document that is there, which with `upsert` is another."""
+    """Return an update of the only document or, with `upsert`, of a missing one."""
     query = {"_id": 2 if options.get("upsert") else 1}
     return {"update": "c", "updates": [{"q": query, "u": spec, **options}]}
 

@@ -272,7 +272,7 @@ def test_app_name_matches_the_failing_hello(client: Client) -> None:
 def test_state_change_errors_have_a_topology_version_except_at_shutdown(
     client: Client, code: int, told: bool
 ) -> None:
-    """Drivers that know this topology go on after the one, and look again after the other."""
+    """A driver that knows this topology version ignores a state change error but not a shutdown."""
     fail(client, failCommands=["ping"], errorCode=code)
     told = told and not client.is_mongos
     assert ("topologyVersion" in raw_of(client).command({"ping": 1, "$db": "admin"})) == told
@@ -373,6 +373,6 @@ def test_a_streaming_hello_fails_as_well(client: Client) -> None:
         fail(client, failCommands=["hello"], errorCode=91, appName="streamed")
         assert failures.wait(20)
         fail(client, "off")
-        # The listener hears of the failure before the client draws its conclusions from it.
+        # The listener sees the failure before the client updates its topology.
         assert recovered.wait(20)
         other.admin.command("ping")

@@ -78,14 +78,14 @@ def drawn(rng):
 
 
 def history(client, extra, count=900):
-    """Return the answers to drawn commands, the events of their effects, and what is there."""
+    """Return the replies to random commands, their change events, and the final data."""
     client.drop_database("same")
     client.same.create_collection("c")
     raw, rng, number = RawClient(client.address), random.Random(1), 0
     sessions, seen = [{"id": Binary.from_uuid(uuid.uuid4())} for _ in range(2)], []
     with client.same.c.watch() as stream:
         for turn in range(count):
-            if turn == count // 3:  # without an index an insert takes a shorter way
+            if turn == count // 3:  # without an index, an insert takes a shorter path
                 client.same.c.delete_many({})
                 client.same.c.create_index("u", unique=True, sparse=True)
             command = {**drawn(rng), "lsid": rng.choice(sessions)}
@@ -229,7 +229,7 @@ def test_a_batch_with_one_odd_document(client, value, indexed):
     if indexed:
         things.create_index("n")
     rows = [{"_id": n, "v": value if n == 3 else 0} for n in range(6)]
-    with things.watch() as stream:  # what the log has
+    with things.watch() as stream:  # the contents of the log
         things.insert_many(rows)
         logged = [next(stream)["fullDocument"] for _ in rows]
     assert logged == list(things.find())

@@ -167,7 +167,7 @@ def test_an_update_that_calls_a_script_can_be_stopped(db: Db, things: Any) -> No
 
 
 def test_each_increment_by_a_script_counts(things: Any) -> None:
-    # Each looks at the document for a while; what it saw may be old when it has its result.
+    # Each script takes a while, so the document may have changed when it returns.
     add = [{"$set": {"n": function("function(n) { sleep(20); return (n || 0) + 1; }", "$n")}}]
     threads = [
         threading.Thread(target=lambda: [things.update_one({"_id": 1}, add) for _ in range(3)])

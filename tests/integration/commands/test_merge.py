@@ -14,7 +14,7 @@ KEY: list[Doc] = [{"key": {"key": 1}, "name": "key_1", "unique": True}]
 
 @dataclass
 class Merge:
-    """A `$merge` of a source into a target, and what the target holds after it."""
+    """A `$merge` of a source into a target, and the expected contents of the target."""
 
     name: str
     source: list[Doc]
@@ -98,7 +98,7 @@ def in_order(docs: list[Doc]) -> list[list[tuple[str, Any]]]:
 
 
 def placed() -> list[Any]:
-    """Return each case with the places where it can be: a sharded target is there before it."""
+    """Return each case with the deployments it can run on. A sharded target must already exist."""
     return [
         pytest.param(one, place, id=f"{one.name}-{place}")
         for one in CASES

@@ -74,7 +74,7 @@ ROWS: Final[list[tuple[Doc, int | Doc]]] = [
 
 @pytest.fixture(params=["router", "member"])
 def database(request: pytest.FixtureRequest) -> Any:
-    """Give a collection of three documents, behind a router and without one."""
+    """Provide a collection of three documents, with and without a router."""
     name = "db" if request.param == "router" else "member_db"
     found: Database[Doc] = request.getfixturevalue(name)
     found.c.insert_many([{"_id": number} for number in range(3)])
@@ -129,7 +129,7 @@ _REQUIRED: Final[Doc] = {"array": [], "bool": True, "object": {}, "objects": [],
 
 
 def requests(command: Command, db: str) -> list[Doc]:
-    """Return requests that have an odd number in each field in turn."""
+    """Return requests that each have an unusual number in one field."""
     target = "c" if command.target == "string" else 1
     base = {command.name: target, "$db": "admin" if command.admin_only else db}
     required = {one.name: _REQUIRED.get(one.kind, 1) for one in command.fields if one.required}

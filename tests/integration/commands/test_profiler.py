@@ -25,7 +25,7 @@ def profiled(member_db: Any) -> Any:
 
 
 def entries(db: Any, **query: Any) -> list[dict[str, Any]]:
-    """Return what is kept but for the reads of it, which are kept as well."""
+    """Return the profiler entries, except for the reads of the profile itself."""
     query = {"ns": {"$ne": f"{db.name}.system.profile"}, **query}
     return list(db["system.profile"].find(query).sort("$natural", 1))
 
@@ -37,7 +37,8 @@ def test_level_and_settings_are_reported(member_db: Any) -> None:
     second = member_db.command("profile", 0, slowms=100, sampleRate=1.0)
     assert (second["was"], second["slowms"], second["sampleRate"]) == (1, 20, 0.5)
     assert member_db["system.profile"].options()["capped"] is True
-    assert member_db.command("profile", 3)["was"] == 0  # no level: it only asks
+    # without a level, the command only reads the settings
+    assert member_db.command("profile", 3)["was"] == 0
     with pytest.raises(OperationFailure) as caught:
         member_db.command("profile", 1, sampleRate=2.0)
     assert caught.value.code == 2
@@ -90,7 +91,7 @@ def test_writes_one_entry_a_statement(profiled: Any) -> None:
 
 
 def test_reads_of_the_profile_are_profiled_too(profiled: Any) -> None:
-    """As with MongoDB: who counts queries by it takes off those with which they were counted."""
+    """As in MongoDB, a client that counts queries must subtract its reads of the profile."""
     kept = profiled["system.profile"]
     assert [kept.count_documents({}) for _ in range(3)] == [0, 1, 2]
     list(kept.find({}, batch_size=2))

@@ -220,7 +220,7 @@ def test_by_hash_and_removal(own: Client) -> None:
     assert debug["debugQueryShape"]["filter"] == {"orderDate": {"$gt": "?date"}}
     own.admin.command("removeQuerySettings", {**FIND, "$db": "test"})
     assert shown(own) == []
-    own.admin.command("removeQuerySettings", name)  # what is not there is gone
+    own.admin.command("removeQuerySettings", name)  # removing a missing setting succeeds
     fails(own, name, hints("orderDate_1"), 7746401)
 
 

@@ -40,7 +40,7 @@ def query(rng: random.Random) -> dict[str, Any]:
 
 
 def step(client: MongoClient[Any], rng: random.Random) -> Any:
-    """Do one random command and return what it said."""
+    """Run one random command and return its result."""
     things, found, low = client.db.things, query(rng), rng.randrange(COUNT)
     choice = rng.randrange(10)
     if choice == 0:

@@ -217,7 +217,7 @@ def test_measurements_survive_a_restart(tmp_path: Path) -> None:
 
 
 def test_buckets_for_dumps(db: Any) -> None:
-    """Who reads them all gets MongoDB's buckets; inserted ones become measurements again."""
+    """A full read returns MongoDB's buckets, and inserted buckets become measurements again."""
     for name in ("dumped", "restored"):
         db.create_collection(name, timeseries={"timeField": "t", "metaField": "m"})
     db.dumped.insert_many(

@@ -54,7 +54,7 @@ async def _send(
 
 @pytest.mark.parametrize("operation", ["write", "fdatasync", "fsync_dir"])
 def test_a_snapshot_that_fills_the_disk_frees_its_space(operation: str) -> None:
-    """The sender is told, nothing stays behind, and the next transfer brings all of it."""
+    """The sender is notified, no files remain, and the next transfer sends everything."""
 
     async def main(world: World) -> None:
         leader = await open_engine(world)
@@ -98,7 +98,7 @@ def test_a_snapshot_that_fills_the_disk_frees_its_space(operation: str) -> None:
 
 
 def test_a_disk_failure_during_snapshot_installation_is_fatal() -> None:
-    """The old store is closed and maybe replaced: only the next start can go on."""
+    """The old store is closed and may be replaced, so only a restart can recover."""
 
     async def main(world: World) -> None:
         engine, driver = await _follower(world)
@@ -127,7 +127,7 @@ def test_a_disk_failure_during_snapshot_installation_is_fatal() -> None:
 
 
 class _Held:
-    """Something a driver waits for, which goes on when it is told to."""
+    """An operation that the Raft driver awaits and that the test releases."""
 
     def __init__(self) -> None:
         self.begun: list[Any] = []
@@ -140,7 +140,7 @@ class _Held:
         await self.waiting
 
     async def let_go(self) -> None:
-        """Let it end, and what comes of that happen."""
+        """Release the operation and let its continuations run."""
         assert self.waiting is not None
         self.waiting.set_result(None)
         for _ in range(5):
@@ -197,7 +197,7 @@ def test_a_failure_to_save_the_hard_state_is_fatal() -> None:
 
 @pytest.mark.parametrize("who", ["the caller", "the member"])
 def test_waiting_for_the_log_to_settle_handles_cancellation(who: str) -> None:
-    """Whoever waits goes, the work goes on; where the work is cancelled the wait just ends."""
+    """Canceling a waiter does not stop the work, and canceling the work ends the wait."""
 
     async def main(world: World) -> None:
         engine, driver = await _follower(world)

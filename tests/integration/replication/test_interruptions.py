@@ -121,7 +121,7 @@ class Running:
             assert not task.done(), task.result()
 
     def names(self) -> list[str]:
-        """Return what runs."""
+        """Return the running operations."""
         return [op.name for op in self.node.member.operations.running.values()]
 
     async def failure(self, name: str) -> dict[str, Any]:
@@ -133,7 +133,7 @@ class Running:
 
     @staticmethod
     def told(details: dict[str, Any]) -> tuple[int, str, tuple[str, ...], bool]:
-        """Return code, name, labels, and whether the reply told of the topology."""
+        """Return the code, name and labels, and whether the reply has a `topologyVersion`."""
         labels = tuple(details.get("errorLabels", ()))
         return details["code"], details["codeName"], labels, "topologyVersion" in details
 
@@ -145,7 +145,7 @@ RETRY = ("RetryableWriteError",)
 
 
 async def hold_replication(node: Node) -> None:
-    """Let a secondary take no more entries; it hears its primary all the same."""
+    """Make a secondary stop accepting entries while it still receives heartbeats."""
     await node.done("admin", {"configureFailPoint": "stopReplProducer", "mode": "alwaysOn"})
 
 

@@ -25,7 +25,7 @@ from support.waiting import wait_until
 Client = MongoClient[dict[str, Any]]
 Db = Database[dict[str, Any]]
 TOOLS = os.environ.get("PSDB_MONGO_TOOLS", "")
-"""The folder of `mongodump` and `mongorestore`, where they are not on the path."""
+"""The directory of `mongodump` and `mongorestore`, if they are not on the PATH."""
 
 
 def deployment(folder: Path) -> Iterator[Client]:
@@ -64,7 +64,7 @@ def test_an_entry_for_each_operation(source: Client) -> None:
     assert "".join(entry["op"] for entry in found) == "iiiuuuddi"
     times = [entry["ts"] for entry in found]
     assert times == sorted(set(times))
-    for time in times:  # whoever goes on behind any of them misses nothing
+    for time in times:  # resuming after any entry misses nothing
         behind = oplog(source).find({"ts": {"$gt": time}, "ns": "each.things"})
         assert [entry["ts"] for entry in behind] == [one for one in times if one > time]
     backwards = oplog(source).find({**query, "ts": {"$gt": start, "$lte": times[5]}})
@@ -125,7 +125,7 @@ def test_an_idle_set_writes_no_op_entries(source: Client) -> None:
 
 
 def change(db: Db, seed: int, count: int, *, renames: bool = False) -> None:
-    """Change a database in all ways that the oplog has an entry for."""
+    """Run every kind of change that has an oplog entry."""
     chosen = random.Random(seed)
     things = db.things
     for number in range(count):
@@ -215,7 +215,7 @@ def test_a_dump_with_oplog_is_restored_as_of_its_end(
         writer.join()
     end = newest_in(Path(folder) / "oplog.bson")
     subprocess.run([restore, "--uri", uri(target), "--oplogReplay", "--drop", folder], check=True)
-    for entry in oplog(source).find({"ts": {"$gt": end}}):  # what was written after the dump
+    for entry in oplog(source).find({"ts": {"$gt": end}}):  # written after the dump
         apply(entry, target)
     assert contents(target.dumped) == contents(db)
 

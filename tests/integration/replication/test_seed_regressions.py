@@ -17,7 +17,7 @@ from support.logs import ListLog
 
 
 def test_seed_18_a_failed_snapshot_is_requested_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The core ordered it anew at once, while the transfer that had failed was not forgotten."""
+    """The core requested a new snapshot while the failed transfer was still registered."""
     monkeypatch.setattr(snapshots, "_PAUSE_SECONDS", 0.0)
 
     async def main() -> None:
@@ -52,7 +52,7 @@ def test_seed_18_a_failed_snapshot_is_requested_again(monkeypatch: pytest.Monkey
 def test_seed_18_waiting_for_a_cluster_time_uses_the_current_store(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """A snapshot was installed and leadership won meanwhile: the old store got the entry."""
+    """After a snapshot installation and an election, the entry went to the replaced store."""
 
     async def main() -> None:
         appended: list[str] = []

@@ -19,7 +19,7 @@ ELECTION_SECONDS = 20
 
 
 class Writers:
-    """Threads that count up with retryable writes until they are told to stop."""
+    """Threads that increment counters with retryable writes until stopped."""
 
     def __init__(self, replicas: Replicas) -> None:
         self.client = replicas.client(retryWrites=True)

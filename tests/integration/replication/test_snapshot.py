@@ -36,7 +36,7 @@ WAIT_SECONDS_MAX = 30.0
 
 
 class Node:
-    """A member in this process, behind a real socket."""
+    """An in-process member that listens on a real socket."""
 
     def __init__(self, folder: Path, port: int) -> None:
         self.folder = folder
@@ -159,7 +159,7 @@ async def _reached(node: Node, count: int) -> bool:
 
 
 class _Turns:
-    """Counts turns of the loop, and the bytes that one member sends to the others in each."""
+    """Counts loop iterations and the bytes that one member sends to the others in each."""
 
     def __init__(self, node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
         self.bytes_of: dict[int, int] = {}
@@ -190,7 +190,7 @@ class _Turns:
         self.bytes_of[self._turn] = self.bytes_of.get(self._turn, 0) + size
 
     def take(self) -> tuple[int, int]:
-        """Return the bytes sent since the last call, and the most of them in one turn."""
+        """Return the bytes sent since the last call, and the maximum in one loop iteration."""
         found, self.bytes_of = self.bytes_of, {}
         return sum(found.values()), max(found.values(), default=0)
 
@@ -198,9 +198,9 @@ class _Turns:
 def test_catching_up_a_member_sends_little_per_loop_iteration(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """By log or by files, under writes: a turn of the primary's loop sends one bite at most.
+    """During catch-up by log or snapshot, the primary sends at most one batch per loop iteration.
 
-    Bites are a megabyte of files or four of log; here they are small, so that few data show it.
+    Batches are normally 1 MB of files or 4 MB of log. The test shrinks them to need little data.
     """
     bite = 20_000
     assert snapshots.PIECE_BYTES <= 2**20

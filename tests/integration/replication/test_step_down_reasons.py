@@ -14,7 +14,7 @@ from psdb_base.errors import Code, MongoError
 
 
 def _reasons(node: Node) -> list[dict[str, Any]]:
-    """Return the `attr` of each time that a member stepped down, without what varies."""
+    """Return the stable `attr` fields of each step-down log entry."""
     lines = [json.loads(line) for line in node.member.world.log.recent()]
     left = [line["attr"] for line in lines if line["id"] == 21358]
     for attr in left:

@@ -218,7 +218,7 @@ def test_reads_at_majority_and_linearizable(replicas: Replicas) -> None:
 
 
 def test_unreplicated_writes_are_not_acknowledged_or_majority_read(replicas: Replicas) -> None:
-    """With entries held back a write runs out of time, and `majority` answers what it knows."""
+    """Without replication, a write times out and a majority read returns committed data."""
     primary = replicas.primary()
     others = [replicas.direct(number) for number in range(3) if number != primary]
     collection = replicas.client().t.held
@@ -265,7 +265,7 @@ def test_unreplicated_writes_are_not_acknowledged_or_majority_read(replicas: Rep
 
 
 def test_a_primary_serves_majority_reads_from_its_commit_point(replicas: Replicas) -> None:
-    """While nothing can be replicated: `local` shows what was written, `majority` what is safe."""
+    """Without replication, `local` returns new writes and `majority` only committed ones."""
     primary = replicas.primary()
     others = [replicas.direct(number) for number in range(3) if number != primary]
     db = replicas.direct(primary).point

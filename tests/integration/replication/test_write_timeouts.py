@@ -24,7 +24,7 @@ AT_ONCE: list[Case] = [
     ("admin", {"bulkWrite": 1, "ops": [{"insert": 0, "document": {"_id": -2}}],
                "nsInfo": [{"ns": "t.rows"}]}, {"nInserted": 1}),
 ]  # fmt: skip
-"""Database, command, and what its reply has."""
+"""The database, the command, and the expected reply fields."""
 WAITING: list[Case] = [
     ("t", {"collMod": "log", "validationLevel": "moderate"}, {}),
     ("t", {"insert": "log", "documents": [{"_id": 9}]}, {"n": 0}),
@@ -49,7 +49,7 @@ WAITING: list[Case] = [
     ("gone", {"dropDatabase": 1}, {}),
     ("admin", {"renameCollection": "t.old", "to": "t.renamed"}, {}),
 ]  # fmt: skip
-"""These change the catalog, or stand behind something that does."""
+"""These commands change the catalog, or wait for a catalog change."""
 
 
 async def _prepare(primary: Node) -> None:

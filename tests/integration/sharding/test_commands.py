@@ -274,7 +274,7 @@ def test_balancer_and_draining(sharded: Any, db: Any) -> None:
 
 
 def test_query_settings_apply_to_the_whole_query(client: Any, db: Any) -> None:
-    """What a router sends to several shards is cut up, and still has the shape of the whole."""
+    """A router rewrites a query for the shards, but settings match the shape of the original."""
     ns = f"{db.name}.c"
     client.admin.command("shardCollection", ns, key={"k": 1})
     db.c.insert_many([{"k": n, "a": n % 5} for n in range(100)])

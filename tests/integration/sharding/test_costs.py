@@ -28,13 +28,12 @@ NS = "a.b"
 
 
 class Meter:
-    """Counts what a cluster in this process does for a command of its router.
+    """Measures the work that an in-process cluster does for a router command.
 
     Attributes:
-        router: The way to the router.
+        router: The channel to the router.
         documents: Documents read from collections, on all nodes.
-        bytes: Bytes of what the config server answered to the router.
-
+        bytes: Bytes that the config server sent to the router.
     """
 
     def __init__(self, cluster: LocalCluster) -> None:
@@ -58,7 +57,7 @@ class Meter:
 
 
 async def costs(dbpath: Path, chunks: int, monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
-    """Return what a targeted find, a split, a move and the refreshes behind them cost."""
+    """Return the cost of a targeted find, a split, a move and the refreshes that follow them."""
     world = real_world()
     cluster = LocalCluster(world, {}, str(dbpath), 2)
     await cluster.start()
@@ -159,7 +158,7 @@ def test_an_ordered_write_that_alternates_shards_has_linear_cost(tmp_path, monke
 
 
 def test_a_recipient_examines_only_the_results_it_receives(monkeypatch):
-    """A donor tells of a session once for each of its entries, and may tell of one twice."""
+    """A donor sends a session once for each of its entries, and may send an entry twice."""
     size, lsid, looked_at = 300, {"id": Binary(bytes(16), 4)}, []
     unpack = sessions.unpack_runs
 

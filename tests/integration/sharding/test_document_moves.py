@@ -119,7 +119,7 @@ def test_updates_that_may_not_move_a_document(things: Any) -> None:
 
 
 def test_a_retried_document_move(things: Any) -> None:
-    """It is a transaction by then, whose answer nobody keeps."""
+    """The write has become a transaction, whose reply is not stored."""
     with things.database.client.start_session() as session:
         command = {
             "update": "things",

@@ -63,7 +63,7 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 
 
 def count_up(cluster: Cluster, number: int, stop: threading.Event, sums: dict[int, int]) -> None:
-    """Increment counters until told to stop; note what was acknowledged."""
+    """Increment counters until stopped, and record the acknowledged increments."""
     chance = random.Random(number)
     collection = cluster.clients[number % 2].test.counters
     while not stop.is_set():
@@ -97,7 +97,7 @@ def move(client: pymongo.MongoClient, key: int, to: str) -> bool:
     return True
 
 
-@pytest.mark.soak  # `cluster/test_sharded_faults.py` does the like with replica sets, every time
+@pytest.mark.soak  # `cluster/test_sharded_faults.py` always runs a similar test with replica sets
 def test_moves_under_writes_and_kills(cluster: Cluster) -> None:
     client = cluster.clients[0]
     client.admin.command("shardCollection", "test.counters", key={"k": 1})

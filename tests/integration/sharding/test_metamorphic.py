@@ -136,7 +136,7 @@ def _write(
 
 
 def keep_moving(client: pymongo.MongoClient, ns: str, stop: threading.Event) -> None:
-    """Move, split and merge chunks until told to stop."""
+    """Move, split and merge chunks until stopped."""
     chance = random.Random(0)
     while not stop.is_set():
         k, shard = chance.randrange(100), f"shard{chance.randrange(3)}"
@@ -151,7 +151,7 @@ def keep_moving(client: pymongo.MongoClient, ns: str, stop: threading.Event) -> 
 
 
 moved: list[int] = []
-"""Keys whose chunks were moved meanwhile."""
+"""Keys whose chunks were moved during the run."""
 
 
 @pytest.mark.slow
@@ -179,7 +179,7 @@ def test_results_during_migrations_match_unsharded(
 
 
 def keep_the_balancer_busy(client: pymongo.MongoClient, ns: str, stop: threading.Event) -> None:
-    """Change what belongs where until told to stop: the balancer does the rest."""
+    """Change the desired placement until stopped. The balancer moves the chunks."""
     bounds = [{"k": MinKey()}, {"k": 40}, {"k": MaxKey()}]
     for turn in itertools.count():
         for side in (0, 1):
@@ -187,7 +187,7 @@ def keep_the_balancer_busy(client: pymongo.MongoClient, ns: str, stop: threading
             client.admin.command("updateZoneKeyRange", ns, **assigned, zone=None)
             zone = f"here{(turn + side) % 3}"
             client.admin.command("updateZoneKeyRange", ns, **assigned, zone=zone)
-        client.admin.command("balancerStart")  # it looks at once
+        client.admin.command("balancerStart")  # the balancer starts a round immediately
         if stop.wait(0.4):
             return
 

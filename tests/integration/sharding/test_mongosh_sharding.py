@@ -81,7 +81,7 @@ print(JSON.stringify(r));
 
 
 NO_HELPERS = ("constructor", "disableAutoSplit", "enableAutoSplit", "help", "toString")
-"""What every object of the shell has, and two helpers that do nothing since 6.0.3."""
+"""The methods of every shell object, and two helpers that are no-ops since 6.0.3."""
 NONE_UNDER_WAY = "NoSuchReshardCollection"
 needs_mongosh = pytest.mark.skipif(
     not MONGOSH.exists(), reason="mongosh is not there: run tests/tools.sh"

@@ -23,7 +23,7 @@ def run(db):
 
 @pytest.fixture
 def other(db, sharded):
-    """The database by the router that is told nothing."""
+    """The database, accessed through the router that does not run the DDL commands."""
     return sharded.clients[1][db.name]
 
 

@@ -105,7 +105,8 @@ def test_orphans_are_not_copied():
         client.admin.command("enableSharding", "t", primaryShard="shard0")
         client.admin.command("shardCollection", "t.c", key={"_id": 1})
         client.t.c.insert_many({"_id": n} for n in range(500))
-        with client.t.c.find(batch_size=2) as reader:  # the donor keeps what it shows
+        # the donor keeps the documents that it still serves
+        with client.t.c.find(batch_size=2) as reader:
             next(reader)
             client.admin.command("moveChunk", "t.c", find={"_id": 0}, to="shard1")
             client.t.c.delete_one({"_id": 7})

@@ -19,9 +19,9 @@ from support.servers import RawClient
 def accounts(
     sharded: Sharded, db: pymongo.database.Database
 ) -> Iterator[pymongo.collection.Collection]:
-    """Give a collection whose documents below 0 are on one shard, and the others on another.
+    """Provide a collection with keys below 0 on one shard and the rest on another.
 
-    It is that of a client whose sessions nobody else has used.
+    It belongs to a new client, whose sessions are unused.
     """
     admin, ns = sharded.client.admin, f"{db.name}.accounts"
     admin.command("enableSharding", db.name, primaryShard=shards(sharded)[0])
@@ -58,7 +58,7 @@ def test_a_single_shard_transaction(accounts: Any, session: ClientSession) -> No
 
 
 def test_a_cross_shard_transaction(accounts: Any, session: ClientSession) -> None:
-    """Nobody sees a part of it, and nothing of it is there when it is aborted."""
+    """No reader sees a partial transaction, and an aborted one leaves no trace."""
 
     def transfer(session: ClientSession) -> list[int]:
         add(accounts, 1, -5, session)
@@ -74,7 +74,7 @@ def test_a_cross_shard_transaction(accounts: Any, session: ClientSession) -> Non
     session.start_transaction()
     accounts.update_many({}, {"$inc": {"money": 1}}, session=session)
     session.abort_transaction()
-    accounts.update_many({}, {"$inc": {"money": 0}})  # which waits for nobody
+    accounts.update_many({}, {"$inc": {"money": 0}})  # which does not block
     assert list(accounts.find().sort("n")) == after
 
 
@@ -107,7 +107,7 @@ def test_another_router_recovers_a_cross_shard_outcome(
 ) -> None:
     session.start_transaction()
     assert accounts.count_documents({}, session=session) == 6
-    assert not session._transaction.recovery_token  # who has only read begins anew
+    assert not session._transaction.recovery_token  # a read-only transaction must start over
     add(accounts, -1, 5, session)
     add(accounts, 1, -5, session)
     token = session._transaction.recovery_token
@@ -170,7 +170,7 @@ def test_a_transaction_creates_collections_on_several_shards(
 def test_a_commit_through_another_router(
     sharded: Sharded, accounts: Any, session: ClientSession
 ) -> None:
-    """It says how the transaction has ended, and ends one that has not: its commit comes late."""
+    """Recovery reports the outcome. It aborts an undecided transaction, whose commit then fails."""
     for commits in (True, False):
         session.start_transaction()
         add(accounts, 1, 1, session)
@@ -229,7 +229,7 @@ def test_a_snapshot_of_several_shards(accounts: Any) -> None:
 
 
 def test_a_snapshot_older_than_a_move(sharded: Sharded, accounts: Any) -> None:
-    """The new owner has copies, which are younger: it cannot show what was there."""
+    """The new owner has only newer copies, so it cannot serve the old snapshot."""
     with accounts.database.client.start_session(snapshot=True) as session:
         assert len(list(accounts.find(session=session))) == 6
         sharded.client.admin.command(

@@ -26,12 +26,12 @@ _WORD: Final = re.compile(r"(?<=[a-z0-9])(?=[A-Z])")
 
 
 def snake(name: str) -> str:
-    """Turn `maxTimeMS` into `max_time_ms`."""
+    """Convert `maxTimeMS` to `max_time_ms`."""
     return _WORD.sub("_", name).lower()
 
 
 def pairs(spec: Json) -> list[tuple[str, Any]]:
-    """Turn a key pattern into the driver's list of pairs."""
+    """Convert a key pattern to the driver's list of pairs."""
     return list(spec.items())
 
 

@@ -47,10 +47,9 @@ class Case:
 
     Attributes:
         folder: The specification, such as `crud`.
-        file: The file's name without its ending.
-        source: The file's whole content.
-        test: The one entry of its `tests`.
-
+        file: The file name without its extension.
+        source: The whole content of the file.
+        test: The entry of its `tests`.
     """
 
     folder: str
@@ -71,7 +70,7 @@ class Case:
 
 
 def tests_folder() -> Path | None:
-    """Return the folder of the specifications, None when there is none."""
+    """Return the directory of the specifications, or None if it does not exist."""
     named = os.environ.get("PSDB_SPEC_TESTS")
     folder = Path(named) if named else ROOT.parent / "shared" / "spec-tests"
     return folder if folder.is_dir() else None

@@ -64,19 +64,18 @@ class Deployment:
 
     @property
     def has_fail_points(self) -> bool:
-        """Whether `configureFailPoint` is there."""
+        """Whether `configureFailPoint` is available."""
         return bool(self.parameters.get("enableTestCommands"))
 
 
 class Deployments:
-    """Starts deployments of each kind once, and stops them in the end.
+    """Starts each kind of deployment once, and stops all of them at the end.
 
     Args:
-        folder: Where they keep their data.
+        folder: The directory for their data.
 
     Attributes:
-        kinds: Those a case may run on, the preferred first.
-
+        kinds: The kinds that a case may run on, in order of preference.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -95,7 +94,7 @@ class Deployments:
         return self._running[kind]
 
     def close(self) -> None:
-        """Stop what was started here."""
+        """Stop the deployments that this object started."""
         self._stack.close()
 
     def _server(self, name: str, *arguments: str) -> str:

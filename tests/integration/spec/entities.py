@@ -24,11 +24,11 @@ _QUICK_SECONDS: Final = 0.03
 
 @contextlib.contextmanager
 def quick_heartbeats() -> Iterator[None]:
-    """Have clients that are made meanwhile ask often how their servers are.
+    """Give clients created in this context a short heartbeat interval.
 
-    As pymongo's own runner does: a client that was told "not primary" has to hear from its monitor
-    before it tries again, and by default that takes up to ten seconds. For a case only: the clients
-    of all other tests would keep the machine busy with it.
+    PyMongo's own runner does the same. After a "not primary" error, a client waits for its monitor
+    before it retries, which takes up to ten seconds by default. The setting is limited to one case
+    because the clients of all other tests would otherwise load the machine.
     """
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(common, "HEARTBEAT_FREQUENCY", _QUICK_SECONDS)
@@ -223,7 +223,7 @@ _CONCERNS: Final = {
 
 
 def concerns(options: Json) -> dict[str, Any]:
-    """Turn read concern, read preference and write concern into the driver's arguments."""
+    """Convert read concern, read preference and write concern to the driver's arguments."""
     arguments: dict[str, Any] = {}
     for name, value in options.items():
         if name not in _CONCERNS:
@@ -234,7 +234,7 @@ def concerns(options: Json) -> dict[str, Any]:
 
 
 def session_options(options: Json) -> dict[str, Any]:
-    """Turn session options into the driver's arguments."""
+    """Convert session options to the driver's arguments."""
     arguments: dict[str, Any] = {}
     for name, value in options.items():
         if name == "defaultTransactionOptions":
@@ -249,7 +249,7 @@ def session_options(options: Json) -> dict[str, Any]:
 
 
 def transaction_options(options: Json) -> dict[str, Any]:
-    """Turn a transaction's options into the driver's arguments."""
+    """Convert transaction options to the driver's arguments."""
     rest = dict(options)
     arguments = {}
     if "maxCommitTimeMS" in rest:

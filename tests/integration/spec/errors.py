@@ -20,7 +20,7 @@ from integration.spec.matching import MISSING, Matcher
 from integration.spec.results import bulk_details, partial_result
 from psdb_base.codes import CODE_NAMES
 
-# What the driver may raise for its callers' mistakes; anything else is a fault of the runner.
+# The exceptions that the driver raises for invalid calls. Any other is a bug in the runner.
 ERRORS: Final = (PyMongoError, BSONError, GridFSError, TypeError, ValueError)
 
 

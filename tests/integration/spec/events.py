@@ -64,7 +64,7 @@ class Observer(monitoring.CommandListener, monitoring.ConnectionPoolListener):
         self.checked_out = 0
 
     def listeners(self) -> list[Any]:
-        """Return what the client is to be given."""
+        """Return the event listeners to pass to the client."""
         if any(FAMILIES[name] == "sdam" for name in self._names):
             return [self, _Heartbeats(self), _Topology(self)]
         return [self]

@@ -10,7 +10,7 @@ _DASH: Final = " — "
 
 
 def read(text: str) -> dict[str, str]:
-    """Read lines `folder/file: description — reason`; ValueError for any other."""
+    """Parse lines of the form `directory/file: description — reason`, or raise ValueError."""
     known: dict[str, str] = {}
     for line in text.splitlines():
         if not line.strip() or line.startswith("#"):

@@ -60,7 +60,7 @@ def bson_type(value: Any) -> str:
 
 
 def is_number(value: Any) -> bool:
-    """Tell whether a value compares as a number of any width."""
+    """Return whether a value compares as a number of any width."""
     return isinstance(value, int | float) and type(value) is not bool
 
 
@@ -78,14 +78,13 @@ class Matcher:
         self._lsid = lsid
 
     def check(self, expected: Any, actual: Any, at: str = "result", *, root: bool = True) -> None:
-        """Raise AssertionError where `actual` does not match.
+        """Raise AssertionError if `actual` does not match.
 
         Args:
-            expected: The value of the test file.
-            actual: What was observed; `MISSING` when nothing was.
-            at: Where we are, for the message.
-            root: The actual document may hold further fields.
-
+            expected: The value in the test file.
+            actual: The observed value, or `MISSING`.
+            at: The current path, for the message.
+            root: Whether the actual document may have additional fields.
         """
         operator = _operator(expected)
         if operator is not None:
@@ -115,7 +114,7 @@ class Matcher:
             self.check(item, actual[index], f"{at}.{index}")
 
     def matches(self, expected: Any, actual: Any) -> bool:
-        """Tell whether a root-level value matches."""
+        """Return whether a root-level value matches."""
         try:
             self.check(expected, actual)
         except AssertionError:

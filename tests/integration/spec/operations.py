@@ -51,7 +51,7 @@ def _reordered(arguments: Json) -> Json:
 
 
 def _rest(run: Run, arguments: Json, *used: str) -> Json:
-    """Return the driver's arguments for what an operation has beside `used`."""
+    """Return the driver's arguments for all arguments of an operation except `used`."""
     rest = {name: value for name, value in arguments.items() if name not in used}
     converted: Json = {}
     if "session" in rest:
@@ -288,7 +288,7 @@ READ_CURSORS: Final = frozenset(
 
 
 def handler(target: Any, name: str) -> Handler:
-    """Return what an operation's name means on an entity."""
+    """Return the handler of a named operation on an entity."""
     table = next(table for kind, table in _TABLES if isinstance(target, kind))
     if name not in table:
         raise UnsupportedError(f"the runner does not know the operation {name}")

@@ -22,7 +22,7 @@ class Report:
         self.known = known_differences()
 
     def by_folder(self) -> dict[str, list[str]]:
-        """Return all results of each folder."""
+        """Return the results of each specification directory."""
         folders: dict[str, list[str]] = {}
         for name, result in self.results.items():
             folders.setdefault(name.split("/")[0], []).append(result)

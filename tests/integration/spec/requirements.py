@@ -30,7 +30,7 @@ def version(text: str) -> tuple[int, int, int]:
 
 
 def unmet(requirement: Json, deployment: Deployment) -> str | None:
-    """Tell why a deployment does not meet a requirement, None when it does."""
+    """Return the reason that a deployment fails a requirement, or None if it meets it."""
     unknown = sorted(set(requirement) - _KNOWN)
     if unknown:
         raise ValueError(f"unknown requirements: {unknown}")
@@ -61,7 +61,7 @@ def _same(wanted: Any, found: Any) -> bool:
 
 
 def unmet_by(case: Case, deployment: Deployment) -> str | None:
-    """Tell why a case cannot run on a deployment, None when it can."""
+    """Return the reason that a case cannot run on a deployment, or None if it can."""
     for alternatives in case.requirements:
         reasons = [unmet(requirement, deployment) for requirement in alternatives]
         if None not in reasons:

@@ -90,9 +90,9 @@ _CONVERT: Final[dict[type, Callable[[Any], Json]]] = {
 
 
 def as_document(result: Any) -> Any:
-    """Turn a driver's result object into a document; other values stay as they are.
+    """Convert a driver's result object to a document, and leave other values unchanged.
 
-    The result of an unacknowledged write counts as none.
+    An unacknowledged write has no result.
     """
     convert = _CONVERT.get(type(result))
     if convert is None:

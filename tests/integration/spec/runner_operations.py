@@ -93,7 +93,7 @@ def _not_dirty(run: Run, arguments: Json) -> None:
 
 
 def _pinned(run: Run, arguments: Json) -> None:
-    # The session's own property tells it only until the commit.
+    # The session's public property has this value only until the commit.
     assert run.entities.session(arguments["session"])._transaction.pinned_address is not None
 
 

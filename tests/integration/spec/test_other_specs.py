@@ -26,7 +26,7 @@ FOLDERS = (
     "transactions-convenient-api",
 )
 CASES = [case for folder in FOLDERS for case in spec_cases.cases(folder)]
-# These try one operation with every error in turn, which tells more of the driver than of a server.
+# These try one operation with every error, which tests the driver more than the server.
 ALIKE = [case.name for case in CASES if "-serverErrors:" in case.name]
 LONG = set(ALIKE) - set(ALIKE[::7])
 

@@ -32,7 +32,7 @@ REPORT = Report()
 
 
 def may_be_sharded(case: Case) -> bool:
-    """Tell whether a case names a sharded topology, or none."""
+    """Return whether a case names a sharded topology, or none."""
     return all(
         any(
             "topologies" not in one or {"sharded", "sharded-replicaset"} & {*one["topologies"]}

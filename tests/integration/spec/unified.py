@@ -59,13 +59,12 @@ class SkipError(Exception):
 
 
 class Run:
-    """One case on its way.
+    """A running case.
 
     Attributes:
         entities: The case's entity map.
-        matcher: Matches values of this case.
-        fail_points: Those that were set, to be switched off in the end.
-
+        matcher: Matches the values of this case.
+        fail_points: The enabled fail points, which are disabled at the end.
     """
 
     def __init__(self, case: Case, deployment: Deployment) -> None:
@@ -88,7 +87,7 @@ class Run:
         check_outcome(self.deployment, test.get("outcome", []))
 
     def _operations(self, source: Json, test: Json) -> None:
-        """Do what the case does, and compare the events."""
+        """Run the case's operations and compare the events."""
         try:
             self.entities.create(source.get("createEntities", []))
             for operation in test["operations"]:
@@ -110,12 +109,11 @@ class Run:
         return client
 
     def operation(self, operation: Json, *, raises: bool = False) -> None:
-        """Run one operation and check what it returns or raises.
+        """Run one operation and check its result or error.
 
         Args:
-            operation: As the case has it.
-            raises: Let its error go on to the caller after the check.
-
+            operation: The operation as the case defines it.
+            raises: Whether to re-raise its error after the check.
         """
         unknown = sorted(set(operation) - _OPERATION_KEYS)
         if unknown:
@@ -156,7 +154,7 @@ class Run:
         if name in READ_CURSORS:
             self.matcher.check_each(expected, found, name)
         else:
-            # None is also how the driver says that there is no result.
+            # The driver also returns None when there is no result.
             if found is None and isinstance(expected, dict) and "$$unsetOrMatches" in expected:
                 found = MISSING
             self.matcher.check(expected, found, name)
@@ -207,7 +205,7 @@ def choose(case: Case, deployments: Deployments) -> Deployment:
 
 
 def _names_topology(case: Case, topology: str) -> bool:
-    """Tell whether a case names a topology, so that no server is started for nothing."""
+    """Return whether a case names a topology, so that no server is started needlessly."""
     return any(
         topology in requirement.get("topologies", ())
         for alternatives in case.requirements

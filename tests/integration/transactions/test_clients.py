@@ -84,7 +84,7 @@ def test_a_large_transaction(client: MongoClient[dict[str, Any]]) -> None:
 
 
 def test_transactions_appear_in_diagnostics(replica_set: Replicas) -> None:
-    """`serverStatus` counts them, `currentOp` lists those that are open, the log the slow ones."""
+    """Transactions appear in `serverStatus`, in `currentOp` if open, and in the log if slow."""
     with replica_set.client() as client, client.start_session() as session:
         before = client.admin.command("serverStatus")["transactions"]
         session.start_transaction()
@@ -103,7 +103,7 @@ def test_transactions_appear_in_diagnostics(replica_set: Replicas) -> None:
 
 
 def test_an_expired_transaction_is_aborted(replica_set: Replicas) -> None:
-    """It gives up what it has claimed, and its client may run it again."""
+    """The transaction releases its write intents, and the client may retry it."""
     name = "transactionLifetimeLimitSeconds"
     with replica_set.client() as client, client.start_session() as session:
         things = client.shop.old
@@ -137,7 +137,7 @@ def commit(port: int, lsid: dict[str, Any], number: int) -> dict[str, Any]:
 
 
 def test_a_commit_is_known_after_a_crash(tmp_path: Any) -> None:
-    """One that is sent again gets its first answer; what was open is gone, and leaves no trace."""
+    """A retried commit gets its first result, and an open transaction leaves no trace."""
     with Replicas(tmp_path, 1) as replicas:
         replicas.initiate()
         server: Server = replicas.members[0]

@@ -28,7 +28,7 @@ class Party:
         self.starts = False
 
     def run(self, what: Command | str) -> dict[str, Any]:
-        """Run a command; what begins a transaction goes with its first one."""
+        """Run a command, adding `startTransaction` to the first one of a transaction."""
         if what == "start":
             self.number += 1
             self.starts = True
@@ -49,7 +49,7 @@ class Party:
 
 
 def fits(reply: dict[str, Any], expected: Any) -> bool:
-    """Tell whether a reply is what a step has to answer."""
+    """Return whether a reply matches a step's expectation."""
     if type(expected) is int:
         errors = [reply, *reply.get("writeErrors", ())]
         return any(error.get("code") == expected for error in errors)
@@ -105,7 +105,7 @@ def take(
 
 
 def until_it_waits(other: Party) -> None:
-    """Return when some command says that it waits for a lock."""
+    """Wait until some command reports that it is waiting for a lock."""
     for _ in range(500):
         reply = other.client.command({"currentOp": 1, "waitingForLock": True, "$db": "admin"})
         if reply["inprog"]:

@@ -7,15 +7,14 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True)
 class Fault:
-    """One fault.
+    """One planted fault.
 
     Attributes:
-        name: Says what is broken.
-        patches: `(module, old text, new text)`; the old text occurs once.
-        finders: Who looks for it.
+        name: A description of the broken rule.
+        patches: `(module, old text, new text)`. The old text must occur exactly once.
+        finders: The checks that should detect it.
         script: The script of tests/unit/raft/scripts that detects it, if any. For the finder
             `test`, a test as `module:function` or `module:function:argument`.
-
     """
 
     name: str

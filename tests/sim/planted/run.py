@@ -65,7 +65,7 @@ def by_sim(fault: Fault) -> str:
 
 
 def by_test(fault: Fault) -> str:
-    """Run the test that plays what the rule prevents."""
+    """Run the test of the scenario that the rule prevents."""
     module, name, *arguments = fault.script.split(":")
     test = getattr(importlib.import_module(module), name)
     try:
@@ -125,7 +125,7 @@ def find_apart(name: str, seconds: float = 900.0, *finders: str) -> tuple[int, s
 
 
 def main(arguments: list[str]) -> int:
-    """Run what the command line asks for."""
+    """Plant the faults that the command line selects."""
     if arguments != ["--all"]:
         return find(*arguments)
     missed = 0

@@ -17,7 +17,7 @@ LEADER, LOG, STATE, VALUES = (
 )  # fmt: skip
 
 FAULTS: tuple[Fault, ...] = (
-    # -- promises and disks ------------------------------------------------------------------------
+    # -- hard state and disks ----------------------------------------------------------------------
     Fault(
         "a vote leaves before it is durable",
         (

@@ -22,7 +22,7 @@ RULES = {
     "each_version_within": (MEMBER + "events.py", "diff.apply(before, delta)", "before"),
     "from_before_the_upgrade": (MEMBER + "feed.py", "entry.format == 1", "False"),
 }
-"""By a part of the script's name: the file, the rule's text, and what stands in its place."""
+"""The file, the rule's source text and its replacement, keyed by a part of the test's name."""
 
 
 @pytest.mark.parametrize("script", RULES)

@@ -308,7 +308,7 @@ def test_an_abandoned_pipeline_closes_its_files() -> None:
 
 
 def test_windows_cover_every_pair_of_bounds() -> None:
-    """Each pair of bounds gives windows that only move forward and hold what they say."""
+    """Each pair of bounds gives windows that only move forward and contain the right documents."""
     from psdb_query.windows.bounds import Bounds
 
     choices: list[Any] = ["unbounded", "current", -2, 0, 1]

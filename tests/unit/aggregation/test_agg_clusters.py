@@ -47,7 +47,7 @@ def clusters() -> Iterator[dict[int, Cluster]]:
 
 
 def fits(one: Case) -> bool:
-    """Tell whether a case can be put to a server: its scripts are real, and not off."""
+    """Return whether a case can run on a server: its scripts are real and not disabled."""
     switched_off = isinstance(one.expected, Fails) and one.expected.code == 31264
     return "javascript" not in one.options and not switched_off
 
@@ -69,7 +69,7 @@ def test_case_on_one_and_three_shards(clusters: dict[int, Cluster], number: int)
 @pytest.mark.soak
 @pytest.mark.parametrize("layout", LAYOUTS, ids=str)
 def test_every_case_on_every_layout(clusters: dict[int, Cluster], layout: Layout) -> None:
-    """Also tells how many cases no collection can hold, such as those with repeated ids."""
+    """Also checks the number of cases that no collection can hold, such as duplicate ids."""
     failed: list[Any] = []
     unfit = 0
     for number, one in enumerate(CASES):

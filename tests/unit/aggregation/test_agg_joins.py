@@ -150,7 +150,7 @@ LOOKUP = [
         ids(1),
         others={"stock": STOCK},
     ),
-    # What joins what: the semantics of equality.
+    # The equality semantics of joins.
     joins({"a": 1}, foreign(1, 1.0, Int64(1), "1", True, [1], [[1]], 2), [0, 1, 2, 5]),
     joins({"a": None}, foreign(None, "absent", [], [None], [[None]], 0, UNDEFINED), [0, 1, 3]),
     joins({}, foreign(None, "absent", [], [None], 0), [0, 1, 3]),

@@ -385,7 +385,7 @@ def test_metadata_follow_their_documents(pipeline: list[Doc], expected: list[Any
     assert [(doc["_id"], doc["s"]) for doc in spilled] == expected
 
 
-# What a server reads of a pipeline
+# Pipeline properties that a server reads
 
 
 def test_leading_match_sort_and_limit() -> None:

@@ -216,7 +216,7 @@ def test_any_distribution_gives_the_same_documents(
 
 
 def _without_representatives(docs: list[Doc]) -> list[bytes]:
-    """Sort by id; of equal values (1 and 1.0) either may stand for the group."""
+    """Sort by id. Either of two equal values (1 and 1.0) may represent the group."""
     from psdb_base import order
 
     return sorted(order.key(doc) for doc in docs)

@@ -553,7 +553,7 @@ REDACT = [
     case(D, [{"_id": 1}], [{"$project": {"a": "$$KEEP"}}], Fails(17276)),
 ]
 ORDER = [
-    # Found by a law: leaving out fields must not change the order of those that are kept.
+    # Found by a property test: omitting fields must not reorder the remaining ones.
     case(
         W,
         [{"_id": 1, "b": [1], "a": 2}],

@@ -12,7 +12,7 @@ from psdb_shardsvr.change_streams.feed import Feed
 
 
 def test_an_event_at_the_deadline_is_delivered(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Who is told that nothing has come goes on behind what has come."""
+    """A caller that is notified of a timeout would resume after the event and miss it."""
     monkeypatch.setattr(Feed, "_follow", lambda _: None)
 
     async def run() -> bool:
@@ -22,7 +22,8 @@ def test_an_event_at_the_deadline_is_delivered(monkeypatch: pytest.MonkeyPatch) 
         )
         await asyncio.sleep(0)
         (wake,) = feed._waiting["db.things"].values()
-        asyncio.get_running_loop().call_later(0, wake)  # behind the timer, in the same turn
+        # after the timer, in the same loop iteration
+        asyncio.get_running_loop().call_later(0, wake)
         return bool(await waiting)
 
     assert asyncio.run(run())

@@ -13,7 +13,7 @@ from soak import Outcome, Part
 
 @pytest.fixture
 def calls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, int, int]]:
-    """Replace the parts by two that only note what they were asked for."""
+    """Replace the parts with two that only record their calls."""
     seen: list[tuple[str, int, int]] = []
 
     def work(name: str, *failing: int) -> Part:

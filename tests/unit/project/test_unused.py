@@ -13,11 +13,11 @@ from support.sources import ROOT
 
 USERS = ("bench", "docs")
 LOOK_UPS = {"_bounded", "_lazy", "_unbounded", "attrgetter", "cast", "getattr", "hasattr"}
-"""What takes names of others as text."""
+"""Code that refers to names as strings."""
 TABLES = {"psdb_base.codes"}
 """Whole lists of MongoDB's."""
 PUBLIC = {"psdb.pytest_plugin", "psdb.testing.deployments"}
-"""What is there for the tests of others."""
+"""The API for users' tests."""
 KEPT = {
     # asyncio and ctypes call these.
     "_asyncio_future_blocking",
@@ -42,7 +42,7 @@ KEPT = {
     "version_string",
     # Lines for developers, which no component writes yet; its verbosity can be set.
     "debug",
-    # It is there for the room that it takes.
+    # It exists only to reserve space.
     "_padding",
     # ssl reads these.
     "check_hostname",
@@ -53,7 +53,7 @@ KEPT = {
 
 
 class Module:
-    """What a module defines, and what it uses."""
+    """The names that a module defines and uses."""
 
     def __init__(self, path: Path, name: str = "") -> None:
         self.path = path.relative_to(ROOT)
@@ -75,7 +75,7 @@ class Module:
             ]
 
     def look_at(self, node: ast.AST) -> Iterator[tuple[int, str]]:
-        """Note what is used; give the names of classes' and objects' members."""
+        """Record the used names, and return the names of class and instance members."""
         if isinstance(node, ast.ImportFrom):
             self.imported |= {(node.module or "", alias.name) for alias in node.names}
         elif isinstance(node, ast.Name) and isinstance(node.ctx, ast.Load):
@@ -92,7 +92,7 @@ class Module:
 
 
 def exported(tree: ast.Module) -> set[str]:
-    """Return what `__all__` says."""
+    """Return the names in `__all__`."""
     lists = [
         node.value
         for node in tree.body

@@ -138,7 +138,7 @@ def test_bounds_of_a_condition(condition: Any, intervals: list[str], exact: bool
     assert found.exact == exact
 
 
-# condition, intervals behind arrays, exact
+# condition, intervals on a multikey path, exact
 MULTIKEY_CASES: list[tuple[Any, list[str], bool]] = [
     (5, ["[5, 5]"], True),
     (None, ["[null, null]"], False),
@@ -177,7 +177,7 @@ def test_descending_text() -> None:
     assert value_text(1e300) == "1e+300.0"
 
 
-# Laws.
+# Properties.
 
 PLAIN = st.one_of(
     st.integers(-3, 3), st.sampled_from([1.5, float("nan"), "", "a", "ab", "b", None, True, {}]),
@@ -343,7 +343,7 @@ INDEX_CASES: list[tuple[Any, tuple[IndexField, ...], list[list[str]], set[int]]]
     ({"$expr": {"$and": [{"$eq": ["$a", 1]}, {"$eq": ["$b", 1]}]}}, (A, B), [POINT, POINT], set()),
     ({"$expr": {"$eq": ["$a", "$b"]}}, (A,), [FULL], set()),
     ({"$expr": {"$eq": ["$a", 1]}}, (IndexField("a", 1),), [FULL], set()),
-    # Two fields behind one array: only one element's conditions go together.
+    # Two fields under one array: only the conditions on one element may be combined.
     ({"a.x": 1, "a.y": 1}, (AX, AY), [POINT, FULL], {0}),
     ({"a": {"$elemMatch": {"x": 1, "y": 1}}}, (AX, AY), [POINT, POINT], set()),
     ({"a": {"$elemMatch": {"x": 1}}, "a.y": 1}, (AX, AY), [POINT, FULL], set()),

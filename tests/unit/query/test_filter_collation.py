@@ -83,7 +83,7 @@ ORDERS: list[tuple[Spec, str]] = [
     ({"locale": "ja"}, "a ア 亜"),
 ]
 
-# What needs ICU: dictionaries, contractions, characters with weights of their own.
+# Cases that need ICU: dictionary orders, contractions and characters with special weights.
 ICU_ORDERS: list[tuple[Spec, str]] = [
     ({"locale": "en"}, "_ - , ; : ! ? . ' \" ( ) [ ] { } @ * / \\ & # % ` ^ + < > | ~ $ 0"),
     ({"locale": "en"}, "! © ® 😀 $ € 1 ½ 2 ² a Ⅷ z"),

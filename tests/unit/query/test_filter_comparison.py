@@ -355,7 +355,7 @@ def test_equality_is_also_implicit_and_membership(case: tuple[str, Any, str]) ->
 
 @table([case for case in COMPARISONS if case[0] in ("$gt", "$lt")])
 def test_beneath_an_array_of_documents(case: tuple[str, Any, str]) -> None:
-    """A value is found in the same way in a document, and in documents in an array."""
+    """A value matches alike in a document and in the documents of an array."""
     op, operand, expected = case
     filter_ = compile_filter({"x.a": {op: operand}}, CTX)
     plain = [{"_id": doc["_id"], "x": doc} for doc in DOCUMENTS]

@@ -37,7 +37,7 @@ NESTED: list[Any] = [
     {"size": {"h": 22.85, "w": 30, "uom": "cm"}, "status": "D"},
     {"size": {"h": 10, "w": 15.25, "uom": "cm"}, "status": "A"},
 ]
-# What the server's own tests of null semantics distinguish.
+# The cases that the server's own tests of null semantics distinguish.
 NULLS: list[Any] = [
     {},  # 0
     {"a": None},  # 1
@@ -353,7 +353,7 @@ POSITIONS: list[tuple[dict[str, Any], dict[str, Any], str | None]] = [
     ({"a": [1, 2], "b": [7, 8, 9]}, {"a": {"$gt": 1}, "b": 9}, "1"),
     ({"a": [1, 2, 3]}, {"$and": [{"a": 3}, {"$and": [{"a": {"$lt": 2}}]}]}, "0"),
     ({"a": [{"b": 1, "c": [0, 5]}]}, {"a": {"$elemMatch": {"c": 5, "b": 1}}}, "0"),
-    # Alternatives: only those that are an `$in`, or one
+    # Alternatives: only an `$in` or a single branch
     ({"a": [1, 2, 3]}, {"$or": [{"a": 3}, {"a": 2}]}, "1"),
     ({"a": ["x", "y"]}, {"$or": [{"a": "z"}, {"$or": [{"a": {"$regex": "y"}}]}]}, "1"),
     ({"a": [1, 2, 3]}, {"$or": [{"a": {"$gt": 1}}]}, "1"),

@@ -59,7 +59,7 @@ def starts_with_dollar(value: Any) -> bool:
     return isinstance(value, dict) and any(name.startswith("$") for name in value)
 
 
-# A plain reference: what a path gives, and what each operator says of it.
+# A simple reference implementation of path traversal and of each operator.
 
 
 def along(document: dict[str, Any], parts: list[str]) -> Iterator[Any]:
@@ -71,7 +71,7 @@ def along(document: dict[str, Any], parts: list[str]) -> Iterator[Any]:
 
 
 def ends(value: Any, parts: list[str]) -> Iterator[tuple[Any, bool]]:
-    """What stands at the end of a path, and whether a position named it."""
+    """The values at the end of a path, and whether an array index selected them."""
     head, rest = parts[0], parts[1:]
     found = value.get(head, MISSING)
     if not rest:
@@ -99,7 +99,7 @@ def in_array(array: list[Any], parts: list[str]) -> Iterator[tuple[Any, bool]]:
 
 
 def whole(document: dict[str, Any], parts: list[str]) -> Iterator[Any]:
-    """What an operator on arrays looks at."""
+    """The values that an array operator examines."""
     for value, _ in ends(document, parts):
         yield value
 

@@ -17,7 +17,7 @@ Case = tuple[dict[str, Any], dict[str, Any], dict[str, Any]]
 
 
 def leaf(spec: dict[str, Any], reason: str, **more: Any) -> dict[str, Any]:
-    """What a single condition says."""
+    """The details that a single condition reports."""
     ((_, condition),) = spec.items()
     name = next(iter(condition)) if isinstance(condition, dict) else "$eq"
     return {"operatorName": name, "specifiedAs": spec, "reason": reason, **more}

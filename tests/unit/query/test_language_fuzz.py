@@ -104,7 +104,7 @@ def expressions(one: Statement) -> None:
 
     for doc in one.documents:
         found, unfolded = outcome(doc, fold=True), outcome(doc, fold=False)
-        # Folding sees a constant's error before any other, and passes by what a constant decides.
+        # Folding reports a constant's error first, and skips branches that a constant rules out.
         if not isinstance(found, MongoError) and not isinstance(unfolded, MongoError):
             assert exactly(found, unfolded), (found, unfolded)
             if found is not MISSING:

@@ -56,7 +56,7 @@ class Entry:
 
 @dataclass
 class Image:
-    """What a disk holds."""
+    """The contents of a disk."""
 
     promise: HardState = field(default_factory=lambda: HardState(0))
     base: Position = START
@@ -121,16 +121,15 @@ class Referee:
 
 
 class Node:
-    """A member: the core, its log in memory, its disk, and a disk queue.
+    """A member: the core, its in-memory log, its disk and a disk queue.
 
     Attributes:
-        image: The log in memory, as ordered.
-        disk: What a crash leaves.
-        queue: Storage work under way.
-        auto: The disk works at once.
-        slow: Ticks that the disk needs for what there is to do, all at once; 0: none.
-        resigned: Why it stepped down, each time.
-
+        image: The in-memory log, with all requested operations applied.
+        disk: The state that survives a crash.
+        queue: Pending storage operations.
+        auto: Whether storage operations complete immediately.
+        slow: The ticks that the disk needs to complete all pending operations, or 0 for no delay.
+        resigned: The reason for each step-down.
     """
 
     def __init__(self, lab: Lab, name: str, settings: Settings) -> None:
@@ -152,7 +151,7 @@ class Node:
         self.resigned: list[StepDown] = []
 
     def boot(self) -> None:
-        """Start on what the disk holds."""
+        """Start from the contents of the disk."""
         self.up = True
         self.queue.clear()
         self.disk.generation = 0
@@ -191,7 +190,7 @@ class Node:
             self.sync(self.begun)
 
     def work(self) -> bool:
-        """Carry out what the core wants; tell whether there was anything."""
+        """Execute the core's output, and return whether there was any."""
         self._look_at_commit()
         ready = self.core.ready()
         if not ready:
@@ -223,7 +222,7 @@ class Node:
         return True
 
     def _look_at_commit(self) -> None:
-        """Check what this leader committed; what it knew before it led was another's."""
+        """Check the entries that this leader committed. Earlier ones were another leader's."""
         core = self.core
         if core.is_leader and self.looked_at != (core.term, core.commit):
             if self.looked_at[0] == core.term:
@@ -367,15 +366,14 @@ def install(image: Image, order: Install) -> None:
 
 
 class Lab:
-    """Members, links, and what was seen.
+    """The members, their links, and the observations so far.
 
     Attributes:
-        gone: Members that were wiped, as they were.
-        links: Messages under way, by (from, to), oldest first.
-        cut: Links that lose everything.
-        snapshots: (from, to) of snapshots asked for.
-        trace: Lines said since the last look.
-
+        gone: Wiped members, in their last state.
+        links: Messages in flight, by (from, to), oldest first.
+        cut: Links that drop every message.
+        snapshots: (from, to) of the requested snapshots.
+        trace: Output lines since the last read.
     """
 
     def __init__(self, seed: int = 0, *, quiet: bool = False) -> None:
@@ -417,7 +415,7 @@ class Lab:
         return node
 
     def check_majority(self, node: Node, index: int) -> None:
-        """What a leader takes as committed is on the disks of a majority."""
+        """Check that the entries a leader considers committed are durable on a majority."""
         entry = node.image.at(index)
         if entry is None:
             return
@@ -450,7 +448,7 @@ class Lab:
         node.core.step(from_fields(to_fields(message), getattr(message, "payload", None)))
 
     def deliver_all(self, names: list[str] | None = None) -> bool:
-        """Deliver what is under way now; tell whether there was anything."""
+        """Deliver the messages now in flight, and return whether there were any."""
         batch: list[Message] = []
         for (source, target), link in self.links.items():
             if names is None or (source in names and target in names):

@@ -23,7 +23,7 @@ class Script:
         self.lab = Lab()
 
     def run(self, text: str) -> str:
-        """Return the script with what is said now."""
+        """Return the script with its actual output."""
         blocks = [self._block(block) for block in text.strip("\n").split("\n\n")]
         return "\n\n".join(blocks) + "\n"
 
@@ -112,14 +112,14 @@ class Script:
         self.lab.work()
 
     def stand(self, words: list[str]) -> None:
-        """`stand a`: nobody has heard its leader for long, `a` times out first."""
+        """`stand a`: all members have lost contact with their leader, and `a` times out first."""
         for node in self.lab.nodes.values():
             if not node.core.is_leader:
                 node.core.leader = None
         self.timeout(words)
 
     def elect(self, words: list[str]) -> None:
-        """`elect a`: `a` stands; run to rest."""
+        """`elect a`: `a` starts an election, and the group runs until it is idle."""
         self.stand(words)
         self.lab.stabilize()
 
@@ -146,7 +146,7 @@ class Script:
         link.appendleft(link[0])
 
     def drop(self, words: list[str]) -> None:
-        """`drop a b [n]`: lose messages under way; `drop all`."""
+        """`drop a b [n]` or `drop all`: lose messages in flight."""
         if words == ["all"]:
             self.lab.links.clear()
             return
@@ -156,13 +156,13 @@ class Script:
             link.popleft()
 
     def under_way(self, words: list[str]) -> None:
-        """Show what is under way."""
+        """Show the messages in flight."""
         for link in self.lab.links.values():
             for message in link:
                 self.say(show(message))
 
     def cut(self, words: list[str]) -> None:
-        """`cut a b`: both ways; `cut a ->b`: one way; `cut a`: from all."""
+        """`cut a b`: both directions; `cut a ->b`: one direction; `cut a`: from all members."""
         one, *others = words
         for other in others or [name for name in self.lab.nodes if name != one]:
             self.lab.cut[one, other.removeprefix("->")] = True
@@ -175,7 +175,7 @@ class Script:
     # -- the disk ----------------------------------------------------------------------------------
 
     def hold(self, words: list[str]) -> None:
-        """`hold a`: its disk does nothing until told."""
+        """`hold a`: the member's disk stalls until it is released."""
         self.node(words[0]).auto = False
 
     def slow(self, words: list[str]) -> None:
@@ -195,7 +195,7 @@ class Script:
         node.work()
 
     def release(self, words: list[str]) -> None:
-        """`release a`: its disk works at once again."""
+        """`release a`: the member's disk completes operations immediately again."""
         self.node(words[0]).auto = True
         self.node(words[0]).sync()
         self.lab.work()
@@ -336,7 +336,7 @@ COMMANDS: dict[str, Callable[[Script, list[str]], None]] = {
 
 
 def check(path: Path, *, rewrite: bool) -> None:
-    """Run a script and compare, or write what was said."""
+    """Run a script and compare its output, or rewrite the expected output."""
     text = path.read_text(encoding="utf-8")
     now = Script().run(text)
     if rewrite:

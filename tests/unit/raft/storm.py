@@ -85,7 +85,7 @@ class Storm:
         leaders = [node for node in self.up() if node.core.is_leader]
         return self.rng.choice(leaders) if leaders else None
 
-    # -- what happens ------------------------------------------------------------------------------
+    # -- events ------------------------------------------------------------------------------------
 
     def deliver(self) -> None:
         links = [link for link in self.lab.links.values() if link]
@@ -183,7 +183,7 @@ class Storm:
             leader.core.transfer(self.rng.choice([None, *self.lab.nodes]))
 
     def config(self) -> None:
-        """Ask for a change of the membership; most are refused."""
+        """Propose a membership change. Most are rejected."""
         leader = self.leader()
         if leader is None:
             return
@@ -210,7 +210,7 @@ class Storm:
             leader.propose("config", config)
 
     def _can_agree(self, config: Config, without: str = "") -> bool:
-        """Tell whether a majority of the voters has not been wiped."""
+        """Return whether a majority of the voters has not been wiped."""
         there = [id_ for id_ in config.voters if id_ in self.lab.nodes and id_ != without]
         return not config.voters or 2 * len(there) > len(config.voters)
 
@@ -278,7 +278,7 @@ class Storm:
         raise NoProgress(f"after {self.calm_ticks} calm ticks: goal {goal}")
 
     def _done(self, goal: int) -> bool:
-        """Tell whether the last entry is committed, and all members know it."""
+        """Return whether the last entry is committed, and all members know it."""
         leader = self.lab.leader()
         if leader is None or self.lab.referee.top < goal:
             return False

@@ -25,7 +25,7 @@ def stale(ns: str = "db.c") -> MongoError:
 
 
 class Work:
-    """Raises the given errors in turn, then succeeds."""
+    """Raises the given errors one after another, then succeeds."""
 
     def __init__(self, *errors: MongoError) -> None:
         self.errors = list(errors)

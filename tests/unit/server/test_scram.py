@@ -36,7 +36,7 @@ RFC = {
 
 
 def stored_for(mechanism: scram.Mechanism, salt: str, iterations: int) -> dict[str, object]:
-    """Return what is stored of the password `pencil`."""
+    """Return the stored credentials for the password `pencil`."""
     made = scram.credentials(mechanism, b"pencil", iterations, lambda _size: b64decode(salt))
     assert made["salt"] == salt
     return made
@@ -80,7 +80,7 @@ def test_an_unknown_user_has_a_stable_salt_and_no_valid_proof() -> None:
     conversation = scram.Conversation(mechanism, one, b"n,,n=eve,r=abc", b"xyz")
     nonce = conversation.challenge.partition(",")[0][2:]
     said = f"n=eve,r=abc,{conversation.challenge},c=biws,r={nonce}".encode()
-    # The proof of who takes the empty key for the stored one.
+    # The proof of a client that assumes an empty stored key.
     for key in (b"", nonce.encode()):
         signature = hmac.digest(key, said, "sha256")
         proof = b64encode(

@@ -62,7 +62,7 @@ def rings(draw: st.DrawFn, size: float) -> list[list[float]]:
 
 @st.composite
 def shapes(draw: st.DrawFn) -> Any:
-    """Draw what a document may hold."""
+    """Generate a random field value."""
     kind = draw(st.integers(0, 7))
     if kind <= 1:
         return {"type": "Point", "coordinates": list(draw(SPOTS))}
@@ -120,7 +120,7 @@ def answers(kit: Kit, query: Document, **options: Any) -> Any:
 
 
 PLACED = st.one_of(shapes(), shapes(), st.lists(shapes(), min_size=1, max_size=3))
-"""What a field may hold: a shape, or several."""
+"""A field value: one shape or several."""
 
 SETTINGS = settings(max_examples=examples(60), suppress_health_check=list(HealthCheck))
 

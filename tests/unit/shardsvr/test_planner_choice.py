@@ -90,7 +90,7 @@ def test_a_sort_order_does_not_justify_scanning_everything() -> None:
         [{"a": n * 7919 % 20_011, "c": n % 8} for n in range(20_000)],
         [{"key": {"a": 1}}, {"key": {"c": 1}}],
     )
-    for c in (3, 4):  # by trial, then with what the cache remembers
+    for c in (3, 4):  # first by trial, then from the plan cache
         assert looked(kit, {"c": c}, sort={"a": 1}) == (2500, 2500)
     # Where few are wanted it is worth it, and where the sort would not fit into memory.
     docs, _keys = looked(kit, {"c": 3}, sort={"a": 1}, limit=20)

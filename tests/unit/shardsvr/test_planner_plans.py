@@ -328,7 +328,7 @@ def test_a_winner_that_disappoints_is_tried_again() -> None:
 
 @pytest.mark.parametrize("seed", sample(range(25), 6))
 def test_no_more_is_looked_at_than_three_times_the_best(seed: int) -> None:
-    """Of all candidates the one chosen examines at most thrice what the best would."""
+    """The chosen plan examines at most three times as much as the best candidate."""
     rng = random.Random(seed)
     kit = Kit(
         [{"a": int(rng.expovariate(0.3)), "b": rng.randint(0, 50), "c": rng.randint(0, 500)}

@@ -292,7 +292,7 @@ def test_a_hint_does_not_change_what_is_found(
 
 @pytest.mark.parametrize("seed", sample(range(40), 10))
 def test_writes_between_batches_lose_and_repeat_nothing(seed: int) -> None:
-    """Documents that are left alone come exactly once, and what comes matches."""
+    """Unmodified documents are returned exactly once, and every result matches."""
     rng = random.Random(seed)
     specs: list[Document] = [{"key": {"a": 1, "b": -1}}, {"key": {"b": 1}}, {"key": {"t": 1}}]
     kit = Kit([_random_document(rng) for _ in range(300)], rng.sample(specs, rng.randint(0, 3)))

@@ -53,7 +53,8 @@ def test_raft_messages_are_accepted_only_from_valid_senders(
     taken: list[Any] = []
     monkeypatch.setattr(member.replica_set.transport, "take", taken.append)
     monkeypatch.setattr(member.replica_set, "admits", lambda _request: True)
-    monkeypatch.setattr(member, "check_database", lambda _name: None)  # these three ask the store
+    # these three access the store
+    monkeypatch.setattr(member, "check_database", lambda _name: None)
     monkeypatch.setattr(member, "reply_times", lambda _op=None: b"")
     monkeypatch.setattr(member, "ended", lambda *_: None)
     connection = Connection(1)

@@ -51,7 +51,7 @@ def test_a_follower_has_the_leaders_state_at_every_commit(seed: int) -> None:
             if rng.random() < 0.1:
                 await follower.close()
                 follower = await open_engine(other, alone=False)
-                # The leader's lines say what was committed when they were made.
+                # The leader's lines carry the commit index from the time that they were written.
                 follower.raft_log.advance_commit(commit)
                 assert state_of(follower) == work.states.get(follower.commit_index, {})
         follower.raft_log.receive(await _lines(leader, follower.log_end))
@@ -87,14 +87,15 @@ def test_winning_an_election_applies_the_rest_and_losing_it_undoes() -> None:
         await asyncio.sleep(0.01)
         assert follower.log_end == leader.log_end + 1
         assert state_of(follower) == state_of(leader)
-        half = follower.commit_index  # more than was told: the lines themselves say so
+        # higher than the reported index, because the lines carry their own
+        half = follower.commit_index
         assert half < leader.log_end
         await follower.raft_log.truncate_to(half)
         with pytest.raises(MongoError):
             await winning
         assert state_of(follower) == work.states[half]
         check_consistent(follower)
-        # The old leader goes on: the same lines continue the log again.
+        # The old leader continues, so the same lines extend the log again.
         follower.raft_log.receive(lines[half:])
         follower.raft_log.advance_commit(leader.log_end)
         assert state_of(follower) == state_of(leader)
@@ -180,7 +181,7 @@ def test_an_index_is_built_in_slices_before_its_entry_is_applied(more: bool) -> 
         assert follower.state.applier.next_build(leader.log_end) == at
         follower.raft_log.advance_commit(at - 1)
         await follower.state.applier.prepare_build(3)
-        if more:  # an election was won meanwhile: the index must hold what came after it
+        if more:  # after a won election, the index must contain the later writes
             await follower.member.advance(5)
             follower.raft_log.begin_term(5)
         follower.raft_log.advance_commit(at)
@@ -194,7 +195,7 @@ def test_an_index_is_built_in_slices_before_its_entry_is_applied(more: bool) -> 
 
 @pytest.mark.parametrize("kind", ["partial", "sequel"])
 def test_an_entry_of_an_unsupported_kind_is_rejected_atomically(kind: str) -> None:
-    """Its effects hold under conditions that only who knows the kind can tell."""
+    """The effects of an unknown kind may depend on conditions that this member cannot evaluate."""
 
     async def main(world: World) -> None:
         leader = await open_engine(world)
@@ -211,7 +212,7 @@ def test_an_entry_of_an_unsupported_kind_is_rejected_atomically(kind: str) -> No
             follower.raft_log.advance_commit(len(before) + 1)
         assert refused.value.code == 12
         assert follower.collection("d", "c").count == 0  # type: ignore[union-attr]
-        with pytest.raises(MongoError):  # it is not what the log says any more
+        with pytest.raises(MongoError):  # the state no longer matches the log
             follower.unit()
         await follower.journal.settle()
         with pytest.raises(MongoError, match=f"has kind '{kind}'"):

@@ -65,7 +65,7 @@ def test_runs_return_all_entries_in_order(small, count, order):
 
 
 def bytes_held(root):
-    """Add up what an object leads to; `tracemalloc` would count the work of other threads, too."""
+    """Sum the sizes of reachable objects. `tracemalloc` would also count other threads' work."""
     sizes, waiting = {}, [root]
     while waiting:
         one = waiting.pop()

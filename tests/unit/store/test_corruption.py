@@ -80,7 +80,7 @@ def test_every_truncation_recovers_a_prefix(store: tuple[SimDisk, dict[int, Stat
 
 @pytest.fixture(params=[0, *(pytest.param(n, marks=pytest.mark.soak) for n in range(1, 8))])
 def flips(request):
-    """Flip a bit of each byte in turn; the eight cases together flip every bit."""
+    """Flip one bit of each byte. The eight cases together flip every bit."""
 
     def flipped(data):
         for at, byte in enumerate(data):
@@ -109,7 +109,7 @@ def test_every_flipped_bit_is_rejected_or_truncated(store, flips):
 def test_a_flip_without_a_later_durability_marker_is_truncated(
     store: tuple[SimDisk, dict[int, State], bytes],
 ) -> None:
-    """Nothing says that the last batch was durable: it looks like a torn write."""
+    """No marker shows that the last batch was durable, so it looks like a torn write."""
     disk, states, data = store
     data = data[: data.rindex(b"\n", 0, len(data) - 1) + 1]
     start = data.rindex(b"\n", 0, len(data) - 1) + 1

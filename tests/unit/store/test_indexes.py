@@ -155,7 +155,7 @@ TOUCHED: list[tuple[Document, Document, Document, bool]] = [
     ({"p": "2dsphere", "a": 1}, {}, {"b": 2}, False),
     ({"p": "2dsphere", "a": 1}, {}, {"p": [1, 3]}, True),
 ]
-"""Key pattern, options, what is set in a document, whether the index may have other keys then."""
+"""Key pattern, options, the fields that are set, and whether the index keys may change."""
 
 
 @pytest.mark.parametrize(("pattern", "options", "change", "touched"), TOUCHED)
@@ -252,7 +252,7 @@ def test_multikey_paths() -> None:
     assert index.multikey_paths == {"a.b": ["a", "a.b"], "c": []}
 
 
-# Laws
+# Properties
 
 
 @given(st.lists(st.tuples(bson_values(), bson_values()), max_size=12), st.data())
@@ -385,7 +385,7 @@ def test_a_build_continues_while_documents_change() -> None:
             unit.insert(c, encode({"_id": 1000, "u": -5}))
             unit.update(c, c.records[1], encode({"_id": 0, "u": 1000}))
             unit.commit()
-        again = await engine.create_index(c, spec)  # waits for the one that is on its way
+        again = await engine.create_index(c, spec)  # waits for the one in progress
         index = await build
         assert index is again is c.indexes["u"]
         assert c.building == {}
@@ -429,7 +429,7 @@ def test_a_build_yields_to_the_loop_often() -> None:
             assert not build.done()
             await asyncio.sleep(0)
             turns += 1
-        # No turn looks at more than sixteen documents, so no write waits for more at any of its.
+        # No loop iteration examines more than 16 documents, which bounds each wait of a write.
         assert turns >= 40
         assert seen == list(range(16, 641, 16))
         await build

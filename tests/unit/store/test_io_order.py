@@ -67,7 +67,7 @@ def test_a_commit_is_one_write_and_one_sync() -> None:
         c = await engine.create_collection("d", "c", {})
 
         async def commits() -> None:
-            for number in range(10):  # ten units of one turn share the write
+            for number in range(10):  # ten units in one loop iteration share the write
                 with engine.unit() as unit:
                     unit.insert(c, encode({"_id": number}))
                     unit.commit()
@@ -113,7 +113,7 @@ MANIFEST = [
 
 
 def test_checkpoints() -> None:
-    """The first makes the file, the second appends to it, the last removes what was dropped."""
+    """The first creates the file, the second appends to it, and the last removes dropped data."""
     disk = SimDisk()
 
     async def scenario(world: World) -> list[list[str]]:
@@ -200,7 +200,7 @@ def test_young_segments_are_kept_whatever_their_size() -> None:
         await asyncio.sleep(2)
         young = await put(engine, c, {"_id": 3})
         await engine.checkpoint()
-        # A segment is as old as the one behind it.
+        # A segment's age is that of its successor.
         assert engine.journal.first_index == young - 2
         kept = await engine.log_reader.read(young - 3, 5)
         assert [entry.index for entry in kept] == [young - 2, young - 1, young]

@@ -71,7 +71,7 @@ def test_inserts_that_are_applied_as_a_batch(kind, index):
             rows = [{"_id": value(n), "k": value(n % 3), "z": [n]} for n in range(first, first + 9)]
             await put(engine, c, *rows)
         wanted = state_of(engine)
-        for save in (False, True):  # by the log, then by what its reader has saved
+        for save in (False, True):  # first from the log, then from the resulting checkpoint
             await engine.close(save=save)
             engine = await open_engine(world)
             assert state_of(engine) == wanted

@@ -46,7 +46,7 @@ RARE = (
 
 
 def site(operation: str, path: str) -> str:
-    """Name the call: file and function in the store, and what is synced."""
+    """Identify the call by its file and function in the store, and by the synced object."""
     frame = sys._getframe(1)
     while "psdb_store" not in frame.f_code.co_filename:
         assert frame.f_back is not None

@@ -25,7 +25,7 @@ from support.store_kit import check_consistent, open_engine, put, results_of, ru
 
 
 def seen(view: ReadView, c: Collection) -> dict[int, bytes]:
-    """Return what a view sees, scanned in batches."""
+    """Return the documents of a view, scanned in batches."""
     found: dict[int, bytes] = {}
     after = None
     while batch := view.scan(c, after, 3):
@@ -38,7 +38,7 @@ def seen(view: ReadView, c: Collection) -> dict[int, bytes]:
 
 
 def check_indexes(view: ReadView, c: Collection, state: dict[int, bytes], limit: int) -> None:
-    """Compare what every index shows in a view with the documents it sees."""
+    """Compare the contents of every index in a view with the view's documents."""
     docs = {rid: decode(raw) for rid, raw in state.items()}
     for index in c.indexes.values():
         wanted = sorted((one, rid) for rid, doc in docs.items() for one in index.keys_of(doc))
@@ -158,7 +158,7 @@ async def _make_collection(engine: Engine) -> Collection:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", sample(range(5), 2))
 def test_the_committed_state_is_that_at_the_commit_point(seed: int) -> None:
-    """Whatever is executed beyond it, and undone, and how far ever it moves."""
+    """This holds regardless of later writes, undo, and how far the commit point moves."""
 
     async def main(world: World) -> None:
         rng = random.Random(seed)
@@ -292,7 +292,7 @@ def test_a_checkpoint_whose_end_is_undone_saves_nothing_of_it() -> None:
             unit.commit()
         saving = asyncio.get_running_loop().create_task(engine.checkpoint())
         await asyncio.sleep(1)
-        assert not saving.done()  # it waits for the commit of what it saves
+        assert not saving.done()  # the checkpoint waits until its entries are committed
         await engine.raft_log.truncate_to(engine.commit_index)
         with pytest.raises(MongoError) as undone:
             await saving
@@ -400,7 +400,7 @@ def test_the_window_of_history_opens_and_closes_while_the_store_runs() -> None:
         later = await write(10)
         assert [await read(time) for time in (times[0], later)] == [3, 10]
         await asyncio.sleep(30)
-        # Nothing is written any more: what is too old goes when the store is asked to look.
+        # Without further writes, expired versions are removed by an explicit cleanup pass.
         engine.versions.collect(world.clock.now_ms())
         assert [old.document()["v"] for *_, old in engine.versions.superseded] == [9]
         with pytest.raises(MongoError):
@@ -430,7 +430,7 @@ def test_small_versions_count_their_overhead() -> None:
 
 
 def test_versions_that_transactions_may_need_are_retained() -> None:
-    """However much it is: one that reads at its time on other shards comes here late."""
+    """Size is no limit, because a transaction may reach this shard long after its snapshot time."""
 
     async def main(world: World) -> None:
         engine = await open_engine(world, history_ms=10**9, history_bytes=1000)

@@ -307,7 +307,7 @@ def test_a_collection_name_is_created_only_once() -> None:
 
 
 def test_a_snapshot_includes_prepared_transactions() -> None:
-    """The entry that prepared it may be no longer in anybody's log."""
+    """The prepare entry may no longer be in any member's log."""
 
     async def scenario(world: World) -> None:
         engine = await open_engine(world)

@@ -29,7 +29,7 @@ def _insert(engine: Engine, c: Any, number: int) -> int:
 
 
 def _commit_at_once(engine: Engine) -> None:
-    """Commit each entry in the turn after it was appended, until `on_append` is None again."""
+    """Commit each entry in the loop iteration after its append, until `on_append` is None again."""
 
     def on_append(*_: int) -> None:
         loop = asyncio.get_running_loop()
@@ -121,7 +121,7 @@ def test_a_checkpoint_of_undone_writes_records_no_position() -> None:
         at = _insert(engine, c, 2)
         saving = asyncio.ensure_future(engine.checkpoint())
         while c.dirty:
-            await asyncio.sleep(0)  # the state is frozen, with what is not committed
+            await asyncio.sleep(0)  # the state is frozen, including uncommitted writes
         engine.raft_log.step_down(REFUSAL, INTERRUPTION)
         await engine.raft_log.truncate_to(at - 1)
         engine.raft_log.advance_commit(engine.raft_log.begin_term(2))
@@ -144,7 +144,7 @@ def test_indexes_hold_what_was_saved_and_undone_and_saved_again() -> None:
         at = _insert(engine, c, 1)
         saving = asyncio.ensure_future(engine.checkpoint())
         while (c.dirty or c.data is None) and not saving.done():
-            await asyncio.sleep(0.001)  # it waits for the commit of what it has written
+            await asyncio.sleep(0.001)  # the checkpoint waits until its entries are committed
         engine.raft_log.step_down(REFUSAL, INTERRUPTION)
         with pytest.raises(MongoError):
             await saving

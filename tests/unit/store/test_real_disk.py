@@ -151,7 +151,7 @@ def test_an_abrupt_exit_loses_nothing(tmp_path: Path) -> None:
 
 
 def test_a_single_writer_syncs_without_a_loop_iteration(tmp_path: Path) -> None:
-    """Once the disk has shown that it is quick; other writes go together when their turn ends."""
+    """This applies once the disk has proved fast. Other writes are batched per loop iteration."""
 
     async def body(world: World) -> None:
         engine = await Engine.open(world, str(tmp_path / "db"), options=OPTIONS)

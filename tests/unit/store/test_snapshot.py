@@ -80,7 +80,7 @@ def test_the_store_equals_the_snapshot_and_continues_after_it(seed: int) -> None
 
 
 def test_seed_1042_a_snapshot_abandoned_during_installation_keeps_its_files() -> None:
-    """The member was stopped in between, and removed what its manifest named already."""
+    """The member was stopped midway, and removed files that its manifest already named."""
 
     async def main(world: World) -> None:
         leader = await _leader(world, 1)
@@ -102,7 +102,7 @@ def test_seed_1042_a_snapshot_abandoned_during_installation_keeps_its_files() ->
 
 @pytest.mark.parametrize("turns", [0, 1, 2, 4, 8, 16, 32])
 def test_seed_2229_a_running_checkpoint_leaves_the_snapshot_intact(turns: int) -> None:
-    """It went on in the store that was replaced, down to writing that one's manifest."""
+    """The checkpoint continued in the replaced store, and even wrote that store's manifest."""
 
     async def main(world: World) -> None:
         leader = await _leader(world, 1)

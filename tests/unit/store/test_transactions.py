@@ -41,7 +41,7 @@ def change(transaction: Any, c: Collection, identifier: Any, **values: Any) -> N
 
 
 def seen(transaction: Transaction, c: Collection, *, reverse: bool, limit: int) -> dict[str, Any]:
-    """Return the documents by each way there is, in batches."""
+    """Return the documents through every access path, in batches."""
     state, index = transaction.state(c), c.indexes["n_1"]
     natural: list[int] = []
     after = None
@@ -64,7 +64,7 @@ def seen(transaction: Transaction, c: Collection, *, reverse: bool, limit: int) 
 
 @pytest.mark.parametrize("seed", sample(range(20), 5))
 def test_a_transaction_sees_its_snapshot_and_its_own_writes(seed: int) -> None:
-    """Whatever is written beside it: by every way, in both directions, in batches of any size."""
+    """This holds under concurrent writes, for every access path, direction and batch size."""
     chance = random.Random(seed)
 
     async def scenario(world: World) -> None:

@@ -20,7 +20,7 @@ class QuickDisk(SimDisk):
 
 
 def write(engine, c, document, writer=1):
-    """Put a document as a lane does; return whether it was acknowledged at once."""
+    """Write a document as the fast path does, and return whether it was acknowledged inline."""
     times = []
     engine.journal.hold(writer)
     try:

@@ -24,7 +24,7 @@ HELLO = client_handshake({"hello": 1})
 
 
 class Node:
-    """A small command layer: what it does is named by the command."""
+    """A minimal command layer in which each command's name selects its behavior."""
 
     def __init__(self):
         self.seen = []
@@ -257,7 +257,7 @@ def test_requests_queue_when_connections_run_out(world):
 
 
 def test_priorities_when_connections_are_scarce(world):
-    """Who waits for news has half of them at most; what may free the server gets through."""
+    """Long polls get at most half of the connections, and unblocking commands get through."""
 
     async def test(node, pool, server):
         def ask(lane, command):
@@ -402,7 +402,7 @@ def test_a_refused_connection(world):
 
 @pytest.mark.parametrize("runner", [asyncio.run, uvloop.run])
 def test_a_connection_ends_with_its_server_whatever_was_not_sent(world, runner):
-    """Half open it would count as one, and a link between members would not be opened anew."""
+    """A half-open connection would count as live, so a link between members would not reconnect."""
 
     class Ends(asyncio.Protocol):
         def connection_made(self, transport):

@@ -20,7 +20,7 @@ EMPTY = bson.encode({})
 
 
 def test_the_table_is_described() -> None:
-    """The docstring's rows are those of the code, and say the same of them."""
+    """The table in the docstring has the same rows and contents as the table in the code."""
     row = re.compile(r"^\| `([A-Z]+)` \| ([^|]*) \| ([^|]*) \| ([^|]*) \|$", re.MULTILINE)
     rows = row.findall(states.__doc__)
     assert [name for name, *_ in rows] == [*PeerKind.__members__, *(p.name.upper() for p in PHASES)]
@@ -53,7 +53,7 @@ def test_a_peer_identified_as_a_server_stays_a_server() -> None:
 
 
 class Handler:
-    """Answers as a message's number says: at once, later, by several replies, never, by closing."""
+    """Replies now, later, repeatedly, never, or by closing, as the message number selects."""
 
     def __init__(self, rng: random.Random) -> None:
         self.rng = rng
@@ -86,13 +86,13 @@ class Handler:
             await self.wait()
 
     def open(self) -> None:
-        """Let one of those that wait go on."""
+        """Resume one of the waiting handlers."""
         if self.gates:
             self.gates.pop(self.rng.randrange(len(self.gates))).set()
 
 
 class Life:
-    """One connection and what happens to it, drawn by a seed."""
+    """One connection and a seeded random sequence of events on it."""
 
     def __init__(self, seed: int, server: Server, handler: Handler, attach: Any) -> None:
         self.rng = random.Random(seed)

@@ -19,7 +19,7 @@ def none_left() -> Iterator[Reserve]:
     with ExitStack() as stack:
         reserve = Reserve(2)
         reserve.fill()
-        # Above all that are open: what is closed below the limit can be opened again.
+        # The limit is above all open descriptors, so a closed one can be reopened.
         highest = max(map(int, os.listdir("/dev/fd")))
         resource.setrlimit(resource.RLIMIT_NOFILE, (highest + 50, limits[1]))
         stack.callback(resource.setrlimit, resource.RLIMIT_NOFILE, limits)

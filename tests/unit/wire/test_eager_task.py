@@ -20,7 +20,7 @@ def run_on(loop_factory, main):
 
 
 class Collector:
-    """A stepper and what its coroutines came to."""
+    """A stepper and the outcomes of its coroutines."""
 
     def __init__(self):
         self.outcomes = []

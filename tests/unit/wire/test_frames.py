@@ -270,7 +270,7 @@ def test_every_truncation_is_refused(name):
             message = parse(cut)
         except MongoError:
             continue
-        # A cut between two sections leaves a shorter message that is right as it stands.
+        # A cut between two sections leaves a shorter message that is still valid.
         accepted += 1
         assert build_op_msg(1, 2, message.body, sequences=message.sequences) == cut
     assert accepted == CUTS_BETWEEN_SECTIONS.get(name, 0)

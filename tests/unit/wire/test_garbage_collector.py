@@ -38,10 +38,10 @@ print(max(looked_at), gc.collect())
 
 @pytest.mark.slow
 def test_growing_data_is_frozen_and_garbage_is_not() -> None:
-    """The collector never has many containers to look at, and what it set apart is in use."""
+    """The collector never has many containers to scan, and the frozen objects are live."""
     done = subprocess.run(
         [sys.executable, "-c", PROGRAM], capture_output=True, text=True, cwd=ROOT, check=True
     )
     most, garbage = map(int, done.stdout.split())
     assert most < 120_000
-    assert garbage < 30  # of 5,000: the one that was in use each time something was set apart
+    assert garbage < 30  # of 5,000: the one that was live at each freeze

@@ -31,7 +31,7 @@ class Clock:
 
 
 class Written:
-    """An output that keeps what is written."""
+    """An output that records its writes."""
 
     def __init__(self):
         self.lines = []
@@ -296,7 +296,7 @@ def test_a_pipe_that_others_made_non_blocking():
 
 
 def test_a_full_disk_takes_lines_and_gives_no_error(monkeypatch):
-    """What the disk took of a line stays there; the next one begins on a line of its own."""
+    """A partially written line remains, and the next entry starts on a new line."""
     reader, writer = os.pipe()
     room = [500]
     write = os.write

@@ -17,7 +17,7 @@ LOOPS = pytest.mark.parametrize("run", [asyncio.run, uvloop.run])
 
 
 class Echo:
-    """Answers with the message itself, after the pauses it is told to make."""
+    """Echoes each message after the pauses that it requests."""
 
     def __init__(self, pause=0.0):
         self.pause = pause
@@ -55,7 +55,7 @@ def test_unacknowledged_writes_before_a_close_are_carried_out(world, ping, run):
 
 @LOOPS
 def test_a_client_that_does_not_read_gets_backpressure(world, ping, run):
-    """Replies of 1 MB each stop at what the sockets hold; then all of them come, in order."""
+    """Replies of 1 MB stop when the socket buffers are full, and later all arrive in order."""
 
     async def main():
         echo = Echo()
