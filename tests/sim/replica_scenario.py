@@ -29,7 +29,7 @@ from sim.cluster import SimNode
 from sim.loop import START_SECONDS, PowerLost, SimLoop, run
 from sim.network import Conditions, Fabric
 from sim.replica_client import UNKNOWN, SetClient
-from sim.replica_referee import InvariantChecker
+from sim.replica_invariants import InvariantChecker
 from sim.replica_workload import (
     CLIENTS_OF_A_KEY,
     DB,

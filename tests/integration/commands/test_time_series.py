@@ -145,7 +145,7 @@ def test_indexes(weather: Any) -> None:
     assert weather.count_documents({"m.sensor": 1}, hint=[("m.sensor", 1), ("t", -1)]) == 16
 
 
-def test_sizes_and_what_is_refused(db: Any, weather: Any) -> None:
+def test_sizes_and_unsupported_operations(db: Any, weather: Any) -> None:
     stats = db.command("collStats", "weather")
     assert stats["timeseries"]["bucketsNs"] == f"{db.name}.system.buckets.weather"
     assert code_of(weather.rename, "other") == 166

@@ -663,7 +663,7 @@ def test_schema_validator(case: Case) -> None:
     assert exactly(found, expected), found
 
 
-def test_a_negated_schema_says_only_that_it_matched() -> None:
+def test_a_negated_schema_reports_only_that_it_matched() -> None:
     spec = {"$nor": [{"$jsonSchema": {"required": ["p"]}}]}
     expected = clauses(
         "$nor", "clausesSatisfied", (0, {"operatorName": "$jsonSchema", "reason": "schema matched"})

@@ -135,7 +135,7 @@ def test_the_plan_chosen(
     assert stages_of(kit.winning(query, **options)) == stages
 
 
-def test_an_index_behind_an_open_field_is_skipped_through() -> None:
+def test_an_unconstrained_leading_field_uses_a_skip_scan() -> None:
     kit = Kit([{"a": i % 3, "b": i} for i in range(600)], [{"key": {"a": 1, "b": 1}}])
     statistics = kit.explain({"b": 77})["executionStats"]
     assert stages_of(kit.winning({"b": 77})) == IXSCAN
@@ -144,7 +144,7 @@ def test_an_index_behind_an_open_field_is_skipped_through() -> None:
     assert statistics["totalKeysExamined"] < 20
 
 
-def test_what_is_looked_at(kit: Kit) -> None:
+def test_keys_and_documents_examined(kit: Kit) -> None:
     def examined(query: Document, **options: Any) -> tuple[int, int, int]:
         found = kit.explain(query, **options)["executionStats"]
         return found["nReturned"], found["totalKeysExamined"], found["totalDocsExamined"]
@@ -256,7 +256,7 @@ HINT = "hint provided does not correspond to an existing index"
 
 
 @pytest.mark.parametrize("hint", ["nope", {"nope": 1}, {"b": 1}, {"b": 1, "a": 1}, "z_1", {"z": 1}])
-def test_a_hint_of_no_index(kit: Kit, hint: Any) -> None:
+def test_a_hint_for_a_missing_index(kit: Kit, hint: Any) -> None:
     with pytest.raises(MongoError) as caught:
         kit.plan({"a": 1}, hint=hint)
     assert caught.value.code == 2
@@ -300,7 +300,7 @@ def test_uses_are_counted() -> None:
 # The cache.
 
 
-def test_a_winner_is_remembered_by_shape() -> None:
+def test_the_winning_plan_is_cached_by_shape() -> None:
     kit = Kit([{"a": i % 10, "b": i % 100} for i in range(1000)],
               [{"key": {"a": 1}}, {"key": {"b": 1}}])  # fmt: skip
     cache = cache_of(kit.collection)
@@ -314,7 +314,7 @@ def test_a_winner_is_remembered_by_shape() -> None:
     assert kit.winning({"a": 7, "b": 17})["isCached"] is False
 
 
-def test_a_winner_that_disappoints_is_tried_again() -> None:
+def test_an_inefficient_cached_plan_is_replanned() -> None:
     documents = [{"a": 0, "b": i} for i in range(500)] + [{"a": i, "b": 0} for i in range(500)]
     kit = Kit(documents, [{"key": {"a": 1}}, {"key": {"b": 1}}])
     assert kit.winning({"a": 7, "b": 0})["inputStage"]["indexName"] == "a_1"
@@ -327,7 +327,7 @@ def test_a_winner_that_disappoints_is_tried_again() -> None:
 
 
 @pytest.mark.parametrize("seed", sample(range(25), 6))
-def test_no_more_is_looked_at_than_three_times_the_best(seed: int) -> None:
+def test_at_most_three_times_the_best_plan_is_examined(seed: int) -> None:
     """The chosen plan examines at most three times as much as the best candidate."""
     rng = random.Random(seed)
     kit = Kit(
@@ -361,7 +361,7 @@ def _cost(execution: Execution) -> int:
     return int(execution.root.total("docs_examined"))
 
 
-def test_a_plan_looks_at_a_bounded_amount_at_a_time(kit: Kit) -> None:
+def test_a_plan_examines_a_bounded_amount_per_step(kit: Kit) -> None:
     execution = kit.plan({"x": 1}).open()
     calls = 0
     while not execution.done:
@@ -376,7 +376,7 @@ def test_a_plan_looks_at_a_bounded_amount_at_a_time(kit: Kit) -> None:
 
 
 @pytest.mark.slow
-def test_sorting_more_than_fits_in_the_first_form() -> None:
+def test_sorting_a_large_input() -> None:
     rng = random.Random(1)
     kit = Kit([{"x": rng.random(), "y": i % 7} for i in range(25_000)])
     found = run(kit.plan({}, sort={"y": 1, "x": -1}), 1000)
@@ -462,7 +462,7 @@ def test_a_dropped_collection_ends_the_plan() -> None:
     assert caught.value.code == 175
 
 
-def test_a_plan_that_this_querys_constants_do_not_have_is_not_taken_from_the_cache() -> None:
+def test_a_cached_plan_that_does_not_fit_the_constants_is_not_used() -> None:
     """A partial index offers its skip scan to some queries of a shape only."""
     kit = Kit(
         [{"a": n % 3, "b": 10 if n % 100 == 0 else n % 6, "c": 1} for n in range(3000)],
