@@ -14,7 +14,7 @@ from psdb_query.context import CompileContext
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import split_path
 from psdb_query.filters import Filter
-from psdb_query.filters.plain import reject_special
+from psdb_query.filters.restricted import reject_special
 from psdb_query.projections import tree
 from psdb_query.projections.execute import Apply, compile_parsed
 from psdb_query.projections.parse import add_at, parse_additions, parse_projection

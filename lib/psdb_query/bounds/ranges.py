@@ -29,7 +29,7 @@ RANGES_MAX: Final = 100_000
 PointKey: TypeAlias = Callable[[Any], bytes]
 
 
-class Column(Struct, frozen=True):
+class FieldEncoding(Struct, frozen=True):
     """The encoding of one index field.
 
     Attributes:
@@ -55,7 +55,7 @@ class KeyRanges(Struct, frozen=True):
     points: int
 
 
-def key_ranges(bounds: Sequence[FieldBounds], columns: Sequence[Column]) -> KeyRanges:
+def key_ranges(bounds: Sequence[FieldBounds], columns: Sequence[FieldEncoding]) -> KeyRanges:
     """Convert the bounds of an index's fields to ranges of encoded keys."""
     fields = [_byte_intervals(part, column) for part, column in zip(bounds, columns, strict=True)]
     prefixes, at = [b""], 0
@@ -77,7 +77,7 @@ def key_ranges(bounds: Sequence[FieldBounds], columns: Sequence[Column]) -> KeyR
     return KeyRanges(tuple(ranges), check, points)
 
 
-def _byte_intervals(bounds: FieldBounds, column: Column) -> list[Range]:
+def _byte_intervals(bounds: FieldBounds, column: FieldEncoding) -> list[Range]:
     if column.point_key is not None:
         if not bounds.is_points:
             return [(b"", PREFIX_END)]
@@ -114,7 +114,7 @@ class KeyCheck:
     __slots__ = ("_descending", "_fields")
 
     def __init__(
-        self, fields: list[list[Range]], columns: Sequence[Column], checked: list[int]
+        self, fields: list[list[Range]], columns: Sequence[FieldEncoding], checked: list[int]
     ) -> None:
         last = checked[-1]
         self._descending = tuple(column.descending for column in columns[: last + 1])

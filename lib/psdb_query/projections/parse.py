@@ -234,7 +234,7 @@ class _Parser:
         if len(parts) > 1 or parent is not self.root:
             raise MongoError(31275, "Cannot use $elemMatch projection on a nested field.")
         from psdb_query.filters.parse import Scope, parse_elem_match
-        from psdb_query.filters.plain import has_operator, reject_near
+        from psdb_query.filters.restricted import has_operator, reject_near
         from psdb_query.filters.tree import ElemMatchObject, ElemMatchValue
 
         reject_near(condition)

@@ -9,7 +9,7 @@ from psdb_base.values import Document
 from psdb_query.context import Env
 from psdb_query.filters import tree
 from psdb_query.filters.filter import Filter, compile_filter, walk
-from psdb_query.filters.plain import reject_near
+from psdb_query.filters.restricted import reject_near
 from psdb_query.stages.model import Stage, StageContext, Transform
 from psdb_query.stages.ports import Batch
 

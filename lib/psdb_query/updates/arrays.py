@@ -18,7 +18,7 @@ from psdb_query.describe import text_of, type_name
 from psdb_query.filters import compile_filter
 from psdb_query.filters.operands import is_regex, parse_long
 from psdb_query.filters.parse import FIELD
-from psdb_query.filters.plain import reject_special
+from psdb_query.filters.restricted import reject_special
 from psdb_query.updates.context import ParseContext
 from psdb_query.updates.nodes import Leaf, Path
 from psdb_query.updates.state import UpdateState, dotted

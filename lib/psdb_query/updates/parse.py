@@ -9,7 +9,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_query.context import CompileContext
 from psdb_query.describe import text_of, type_name
-from psdb_query.filters.plain import compile_restricted
+from psdb_query.filters.restricted import compile_restricted
 from psdb_query.updates.context import ParseContext, is_array_filter
 from psdb_query.updates.fields import RenameSource
 from psdb_query.updates.nodes import ArrayNode, ElementTest, Leaf, Node, ObjectNode, Path

@@ -15,7 +15,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_query.bounds import intervals as bounds
 from psdb_query.bounds.index import IndexBounds, IndexField, Predicates, index_bounds
 from psdb_query.bounds.intervals import FieldBounds, Interval
-from psdb_query.bounds.ranges import Column, KeyRanges, key_ranges
+from psdb_query.bounds.ranges import FieldEncoding, KeyRanges, key_ranges
 from psdb_query.context import Collation
 from psdb_query.numeric import as_integer
 from psdb_server.arguments.numbers import is_number
@@ -50,7 +50,7 @@ class Access(Struct, frozen=True):
     index: Index
     bounds: IndexBounds
     ranges: KeyRanges
-    columns: tuple[Column, ...]
+    columns: tuple[FieldEncoding, ...]
     exact: bool
     same_collation: bool
     pattern: dict[str, Any]
@@ -176,7 +176,7 @@ class IndexLayout(Struct, frozen=True):
     """
 
     fields: tuple[IndexField, ...]
-    columns: tuple[Column, ...]
+    columns: tuple[FieldEncoding, ...]
     leading: str
 
 
@@ -226,11 +226,11 @@ def masks_of(index: Index) -> tuple[int, ...]:
     return tuple(masks)
 
 
-def _column(direction: Any, index: Index) -> Column:
+def _column(direction: Any, index: Index) -> FieldEncoding:
     if direction == "hashed":
         collation = index.collation
-        return Column(point_key=lambda value: component(value, "hashed", collation))
-    return Column(descending=is_descending(direction))
+        return FieldEncoding(point_key=lambda value: component(value, "hashed", collation))
+    return FieldEncoding(descending=is_descending(direction))
 
 
 # Hints.

@@ -23,7 +23,7 @@ from psdb_query.bounds.formatting import bounds_text, value_text
 from psdb_query.bounds.index import IndexBounds, IndexField, Predicates, index_bounds
 from psdb_query.bounds.intervals import FieldBounds, Scope, field_bounds
 from psdb_query.bounds.keys import component_ends, split
-from psdb_query.bounds.ranges import Column, key_ranges
+from psdb_query.bounds.ranges import FieldEncoding, key_ranges
 from psdb_query.context import DEFAULT_CONTEXT
 from psdb_query.filters import compile_filter
 from support.slices import examples
@@ -257,7 +257,7 @@ def test_ranges_and_checks_hold_what_the_bounds_hold(
         fields = [bounds_of(condition) for condition in conditions]
     except MongoError:
         reject()  # an operand that the language refuses
-    columns = [Column(descending=d) for d in down[: len(fields)]]
+    columns = [FieldEncoding(descending=d) for d in down[: len(fields)]]
     ranges = key_ranges(fields, columns)
     keys = sorted(
         {

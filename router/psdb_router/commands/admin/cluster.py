@@ -12,7 +12,7 @@ from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import MISSING, Document
 from psdb_query.context import CompileContext, make_env
-from psdb_query.filters.plain import compile_restricted
+from psdb_query.filters.restricted import compile_restricted
 from psdb_query.stages.diagnostics import check_read_concern
 from psdb_router.server import Router
 from psdb_server.arguments.fields import Field

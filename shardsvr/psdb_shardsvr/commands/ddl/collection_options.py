@@ -9,7 +9,7 @@ from psdb_base.values import Document
 from psdb_query.context import CompileContext
 from psdb_query.describe import text_of
 from psdb_query.filters import compile_filter
-from psdb_query.filters.plain import compile_restricted
+from psdb_query.filters.restricted import compile_restricted
 from psdb_server.arguments.time_series import time_series_options
 from psdb_server.dispatch.command import Request
 from psdb_shardsvr.catalog.capped import capped_options, resized_options

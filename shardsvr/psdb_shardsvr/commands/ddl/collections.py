@@ -11,7 +11,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.limits import NAMESPACE_BYTES_MAX
 from psdb_base.namespaces import check_database_name, check_new_namespace
 from psdb_base.values import Document
-from psdb_query.filters.plain import compile_restricted
+from psdb_query.filters.restricted import compile_restricted
 from psdb_query.stages.namespaces import foreign_names
 from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import OUT_PREFIX, check_new_collection_name

@@ -11,7 +11,7 @@ from psdb_base.errors import MongoError
 from psdb_base.limits import DOCUMENT_BYTES_MAX, YIELD_DOCUMENTS
 from psdb_base.values import Document
 from psdb_query.filters import compile_filter
-from psdb_query.filters.plain import reject_near
+from psdb_query.filters.restricted import reject_near
 from psdb_server.arguments.numbers import count_limit
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
 from psdb_server.dispatch.replies import document_elements

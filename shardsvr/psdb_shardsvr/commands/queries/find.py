@@ -12,7 +12,7 @@ from psdb_base.limits import FIRST_BATCH_COUNT, REPLY_BATCH_BYTES_MAX, YIELD_BYT
 from psdb_base.values import MISSING, Document
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import compile_filter
-from psdb_query.filters.plain import reject_near
+from psdb_query.filters.restricted import reject_near
 from psdb_query.projection import Projection, compile_projection
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
 from psdb_server.dispatch.operations import Operation

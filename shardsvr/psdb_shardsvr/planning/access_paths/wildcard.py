@@ -18,7 +18,7 @@ from psdb_base.paths import array_index
 from psdb_query.bounds import intervals as bounds
 from psdb_query.bounds.index import IndexBounds, IndexField, Predicates, index_bounds
 from psdb_query.bounds.intervals import FieldBounds, Interval
-from psdb_query.bounds.ranges import Column, key_ranges
+from psdb_query.bounds.ranges import FieldEncoding, key_ranges
 from psdb_shardsvr.planning.indexes import Access, same_collation
 from psdb_shardsvr.planning.query import Query
 from psdb_store.indexes.index import Index
@@ -139,8 +139,10 @@ def _build_access(
 ) -> Access:
     """Build an access from field bounds, in which the path's bounds precede the value's."""
     all_bounds = IndexBounds(parts, answered, present=True)
-    columns = tuple(Column(descending=is_descending(index.key_pattern[name])) for name in names)
-    columns = (*columns[:wildcard_position], Column(), *columns[wildcard_position:])
+    columns = tuple(
+        FieldEncoding(descending=is_descending(index.key_pattern[name])) for name in names
+    )
+    columns = (*columns[:wildcard_position], FieldEncoding(), *columns[wildcard_position:])
     pattern: dict[str, Any] = {}
     for n, name in enumerate(names):
         if n == wildcard_position:

@@ -19,7 +19,7 @@ from psdb_base.values import Document
 from psdb_query.bounds.geo import span_interval
 from psdb_query.bounds.index import IndexBounds
 from psdb_query.bounds.intervals import FieldBounds
-from psdb_query.bounds.ranges import Column, key_ranges
+from psdb_query.bounds.ranges import FieldEncoding, key_ranges
 from psdb_query.geo import cells, grid, sphere
 from psdb_query.geo.regions import NearPoint
 from psdb_shardsvr.planning.stages.scanning import IndexScan, Selector, Stage
@@ -45,7 +45,7 @@ class BoundedIndex(Protocol):
     def bounds(self) -> IndexBounds: ...
 
     @property
-    def columns(self) -> tuple[Column, ...]: ...
+    def columns(self) -> tuple[FieldEncoding, ...]: ...
 
 
 class Space(Protocol):
