@@ -22,6 +22,7 @@ TIME_LIMIT_SECONDS: Final = 0.05
 TIME_LIMIT_MORE_SECONDS: Final = 1e-7
 """Added to the limit for each character of input, up to `TIME_LIMIT_LONGEST_SECONDS`."""
 TIME_LIMIT_LONGEST_SECONDS: Final = 0.2
+_QUICK_SECONDS: Final = 0.002
 PATTERN_BYTES_MAX: Final = 32_764
 _LIMITED_STEPS: Final = 1000
 _SHORT_PATTERN: Final = 200
@@ -244,9 +245,15 @@ def _limited(compiled: Any) -> Callable[[str, int], Match | None]:
         if limit > TIME_LIMIT_LONGEST_SECONDS:
             limit = TIME_LIMIT_LONGEST_SECONDS
         spend(_LIMITED_STEPS)
+        found: Match | None
         try:
-            # Release the GIL, so that the event loop keeps running if this is a worker thread.
-            found: Match | None = search(text, start, timeout=limit, concurrent=True)
+            try:
+                # The timeout counts the CPU time of all threads. A quick match keeps the GIL, so
+                # that another thread's work cannot make it fail.
+                found = search(text, start, timeout=_QUICK_SECONDS, concurrent=False)
+            except TimeoutError:
+                # Release the GIL, so that the event loop keeps running if this is a worker thread.
+                found = search(text, start, timeout=limit, concurrent=True)
         except TimeoutError:
             raise _execution_error("match limit exceeded: it took too long") from None
         except (MemoryError, RecursionError):

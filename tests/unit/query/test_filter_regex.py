@@ -12,6 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from psdb_base.errors import MongoError
+from psdb_query.regex import engine
 from psdb_query.regex.engine import CompiledRegex, compile_regex
 from psdb_query.regex.syntax import literal_text, repetitions
 
@@ -303,3 +304,13 @@ def test_groups_and_positions_for_expressions() -> None:
 
 def test_compiled_patterns_are_kept() -> None:
     assert compile_regex("a+", "i") is compile_regex("a+", "i")
+
+
+def test_work_of_another_thread_cannot_fail_a_quick_match() -> None:
+    class StarvedWithoutTheGil:
+        def search(self, text, start, *, timeout, concurrent):
+            if concurrent:
+                raise TimeoutError
+            return text[start:]
+
+    assert engine._limited(StarvedWithoutTheGil())("new york", 4) == "york"
