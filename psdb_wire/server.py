@@ -47,6 +47,7 @@ from psdb_wire.states import (
     PeerKind,
 )
 from psdb_wire.traffic import Traffic
+from psdb_world.futures import shield
 from psdb_world.ports import Listener, World
 from psdb_world.tls import peer_certificate
 
@@ -491,7 +492,7 @@ class Server:
         self._empty = asyncio.get_running_loop().create_future()
         try:
             async with asyncio.timeout(timeout_seconds):
-                await asyncio.shield(self._empty)
+                await shield(self._empty)
         except TimeoutError:
             for connection in self.connections:
                 connection.abort()

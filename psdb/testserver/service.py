@@ -23,6 +23,7 @@ from psdb.testserver.faults import FaultInjector
 from psdb.testserver.ports import Ports
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
+from psdb_world.futures import shield
 
 _PARENT_SECONDS: Final = 0.5
 
@@ -120,7 +121,7 @@ class Service:
             return await self._start(Spec(**spec))
         if share not in self._shared or _has_failed(self._shared[share]):
             self._shared[share] = asyncio.ensure_future(self._start(Spec(**spec)))
-        return await asyncio.shield(self._shared[share])
+        return await shield(self._shared[share])
 
     async def _start(self, spec: Spec) -> Document:
         number = next(self._numbers)

@@ -23,6 +23,7 @@ from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_server.auth.secrets import without_secrets
 from psdb_server.diagnostics.counters import Counters
+from psdb_world.futures import shield
 
 
 class Execution(Protocol):
@@ -225,7 +226,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
                 try:
                     # Not `asyncio.wait_for`: its frame would keep a reference to the future.
                     async with asyncio.timeout(interval):
-                        return await asyncio.shield(done)
+                        return await shield(done)
                 except TimeoutError:
                     if done.done():
                         return done.result()

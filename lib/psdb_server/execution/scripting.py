@@ -27,6 +27,7 @@ from psdb_query import steps
 from psdb_query.context import Env
 from psdb_query.scripts.values import from_script, function_result, to_script
 from psdb_server.dispatch.operations import Operation
+from psdb_world.futures import shield
 from psdb_world.ports import ScriptHost, ScriptSlot
 
 T = TypeVar("T")
@@ -110,7 +111,7 @@ class Scripts:
             if done.done():
                 self._release(host, slot, done)
             else:  # stop the work even if this task is cancelled again
-                await asyncio.shield(self._end(host, slot, done))
+                await shield(self._end(host, slot, done))
             del done  # avoid a reference cycle through the exception's traceback
 
     async def _end(self, host: ScriptHost, slot: ScriptSlot, done: asyncio.Future[Any]) -> None:

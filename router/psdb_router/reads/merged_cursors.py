@@ -25,6 +25,7 @@ from psdb_router.passthrough import Passthrough
 from psdb_router.servers.messages import read_batch
 from psdb_router.servers.shards import Shard
 from psdb_server.dispatch.operations import Operation
+from psdb_world.futures import shield
 
 Key = Callable[[Document], Any]
 _GROWTH: Final = 8
@@ -83,7 +84,7 @@ class ShardCursor:
             request = self._next
             assert request is not None
             try:
-                body = await asyncio.shield(request)
+                body = await shield(request)
             except asyncio.CancelledError:
                 request.cancel()  # the batch is no longer needed, so stop the shard
                 raise

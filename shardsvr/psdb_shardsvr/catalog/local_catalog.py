@@ -17,6 +17,7 @@ from psdb_shardsvr.concurrency.write_timeout import waiting
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.core.tasks import BackgroundTasks, retrieve_error
 from psdb_store.records.collection import Collection
+from psdb_world.futures import shield
 
 T = TypeVar("T")
 _LIMITS_SECONDS: Final = 0.1
@@ -50,7 +51,7 @@ class LocalCatalog:
             with nullcontext() if works else waiting():
                 if op is not None:
                     await self._watch(task, op)
-                return await asyncio.shield(task)
+                return await shield(task)
         finally:
             del task  # break the cycle: task, error, traceback, this frame
 
@@ -66,7 +67,7 @@ class LocalCatalog:
                     raise
                 with suppress(TimeoutError, MongoError):
                     async with asyncio.timeout(_LIMITS_SECONDS):
-                        await asyncio.shield(change)
+                        await shield(change)
 
     def check_database_case(self, db: str) -> None:
         """Raise DatabaseDifferCase (13297) if a database's name differs from `db` only in case."""

@@ -49,6 +49,7 @@ from psdb_server.dispatch.operations import Operation, Operations
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.core.tasks import BackgroundTasks
+from psdb_world.futures import shield
 from psdb_world.log import Logger
 from psdb_world.ports import World
 
@@ -239,7 +240,7 @@ class Coordinator(Generic[ContextT]):
             self._unlock()
             other = self.service.joinable(self.kind, self.document)
             if other is not None:
-                self.respond(await asyncio.shield(other.answer))
+                self.respond(await shield(other.answer))
                 return False
             if self.service.world.clock.monotonic() > end:
                 raise MongoError(
@@ -491,7 +492,7 @@ class PrimaryOnlyService:
     async def carry_out(self, kind: Kind, context: object, document: Document) -> Document:
         """Start or join a coordinator as a step of another operation, and return its reply."""
         change = self.joinable(kind, document) or self.start(kind, context, document)
-        return await asyncio.shield(change.answer)
+        return await shield(change.answer)
 
     def resume(self, kinds: tuple[Kind, ...], context: object) -> None:
         """Resume a coordinator for every stored state document of these kinds."""

@@ -21,6 +21,7 @@ from psdb_shardsvr.migration.database_donor import drop_moved_collections
 from psdb_shardsvr.migration.section_holder import SectionHolder
 from psdb_shardsvr.sharding import documents as names
 from psdb_shardsvr.sharding.state import ShardingState
+from psdb_world.futures import shield
 
 _WRITERS_SECONDS: Final = 30.0
 _BUSY_SECONDS: Final = 10.0
@@ -38,7 +39,7 @@ async def close(migrations: Migrations, identifier: Any, ns: str) -> None:
         if running
         else migrations.coordinators.start(BLOCK, migrations, {"_id": identifier, "ns": ns})
     )
-    await asyncio.shield(change.answer)
+    await shield(change.answer)
 
 
 async def _close(change: SectionHolder) -> bool:

@@ -11,12 +11,12 @@ address, so the copy can neither win an election nor acknowledge entries.
 
 from __future__ import annotations
 
-import asyncio
 from typing import TYPE_CHECKING, Final
 
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
 from psdb_shardsvr.replication.heartbeats import describe
+from psdb_world.futures import shield
 
 if TYPE_CHECKING:
     from psdb_shardsvr.replication.config import MemberConfig, ReplSetConfig
@@ -42,7 +42,7 @@ async def heed(replica_set: ReplicaSet, heartbeat: Document) -> None:
     """Take a new id if a primary's heartbeat reports that the current one is in use."""
     if TAKEN in heartbeat:
         # The primary may time out on a slow disk, but the file and the core must get the same id.
-        await asyncio.shield(replica_set.tasks.keep(_change_identity(replica_set, heartbeat)))
+        await shield(replica_set.tasks.keep(_change_identity(replica_set, heartbeat)))
 
 
 async def _change_identity(replica_set: ReplicaSet, heartbeat: Document) -> None:

@@ -72,6 +72,7 @@ CLIENTS = {"psdb/cli/progress.py", "psdb/tools/status.py"} | DASHBOARD | SYNC
 SCRIPTS = {"lib/psdb_world/script_worker/__main__.py"}  # a program of its own
 """Programs that ask running servers from outside: they wait in real time."""
 BANNED_CALLS = {
+    "asyncio.shield": {"router/psdb_router/servers/replica_set.py"},  # see psdb_world.futures
     "asyncio.wait": set(),
     "datetime.now": set(),
     "datetime.utcnow": set(),

@@ -29,6 +29,7 @@ from psdb_shardsvr.migration.donor import MOVE_RANGE
 from psdb_shardsvr.sharding import documents as names
 from psdb_shardsvr.sharding.critical_sections import Section
 from psdb_store.records.collection import Collection
+from psdb_world.futures import shield
 
 
 async def move_range(request: Request[Member]) -> Reply:
@@ -53,7 +54,7 @@ async def move_range(request: Request[Member]) -> Reply:
         running = request.node.coordinators.start(MOVE_RANGE, request.node.migrations, document)
     elif any(running.document[name] != document[name] for name in ("ns", "range")):
         raise _busy()
-    result = await asyncio.shield(running.answer)
+    result = await shield(running.answer)
     if args.get("waitForDelete"):
         await wait_for_deletions(request, args["ns"])
     return dict(result)

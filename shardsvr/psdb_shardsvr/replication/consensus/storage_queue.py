@@ -14,6 +14,7 @@ from typing import Protocol
 from psdb_raft.messages import InstallSnapshot
 from psdb_raft.values import Install, StorageOperation, Store, Truncate
 from psdb_store.engine import Engine
+from psdb_world.futures import shield
 
 
 class StorageDriver(Protocol):
@@ -84,7 +85,7 @@ class StorageQueue:
         """Wait until the queue is empty or the driver is closed."""
         while (working := self.working) is not None:
             try:
-                await asyncio.shield(working)
+                await shield(working)
             except asyncio.CancelledError:
                 if not working.cancelled():
                     raise  # the caller itself was canceled

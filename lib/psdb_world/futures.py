@@ -1,0 +1,40 @@
+"""Waiting for a future that must go on when its waiter is cancelled."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable
+from typing import TypeVar
+
+T = TypeVar("T")
+
+
+def shield(work: Awaitable[T]) -> asyncio.Future[T]:
+    """Like `asyncio.shield`, but never log the exception of `work`.
+
+    From Python 3.14 on, `asyncio.shield` logs a traceback if the work fails after one waiter has
+    been cancelled. Here that is routine: waiters poll with timeouts, and killed work fails.
+    """
+    inner = asyncio.ensure_future(work)
+    if inner.done():
+        return inner
+    outer: asyncio.Future[T] = inner.get_loop().create_future()
+
+    def on_inner_done(done: asyncio.Future[T]) -> None:
+        error = None if done.cancelled() else done.exception()
+        if outer.cancelled():
+            return
+        if done.cancelled():
+            outer.cancel()
+        elif error is not None:
+            outer.set_exception(error)
+        else:
+            outer.set_result(done.result())
+
+    def on_outer_done(_outer: asyncio.Future[T]) -> None:
+        if not inner.done():
+            inner.remove_done_callback(on_inner_done)
+
+    inner.add_done_callback(on_inner_done)
+    outer.add_done_callback(on_outer_done)
+    return outer
