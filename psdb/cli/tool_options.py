@@ -267,6 +267,11 @@ def _add_sync(commands: Any) -> None:
             help=f"{text}; may be repeated",
         )
     parser.add_argument(
+        "--users",
+        action="store_true",
+        help="also copy users and roles with their credentials, except those that the target has",
+    )
+    parser.add_argument(
         "--withoutRefused",
         action="store_true",
         help="skip collections and indexes that the target does not support instead of failing",

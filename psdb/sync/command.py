@@ -161,7 +161,7 @@ def run(options: argparse.Namespace) -> int:
         if options.reverse and options.action not in (None, "reverse"):
             raise SyncError(f"--reverse and {options.action} cannot be combined")
         if action := "reverse" if options.reverse else options.action:
-            if getattr(options, "users", False):
+            if options.users:
                 raise SyncError(f"--users applies to a new sync, not to {action}")
             code: int = _ACTIONS[action](Job.read(directory), directory, options)
             return code
@@ -180,7 +180,7 @@ def _load_or_create(options: argparse.Namespace, directory: Path) -> Job:
         raise SyncError("a new sync requires --from URI and --to URI")
     if options.source == options.target:
         raise SyncError("--from and --to are the same")
-    if getattr(options, "users", False) and options.mask:
+    if options.users and options.mask:
         raise SyncError(
             "--users and --mask cannot be combined: a masked copy must not hold real credentials"
         )
@@ -193,7 +193,7 @@ def _load_or_create(options: argparse.Namespace, directory: Path) -> Job:
         mask=options.mask,
         once=options.writesStopped,
         without_refused=options.withoutRefused,
-        users=getattr(options, "users", False),
+        users=options.users,
     )
     Selection(job)  # validates the fields
     if not (directory / "job.json").exists():
