@@ -12,6 +12,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from bson.int64 import Int64
+from bson.timestamp import Timestamp
 from msgspec import Struct
 
 from psdb_base import bson_codec, order
@@ -100,7 +101,7 @@ def from_listing(row: Document, index_specs: Iterable[Document]) -> Definition:
         for spec in index_specs
         if spec["name"] != "_id_" and not spec.get("clustered")  # `create` builds these
     }
-    return Definition(row["name"], dict(row.get("options", {})), indexes)
+    return Definition(row["name"], _portable_collation(row.get("options", {})), indexes)
 
 
 def _portable_index(spec: Document) -> Document:
@@ -111,7 +112,14 @@ def _portable_index(spec: Document) -> Document:
     for flag in _INDEX_FLAGS:
         if portable.pop(flag, False):
             portable[flag] = True
-    return portable
+    return _portable_collation(portable)
+
+
+def _portable_collation(options: Document) -> Document:
+    """Remove the collation's ICU version, which depends on how a server was built."""
+    if "collation" not in options:
+        return options
+    return {**options, "collation": _without(options["collation"], "version")}
 
 
 # Equality
@@ -281,15 +289,18 @@ def _without(document: Document, field: str) -> Document:
     return {name: value for name, value in document.items() if name != field}
 
 
-def write_options(documents: Iterable[bytes]) -> Document:
+def write_options(documents: Iterable[bytes | Document]) -> Document:
     """Return the options with which an `insert` or `update` stores these documents unchanged.
 
     Servers replace a top-level `Timestamp(0, 0)` with the current time. The option that prevents
     this is sent only when needed, because older servers reject it.
     """
-    for raw in documents:
-        if bytes(9) in raw and any(  # the name's terminator and eight zero bytes
-            kind == 0x11 and value == bytes(8) for _, kind, value in bson_codec.fields(raw)
-        ):
-            return {"bypassEmptyTsReplacement": True}
-    return {}
+    return {"bypassEmptyTsReplacement": True} if any(map(_has_empty_timestamp, documents)) else {}
+
+
+def _has_empty_timestamp(document: bytes | Document) -> bool:
+    if isinstance(document, dict):
+        return Timestamp(0, 0) in document.values()
+    return bytes(9) in document and any(  # the name's terminator and eight zero bytes
+        kind == 0x11 and value == bytes(8) for _, kind, value in bson_codec.fields(document)
+    )

@@ -48,14 +48,14 @@ class CursorOwners:
         self.total += cursor_id not in self._owners
         self._owners[cursor_id] = _Owner(channel, lsid, self._clock.monotonic())
 
-    def mark_change_stream(self, reply: bytes | None, returned: dict[str, str]) -> None:
+    def mark_change_stream(self, reply: bytes | None, latest_moves: dict[str, str]) -> None:
         """Mark the cursor that a reply opens as a change stream on the cluster's only shard."""
         cursor = None if reply is None else read_cursor(reply[BODY_AT:])
         if cursor is not None and cursor[0]:
-            self._streams[cursor[0]] = returned
+            self._streams[cursor[0]] = latest_moves
 
-    def returned_before(self, cursor_id: int) -> dict[str, str]:
-        """Return `RoutingTable.returned_databases` as of the opening of a change stream."""
+    def moves_before(self, cursor_id: int) -> dict[str, str]:
+        """Return `RoutingTable.latest_moves` as of the opening of a change stream."""
         return self._streams.get(cursor_id, {})
 
     def is_change_stream(self, cursor_id: int) -> bool:

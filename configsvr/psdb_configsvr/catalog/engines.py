@@ -18,6 +18,13 @@ from psdb_wire.connectors import Peer, addresses
 _NAMES: Final = {"ferretdb": "FerretDB", "ferretdbVersion": "FerretDB", "psdb": "PSDB"}
 """Engine names, keyed by a `buildInfo` field that identifies the engine."""
 RETURNED: Final = "returnedDatabases"
+SWITCHES: Final = "engineSwitches"
+"""For each database that has moved between engines, the resume tokens at which streams end.
+
+`departures` has the token of each move away from PSDB, and `engineEnds` the database version and
+the engine's token of each move away from another engine. No stream can resume before
+`resumableFrom`.
+"""
 
 
 def login_of(args: Document) -> Document:
@@ -91,5 +98,6 @@ def for_routers(store: CatalogStore) -> Document:
     return {
         "hosts": hosts,
         "away": {row["_id"]: row["primary"] for row in databases if row["primary"] in hosts},
+        "switches": list(store.unordered(SWITCHES)),
         "returned": {row["_id"]: row["token"] for row in store.unordered(RETURNED)},
     }

@@ -1,1 +1,1 @@
-"""Shards of another engine: they hold whole databases, and get the commands of any client."""
+"""Foreign shards, which run another engine: moving whole databases to and from them."""

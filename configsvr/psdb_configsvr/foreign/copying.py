@@ -1,274 +1,287 @@
-"""A database copied from one engine to another by the commands of any client.
+"""The online copy of a database between two engines, using only ordinary client commands.
 
-It goes as in `psdb sync`: a change stream is opened first, then the documents are copied, then
-those that the stream names are brought again as they are by then. What the stream cannot follow
-(time series, the order of a capped collection, everything on an engine without change streams) is
-copied while writes are held back.
+The method is that of `psdb sync`: a change stream is opened, the documents are copied, and those
+that the stream reports are then fetched again. Data that a stream cannot reproduce is copied while
+writes are blocked: time-series and capped collections, `system.js`, and everything on an engine
+without change streams.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from contextlib import suppress
 from typing import Any, Final
 
-from psdb_base import order
+from bson.timestamp import Timestamp
+
+from psdb_base import collection_definitions, order
+from psdb_base.collection_definitions import Definition
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
 from psdb_shardsvr.coordination.coordinator import GivenUpError
 from psdb_wire.connectors import Peer
 
-_BATCH: Final = 500
-_ROUNDS_MAX: Final = 50
-_DOCUMENTS: Final = ("delete", "insert", "replace", "update")
-_DURABLY: Final[Document] = {"writeConcern": {"w": "majority"}}
-_PROMISES: Final = ("collation", "expireAfterSeconds", "partialFilterExpression", "unique")
-"""Options of an index without which the target would answer otherwise."""
+_BATCH_DOCUMENTS: Final = 500
+_CATCH_UP_ROUNDS_MAX: Final = 50
+_DOCUMENT_EVENTS: Final = ("delete", "insert", "replace", "update")
 
 
-class Side:
+class RemoteDatabase:
     """A database on one engine."""
 
-    def __init__(self, way: Peer, db: str) -> None:
-        self._way = way
-        self.db = db
+    def __init__(self, peer: Peer, name: str) -> None:
+        self._peer = peer
+        self.name = name
 
     async def run(self, command: Document) -> Document:
-        """Run a command."""
-        return await self._way.command(self.db, command)
+        return await self._peer.command(self.name, command)
 
     async def write(self, command: Document) -> list[Document]:
-        """Run a write and wait until it is durable; return its errors of duplicate keys."""
-        reply = await self.run({**command, **_DURABLY})
+        """Run a write durably. Returns its DuplicateKey (11000) errors, and raises any other."""
+        reply = await self.run({**command, "writeConcern": {"w": "majority"}})
         errors: list[Document] = reply.get("writeErrors", [])
-        for row in (*errors, *filter(None, [reply.get("writeConcernError")])):
-            if row["code"] != Code.DUPLICATE_KEY:
-                ns = f"{self.db}.{next(iter(command.values()))}"
-                raise MongoError(row["code"], f"{ns}: {row['errmsg']}")
+        for error in (*errors, *filter(None, [reply.get("writeConcernError")])):
+            if error["code"] != Code.DUPLICATE_KEY:
+                ns = f"{self.name}.{next(iter(command.values()))}"
+                raise MongoError(error["code"], f"{ns}: {error['errmsg']}")
         return errors
 
-    async def more(self, cursor: Document, **options: Any) -> Document:
-        """Return a cursor with its next batch."""
-        name = cursor["ns"].partition(".")[2]
-        reply = await self.run(
-            {"getMore": cursor["id"], "collection": name, "batchSize": _BATCH, **options}
-        )
+    async def operation_time(self) -> Timestamp | None:
+        """Return the time of the engine's latest write, or None if it has no oplog."""
+        time: Timestamp | None = (await self.run({"ping": 1})).get("operationTime")
+        return time
+
+    async def get_more(self, cursor: Document, **options: Any) -> Document:
+        """Return a cursor document with the next batch."""
+        command = {"getMore": cursor["id"], "collection": cursor["ns"].partition(".")[2]}
+        reply = await self.run({**command, "batchSize": _BATCH_DOCUMENTS, **options})
         return dict(reply["cursor"])
 
-    async def close(self, cursor: Document) -> None:
-        """Close a cursor; one on a server that is away ends by itself."""
-        with suppress(MongoError):
+    async def kill_cursor(self, cursor: Document) -> None:
+        with suppress(MongoError):  # on an unreachable server, the cursor times out
             name = cursor["ns"].partition(".")[2]
             await self.run({"killCursors": name, "cursors": [cursor["id"]]})
 
     async def batches(self, command: Document) -> AsyncIterator[list[Document]]:
-        """Give all that a command's cursor has."""
+        """Run a command that returns a cursor, and yield its batches."""
         cursor = (await self.run(command))["cursor"]
         yield cursor["firstBatch"]
         while cursor["id"]:
-            cursor = await self.more(cursor)
+            cursor = await self.get_more(cursor)
             yield cursor["nextBatch"]
 
-    async def _all(self, command: Document) -> list[Document]:
-        return [row async for batch in self.batches(command) for row in batch]
+    async def definitions(self) -> dict[str, Definition]:
+        """Return the definitions of the collections and views that a move copies, by name."""
+        definitions = {}
+        for row in await self._read_all({"listCollections": 1}):
+            if collection_definitions.is_copied(row):
+                is_view = row.get("type") == "view"
+                specs = [] if is_view else await self._read_all({"listIndexes": row["name"]})
+                definitions[row["name"]] = collection_definitions.from_listing(row, specs)
+        return definitions
 
-    async def definitions(self) -> dict[str, Document]:
-        """Return `options` and `indexes` of each collection and view."""
-        found: dict[str, Document] = {}
-        for row in await self._all({"listCollections": 1}):
-            name, options = row["name"], row.get("options", {})
-            if name.startswith("system.") and name != "system.js":
-                continue
-            specs = [] if "viewOn" in options else await self._all({"listIndexes": name})
-            found[name] = {
-                "options": options,
-                "indexes": {
-                    spec["name"]: {
-                        key: value for key, value in spec.items() if key not in ("ns", "v")
-                    }
-                    for spec in specs
-                    if spec["name"] != "_id_" and not spec.get("clustered")
-                },
-            }
-        return found
+    async def _read_all(self, command: Document) -> list[Document]:
+        return [row async for batch in self.batches(command) for row in batch]
 
 
 class DatabaseCopy:
-    """One attempt at a copy, into a database that is empty.
+    """One attempt to copy a database into an empty one.
 
     Attributes:
-        copied: Documents written so far.
-
+        copied: The number of documents written so far.
     """
 
-    def __init__(self, source: Side, target: Side, insert_options: Document) -> None:
+    def __init__(self, source: RemoteDatabase, target: RemoteDatabase) -> None:
         self._source = source
         self._target = target
-        self._insert_options = insert_options
-        self._defined: dict[str, Document] = {}
+        self._definitions: dict[str, Definition] = {}
         self._stream: Document | None = None
-        self._changed: dict[str, dict[bytes, Any]] = {}
-        """Of each collection that is followed, the `_id`s whose copies are out of date."""
+        self._outdated: dict[str, dict[bytes, Any]] = {}
+        """For each collection that the stream follows, the `_id`s that must be fetched again."""
         self.copied = 0
 
-    async def while_written(self) -> None:
-        """Do all that can be done beside the writers."""
+    async def copy_online(self) -> None:
+        """Copy as much as possible while the source accepts writes."""
         try:
             self._stream = await self._watch({})
         except MongoError as error:
             if error.code in RETRYABLE_CODES:
                 raise
-        await self._define(await self._source.definitions())
+        await self._create_collections()
         if self._stream is None:
             return
-        for name, one in self._defined.items():
-            if not any(one["options"].get(kind) for kind in ("capped", "timeseries", "viewOn")):
-                self._changed[name] = {}
-        for name in list(self._changed):
+        for name, definition in self._definitions.items():
+            if definition.has_change_events and not definition.is_capped:
+                self._outdated[name] = {}
+        for name in list(self._outdated):
             await self._copy(name)
-        for _ in range(_ROUNDS_MAX):
-            await self._hear_all()
-            if await self._bring() < _BATCH:
+        for _ in range(_CATCH_UP_ROUNDS_MAX):
+            await self._drain_events()
+            if await self._refresh_outdated() < _BATCH_DOCUMENTS:
                 return
 
-    async def while_held(self) -> None:
-        """Do the rest; nothing is written any more."""
+    async def finish(self) -> None:
+        """Complete the copy. The source's writes must be blocked."""
         if self._stream is not None:
-            await self._hear_all()
-        await self._define(await self._source.definitions())
-        await self._bring()
-        for name, one in self._defined.items():
-            if name not in self._changed and "viewOn" not in one["options"]:
+            await self._drain_events()
+        await self._create_collections()
+        await self._refresh_outdated()
+        for name, definition in self._definitions.items():
+            if name not in self._outdated and not definition.is_view:
+                await self._lift_exceeded_limits(definition)
                 await self._copy(name)
-        for name, refused in self._changed.items():
-            if refused:
+        for name, duplicates in self._outdated.items():
+            if duplicates:
                 raise MongoError(
                     Code.OPERATION_FAILED,
-                    f"to the target, documents of {self._source.db}.{name} have duplicate keys",
+                    f"the target rejects documents of {self._source.name}.{name} as duplicates",
                 )
+        await self._apply_definitions(self._definitions.values(), {})
 
     async def close(self) -> None:
-        """Close the change stream."""
         if self._stream is not None:
-            await self._source.close(self._stream)
+            await self._source.kill_cursor(self._stream)
 
-    # -- definitions -------------------------------------------------------------------------------
+    # Definitions
 
-    async def _define(self, wanted: dict[str, Document]) -> None:
-        """Make what is new, or other than it was; raise with all that the target does not take."""
-        for name, known in self._defined.items():
-            if wanted.get(name) != known:
-                self._changed.pop(name, None)
+    async def _create_collections(self) -> None:
+        """Create the source's new collections on the target, and recreate those that changed."""
+        current = await self._source.definitions()
+        for name, known in list(self._definitions.items()):
+            if name not in current or collection_definitions.differences(current[name], known):
+                del self._definitions[name]
+                self._outdated.pop(name, None)
                 await self._target.write({"drop": name})
-        refused: dict[str, str] = {}
-        for name, one in wanted.items():
-            if self._defined.get(name) == one:
-                continue
-            try:
-                await self._target.write({"create": name, **one["options"]})
-                if one["indexes"]:
-                    binary = (
-                        {"collation": {"locale": "simple"}}
-                        if ("collation" in one["options"])
-                        else {}
-                    )
-                    specs = [binary | spec for spec in one["indexes"].values()]
-                    await self._target.write({"createIndexes": name, "indexes": specs})
-            except MongoError as error:
-                if error.code in RETRYABLE_CODES:
-                    raise
-                refused[name] = error.message
-        self._defined = wanted
-        for name, made in (await self._target.definitions()).items():
-            if name in wanted and name not in refused and (lost := _lost(wanted[name], made)):
-                refused[name] = f"it ignores {', '.join(lost)}"
-        if refused:
-            reasons = "; ".join(f"{self._source.db}.{name}: {why}" for name, why in refused.items())
-            raise MongoError(Code.OPERATION_FAILED, f"the target cannot hold {reasons}")
+        new = [
+            collection_definitions.while_copying(definition)
+            for name, definition in current.items()
+            if name not in self._definitions
+        ]
+        self._definitions = current
+        rejected: dict[str, str] = {}
+        for definition in new:
+            await self._try(collection_definitions.create_command(definition), rejected)
+        await self._apply_definitions(new, rejected)
 
-    # -- documents ---------------------------------------------------------------------------------
+    async def _lift_exceeded_limits(self, definition: Definition) -> None:
+        if definition.is_capped:
+            statistics = await self._source.run({"collStats": definition.name})
+            if collection_definitions.exceeds_limits(definition, statistics):
+                staged = collection_definitions.while_copying(definition)
+                await self._apply_definitions([collection_definitions.without_eviction(staged)], {})
+
+    async def _apply_definitions(
+        self, definitions: Iterable[Definition], rejected: dict[str, str]
+    ) -> None:
+        """Alter the target's collections to match, and check that they do.
+
+        Raises OperationFailed (96) with every collection that the target rejects, including those
+        already in `rejected`, or whose options it ignores.
+        """
+        wanted = [definition for definition in definitions if definition.name not in rejected]
+        present = await self._target.definitions() if wanted else {}
+        commands = [
+            command
+            for definition in wanted
+            if (existing := present.get(definition.name))
+            and collection_definitions.can_alter(definition, existing)
+            for command in collection_definitions.alter_commands(definition, existing)
+        ]
+        for command in commands:
+            await self._try(command, rejected)
+        if commands:
+            present = await self._target.definitions()
+        for definition in wanted:
+            name = definition.name
+            if name not in present:
+                rejected.setdefault(name, "it is missing on the target")
+            elif differences := collection_definitions.differences(definition, present[name]):
+                rejected.setdefault(name, ", ".join(differences))
+        if rejected:
+            reasons = (f"{self._source.name}.{name}: {rejected[name]}" for name in sorted(rejected))
+            raise MongoError(Code.OPERATION_FAILED, f"the target cannot hold {'; '.join(reasons)}")
+
+    async def _try(self, command: Document, rejected: dict[str, str]) -> None:
+        """Run a DDL command on the target, and record a permanent error under its collection."""
+        try:
+            await self._target.write(command)
+        except MongoError as error:
+            if error.code in RETRYABLE_CODES:
+                raise
+            rejected.setdefault(next(iter(command.values())), error.message)
+
+    # Documents
 
     async def _copy(self, name: str) -> None:
         async for batch in self._source.batches({"find": name}):
             await self._insert(name, batch)
             if self._stream is not None:
-                await self._hear()  # before the log is gone
+                await self._read_events()  # before the oplog drops them
 
     async def _insert(self, name: str, documents: list[Document]) -> None:
-        """Insert; one whose unique key an outdated copy still has is brought again later."""
+        """Insert documents. One whose unique key an outdated copy still holds is retried later."""
         if not documents:
             return
-        command = {"insert": name, "documents": documents, "ordered": False, **self._insert_options}
-        if "validator" in self._defined[name]["options"]:
+        command = {"insert": name, "documents": documents, "ordered": False}
+        command |= collection_definitions.write_options(documents)
+        if "validator" in self._definitions[name].options:
             command["bypassDocumentValidation"] = True
         for error in await self._target.write(command):
-            identifier = documents[error["index"]]["_id"]
-            self._changed.setdefault(name, {})[order.key(identifier)] = identifier
+            key = documents[error["index"]]["_id"]
+            self._outdated.setdefault(name, {})[order.key(key)] = key
         self.copied += len(documents)
 
-    async def _bring(self) -> int:
-        """Replace the outdated copies; return how many there were."""
+    async def _refresh_outdated(self) -> int:
+        """Replace the outdated copies, and return their number."""
         count = 0
-        for name, changed in self._changed.items():
-            keys = list(changed.values())
-            changed.clear()
+        for name, outdated in self._outdated.items():
+            keys = list(outdated.values())
+            outdated.clear()
             count += len(keys)
-            specs = [{"_id": {"$in": keys[at : at + _BATCH]}} for at in range(0, len(keys), _BATCH)]
-            for spec in specs:  # all go first: documents may have exchanged unique keys
-                await self._target.write({"delete": name, "deletes": [{"q": spec, "limit": 0}]})
-            for spec in specs:
-                async for batch in self._source.batches({"find": name, "filter": spec}):
+            filters = [
+                {"_id": {"$in": keys[start : start + _BATCH_DOCUMENTS]}}
+                for start in range(0, len(keys), _BATCH_DOCUMENTS)
+            ]
+            for query in filters:  # delete all first: documents may have exchanged unique keys
+                await self._target.write({"delete": name, "deletes": [{"q": query, "limit": 0}]})
+            for query in filters:
+                async for batch in self._source.batches({"find": name, "filter": query}):
                     await self._insert(name, batch)
         return count
 
-    # -- the change stream -------------------------------------------------------------------------
+    # The change stream
 
     async def _watch(self, start: Document) -> Document:
-        shown = {"$project": {"operationType": 1, "ns": 1, "to": 1, "documentKey": 1}}
+        project = {"$project": {"operationType": 1, "ns": 1, "to": 1, "documentKey": 1}}
+        pipeline = [{"$changeStream": start}, project]
         reply = await self._source.run(
-            {
-                "aggregate": 1,
-                "pipeline": [{"$changeStream": start}, shown],
-                "cursor": {"batchSize": 0},
-            }
+            {"aggregate": 1, "pipeline": pipeline, "cursor": {"batchSize": 0}}
         )
         return dict(reply["cursor"])
 
-    async def _hear(self) -> Document:
-        """Note what the next events name; return the cursor as it came."""
+    async def _read_events(self) -> Document:
+        """Mark the documents of the next events as outdated, and return the cursor document."""
         assert self._stream is not None
-        cursor = await self._source.more(self._stream, maxTimeMS=1)
+        cursor = await self._source.get_more(self._stream, maxTimeMS=1)
         for event in cursor["nextBatch"]:
             names = [event.get(field, {}).get("coll") for field in ("ns", "to")]
-            if not any(name in self._changed for name in names):
+            if not any(name in self._outdated for name in names):
                 continue
-            if event["operationType"] not in _DOCUMENTS:
+            if event["operationType"] not in _DOCUMENT_EVENTS:
                 raise GivenUpError  # a collection was dropped or renamed
-            identifier = event["documentKey"]["_id"]
-            self._changed[names[0]][order.key(identifier)] = identifier
+            key = event["documentKey"]["_id"]
+            self._outdated[names[0]][order.key(key)] = key
         return cursor
 
-    async def _hear_all(self) -> None:
-        """Hear of all that is written by now."""
-        now = (await self._source.run({"ping": 1}))["operationTime"]
-        marker = await self._watch({"startAtOperationTime": now})
-        await self._source.close(marker)
+    async def _drain_events(self) -> None:
+        """Read the events of all writes so far."""
+        # A second stream provides the engine's own token for the current time.
+        marker = await self._watch({"startAtOperationTime": await self._source.operation_time()})
+        await self._source.kill_cursor(marker)
         end = marker["postBatchResumeToken"]["_data"]
         while True:
-            cursor = await self._hear()
-            if cursor["postBatchResumeToken"]["_data"] >= end and len(cursor["nextBatch"]) < _BATCH:
+            cursor = await self._read_events()
+            is_full = len(cursor["nextBatch"]) == _BATCH_DOCUMENTS
+            if cursor["postBatchResumeToken"]["_data"] >= end and not is_full:
                 return
-
-
-def _lost(wanted: Document, made: Document) -> list[str]:
-    """Return the options that an engine has taken, and does not show."""
-    lost = [key for key, value in wanted["options"].items() if value and key not in made["options"]]
-    for name, spec in wanted["indexes"].items():
-        promises = (*_PROMISES, "sparse") if spec.get("unique") else _PROMISES
-        lost += [
-            f"{key} of index {name}"
-            for key in promises
-            if spec.get(key, False) is not False and key not in made["indexes"].get(name, {})
-        ]
-    return lost

@@ -1,9 +1,10 @@
-"""`movePrimary` to or from a shard of another engine.
+"""The coordinator of `movePrimary` to or from a shard that runs another engine.
 
-- `clone`: the database is copied while it is used. Then its writes are held back, by its critical
-  section or by the routers' leases, the rest is brought, and one entry names the other shard in its
-  row. The target had nothing of that name, so an attempt is taken back by dropping it there.
-- `release`: the shard that had it drops it.
+- `clone`: The database is copied while it is in use. Its writes are then blocked, by a critical
+  section or by withholding the routers' leases, the copy is completed, and one log entry changes
+  the primary shard. The target had no database of that name, so an attempt is undone by dropping
+  it.
+- `release`: The source drops its copy.
 """
 
 from __future__ import annotations
@@ -11,6 +12,8 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Final
+
+from bson.timestamp import Timestamp
 
 from psdb_base import resume_tokens
 from psdb_base.errors import Code, MongoError
@@ -24,24 +27,24 @@ from psdb_shardsvr.coordination.coordinator import Coordinator, GivenUpError, Ki
 from psdb_world.hybrid_clock import number_of
 
 if TYPE_CHECKING:
-    from psdb_configsvr.foreign.copying import DatabaseCopy, Side
+    from psdb_configsvr.foreign.copying import DatabaseCopy, RemoteDatabase
 
-_PASSING: Final = (Code.CURSOR_NOT_FOUND, Code.QUERY_PLAN_KILLED)
+_CURSOR_LOST: Final = (Code.CURSOR_NOT_FOUND, Code.QUERY_PLAN_KILLED)
 
 
 class ForeignMove(Coordinator[ClusterContext]):
-    """One such move; its document names the shards, `from` and `to`."""
+    """One move. Its document names the source and target shards as `from` and `to`."""
 
     _copy: DatabaseCopy | None = None
 
-    def _side(self, end: str) -> Side:
-        from psdb_configsvr.foreign.copying import Side
+    def _database(self, end: str) -> RemoteDatabase:
+        from psdb_configsvr.foreign.copying import RemoteDatabase
 
         row = participants.shard_row(self.context.store, self.document[end], any_engine=True)
-        return Side(engines.shard_peer(self.context, row), self.ns)
+        return RemoteDatabase(engines.shard_peer(self.context, row), self.ns)
 
     async def is_possible(self) -> bool:
-        """See that the database is whole on its shard, and that the other has none of its name."""
+        """Check that the database is entirely on one shard, and absent from the target."""
         cluster, db, to = self.context, self.ns, self.document["to"]
         self.document["from"] = routing.database_row(cluster.store, db)["primary"]
         if self.document["from"] == to:
@@ -52,34 +55,28 @@ class ForeignMove(Coordinator[ClusterContext]):
                     Code.ILLEGAL_OPERATION,
                     f"shard {to} holds whole databases only, and {row['_id']} is sharded or moved",
                 )
-        if await self._side("to").definitions():
-            raise MongoError(Code.NAMESPACE_EXISTS, f"shard {to} has a database {db} of its own")
+        if await self._database("to").definitions():
+            raise MongoError(Code.NAMESPACE_EXISTS, f"shard {to} already has a database named {db}")
         return True
 
     async def clone(self) -> None:
-        """Copy and commit."""
         from psdb_configsvr.foreign.copying import DatabaseCopy
 
-        comes_back = not engines.is_foreign(self.context.store, self.document["to"])
-        self._copy = copy = DatabaseCopy(
-            self._side("from"),
-            self._side("to"),
-            {"bypassEmptyTsReplacement": True} if comes_back else {},
-        )
+        self._copy = copy = DatabaseCopy(self._database("from"), self._database("to"))
         try:
-            await copy.while_written()
-            async with self._writes_held():
-                await copy.while_held()
-                await self._commit(comes_back=comes_back)
+            await copy.copy_online()
+            async with self._writes_blocked():
+                await copy.finish()
+                await self._commit()
         except MongoError as error:
             await copy.close()
-            if error.code in _PASSING:
+            if error.code in _CURSOR_LOST:
                 raise GivenUpError from error
             raise
         await copy.close()
 
     @asynccontextmanager
-    async def _writes_held(self) -> AsyncIterator[None]:
+    async def _writes_blocked(self) -> AsyncIterator[None]:
         source = self.document["from"]
         if engines.is_foreign(self.context.store, source):
             await self.new_attempt()
@@ -89,45 +86,81 @@ class ForeignMove(Coordinator[ClusterContext]):
             await participants.block(self, [source])
             yield
 
-    async def _commit(self, *, comes_back: bool) -> None:
-        cluster, db, to = self.context, self.ns, self.document["to"]
-        if comes_back:  # for its time: the copies are inserts to change streams, and must not show
-            await participants.command_on(cluster, to, {"ping": 1})
-        await cluster.store.ready("databases", engines.RETURNED, routing.OUTCOMES)
-        participants.check_not_fenced(cluster.store, self.document["attempt"])
-        participants.check_registered(cluster.store, [to])
+    async def _commit(self) -> None:
+        cluster, db, attempt = self.context, self.ns, self.document["attempt"]
+        source, target = self.document["from"], self.document["to"]
+        engine_times = {}
+        for end, shard in (("from", source), ("to", target)):
+            if engines.is_foreign(cluster.store, shard):
+                engine_times[end] = await self._database(end).operation_time()
+            else:  # advance this server's clock beyond the shard's writes, including the copies
+                await participants.command_on(cluster, shard, {"ping": 1})
+        await cluster.store.ready("databases", engines.RETURNED, engines.SWITCHES, routing.OUTCOMES)
+        participants.check_not_fenced(cluster.store, attempt)
+        participants.check_registered(cluster.store, [target])
         token = resume_tokens.high_water_mark(number_of(cluster.store.clock.tick()))
         self.end_phase(
             [
-                *routing.moved_database(cluster.store, db, to, self.document["attempt"]),
-                *([(engines.RETURNED, {"_id": db, "token": token})] if comes_back else []),
+                (engines.SWITCHES, self._switch_record(token, engine_times)),
+                *routing.moved_database(cluster.store, db, target, attempt),
+                *(
+                    []
+                    if "to" in engine_times
+                    else [(engines.RETURNED, {"_id": db, "token": token})]
+                ),
             ]
         )
         await self.settled()
 
+    def _switch_record(self, token: str, engine_times: dict[str, Timestamp | None]) -> Document:
+        """Return the database's document in `engines.SWITCHES`, with this move added.
+
+        Args:
+            token: The resume token of the switch on PSDB's clock.
+            engine_times: The time of the last write on each end that is a foreign shard.
+        """
+        store, db = self.context.store, self.ns
+        record = {
+            "_id": db,
+            "departures": [],
+            "engineEnds": [],
+            **(store.find(engines.SWITCHES, db) or {}),
+        }
+        engine_tokens = {
+            end: resume_tokens.high_water_mark(number_of(time) + 1) if time else ""
+            for end, time in engine_times.items()
+        }
+        if "from" in engine_tokens:
+            version = routing.database_row(store, db)["version"]
+            end = {"version": version, "token": engine_tokens["from"]}
+            record["engineEnds"] = [*record["engineEnds"], end]
+        else:
+            record["departures"] = [*record["departures"], token]
+        record["resumableFrom"] = max(token, *engine_tokens.values())
+        return record
+
     async def _drop(self, end: str) -> None:
         if self.context.store.find("shards", self.document[end]) is not None:
-            await self.context.linearize()  # the engine cannot tell a deposed primary's command
-            await self._side(end).write({"dropDatabase": 1})
+            await self.context.linearize()  # the engine would obey a deposed primary
+            await self._database(end).write({"dropDatabase": 1})
 
     async def rollback(self) -> None:
-        """Let writes go on; drop the copy."""
+        """Unblock writes, and drop the copy."""
         await participants.unblock(self)
         await self._drop("to")
 
     async def release(self) -> None:
-        """Let writes go on at the new place; drop what is at the old one."""
-        cluster, asked = self.context, self.document
-        if "blocked" in asked:
-            await participants.exit_critical_sections(self, asked["attempt"], self.ns)
-        if not engines.is_foreign(cluster.store, asked["to"]):
-            await participants.refresh(cluster, [asked["to"]], f"{self.ns}.")
+        """Unblock writes, and drop the database on the source."""
+        cluster, document = self.context, self.document
+        if "blocked" in document:
+            await participants.exit_critical_sections(self, document["attempt"], self.ns)
+        if not engines.is_foreign(cluster.store, document["to"]):
+            await participants.refresh(cluster, [document["to"]], f"{self.ns}.")
         await self._drop("from")
-        ends = {"from": asked["from"], "to": asked["to"]}
+        ends = {"from": document["from"], "to": document["to"]}
         await cluster.store.note("movePrimary.commit", self.ns, ends)
 
     def describe(self) -> Document:
-        """Return its own fields of a `currentOp` row."""
         return {**super().describe(), "documentsCopied": self._copy.copied if self._copy else 0}
 
 

@@ -86,6 +86,9 @@ class RoutingTable:
     Attributes:
         engines: The description and channel of each shard that runs another engine, by name.
         foreign_databases: The shard of each database that is on such an engine.
+        engine_switches: The documents of `config.engineSwitches`, by database.
+        latest_moves: The resume token of each database's latest move between PSDB and another
+            engine. It is replaced, not modified, so a change stream can keep it as of its start.
         returned_databases: For each database that has moved back from another engine, the resume
             token from which this cluster has its change events.
         sharded_views: Views known to be defined on sharded collections.
@@ -102,6 +105,8 @@ class RoutingTable:
         self.engines: dict[str, tuple[Document, Shard]] = {}
         self.foreign_databases: dict[str, str] = {}
         self.returned_databases: dict[str, str] = {}
+        self.engine_switches: dict[str, Document] = {}
+        self.latest_moves: dict[str, str] = {}
         self.config = config
         self._channels = Connectors(connect)
         self._config_target = Target("config", config, None)
@@ -147,6 +152,11 @@ class RoutingTable:
             foreign.get("away", {}),
             foreign.get("returned", {}),
         )
+        self.engine_switches = {row["_id"]: row for row in foreign.get("switches", [])}
+        self.latest_moves = self.returned_databases | {
+            db: max([self.returned_databases.get(db, ""), *row["departures"]])
+            for db, row in self.engine_switches.items()
+        }
         self.engines = {
             row["_id"]: (row["engine"], self._channels.to(foreign["hosts"][row["_id"]]))
             for row in rows

@@ -19,6 +19,7 @@ from psdb_query.event_pipeline import EventPipeline, check_size, with_document
 from psdb_query.stages.model import Run
 from psdb_router.catalog.routing_table import RoutingTable
 from psdb_router.change_streams.shard_stream import ShardStream, token_of
+from psdb_router.foreign.change_streams import moved_error
 from psdb_router.pipelines.execution import RouterPorts, read_all
 from psdb_server.dispatch.operations import Operation
 
@@ -36,7 +37,9 @@ class MergedEvents:
     def __init__(self, ports: RouterPorts, pipeline: EventPipeline, env: Env, start: str) -> None:
         """Prepare to return the events after the token `start`; `open` supplies the streams."""
         self._ports = ports
-        self._returned = ports.routing.returned_databases
+        self._known_moves = ports.routing.latest_moves
+        self._move: tuple[str, str] | None = None
+        self._has_reached_move = False
         self._pipeline = pipeline
         self._env = env
         self._last_token = start
@@ -55,18 +58,23 @@ class MergedEvents:
     @property
     def resume_token(self) -> str:
         """The token from which a client that has seen all returned events can resume."""
-        if self.exhausted or not self._streams:
+        if self.exhausted or not self._streams or self._move:
             return self._last_token
         return max(self._last_token, min(_high_water_mark(stream) for stream in self._streams))
 
     async def fetch(self, op: Operation, count: int) -> list[bytes]:
         """Return up to `count` events, or none if no event is ready."""
         self._ports.passthrough.attach(op)
-        while True:
+        while not self._has_reached_move:
             taken = self._take(min(count or _EVENTS_MAX, _EVENTS_MAX))
             if not taken:
                 return []
             await self.check_shards()
+            if self._move and taken[-1][0] >= self._move[0]:
+                self._has_reached_move, self.exhausted = True, False  # it ends with an error
+                taken = [event for event in taken if event[0] < self._move[0]]
+                if not taken:
+                    break
             output = await self._apply_pipeline([raw for _, raw in taken])
             for raw in output:
                 check_size(raw)
@@ -74,6 +82,7 @@ class MergedEvents:
             if output or self.exhausted:
                 return output
             op.check()
+        return []
 
     def _take(self, count: int) -> list[tuple[str, bytes]]:
         """Remove and return the next events that no shard can still precede."""
@@ -121,7 +130,8 @@ class MergedEvents:
         names = [name for name, _ in await self._ports.routing.shards()]
         if names != self._names:
             raise shards_changed_error()
-        check_not_foreign(self._ports.routing, self._ports.passthrough.body["$db"], self._returned)
+        db = self._ports.passthrough.body["$db"]
+        self._move = find_move(self._ports.routing, db, self._known_moves)
 
     async def _apply_pipeline(self, raws: list[bytes]) -> list[bytes]:
         """Look up the full documents if requested, and apply the client's pipeline stages."""
@@ -151,7 +161,12 @@ class MergedEvents:
         return found
 
     async def wait(self, op: Operation, milliseconds: int) -> bool:
-        """Wait for a shard to make progress; return False on timeout."""
+        """Wait for a shard to make progress; return False on timeout.
+
+        The client has received all fetched events by now, so this is where a move ends the stream.
+        """
+        if self._move and self._has_reached_move:
+            raise moved_error(self._move[1])
         if self.exhausted or milliseconds <= 0:
             return False
         self._progress.clear()
@@ -163,6 +178,11 @@ class MergedEvents:
                 await self._progress.wait()
         except TimeoutError:
             await self.check_shards()
+            if self._move and not any(stream.events for stream in self._streams):
+                end, db = self._move
+                if not (behind := self._behind(end)):
+                    raise moved_error(db) from None
+                self._request_progress(behind, end)
             self._advance_idle_shards()
             return False
         op.check()
@@ -199,15 +219,17 @@ def shards_changed_error() -> MongoError:
     )
 
 
-def check_not_foreign(routing: RoutingTable, db: str, returned: dict[str, str]) -> None:
-    """Raise ChangeStreamFatalError (280) if a watched database's events are unavailable.
+def find_move(routing: RoutingTable, db: str, known: dict[str, str]) -> tuple[str, str] | None:
+    """Return the token at which a stream must end, and the database whose move ends it.
 
-    That is so if the database is on another engine, or has been since `returned` was recorded.
+    `known` is `RoutingTable.latest_moves` as of the stream's start. The token is empty if the
+    stream can return no more events, and the result is None if no watched database has been on
+    another engine since.
     """
-    since = [name for name, at in routing.returned_databases.items() if returned.get(name) != at]
-    for name in (*routing.foreign_databases, *since):
+    moved = [name for name, token in routing.latest_moves.items() if known.get(name, "") != token]
+    ends = []
+    for name in (*routing.foreign_databases, *moved):
         if db in (name, "admin"):
-            raise MongoError(
-                Code.CHANGE_STREAM_FATAL_ERROR,
-                f"database {name} has moved to another engine, so its events are unavailable",
-            )
+            departures = routing.engine_switches.get(name, {}).get("departures", [])
+            ends.append((next((at for at in departures if at > known.get(name, "")), ""), name))
+    return min(ends, default=None)

@@ -11,6 +11,8 @@ from typing import Any
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
+from psdb_router.foreign.database import ForeignDatabase, outcome_unknown
+from psdb_router.foreign.transactions import ForeignTransaction
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
 from psdb_router.servers.messages import without_times
@@ -98,10 +100,29 @@ async def _recover(request: Request[Router]) -> Any:
     transaction again. The recovery shard therefore makes the abort final before it reports it, and
     rejects a late commit.
     """
-    shard = request.args.get("recoveryToken", {}).get("recoveryShardId")
+    token = request.args.get("recoveryToken", {})
+    shard, versions = token.get("recoveryShardId"), token.get("databases")
     if type(shard) is not str:
         raise unknown(request)
+    if type(versions) is dict and versions:
+        return await _recover_on_engine(request, versions)
     return await _coordinate(request, shard, [])
+
+
+async def _recover_on_engine(request: Request[Router], versions: Document) -> Document:
+    """Recover a transaction on a foreign shard, given the version of each database that it used."""
+    routing, databases = request.node.routing, []
+    for db, version in versions.items():
+        routing.forget(db)
+        channel = (await routing.primary_target(db, create=False)).channel
+        if not isinstance(channel, ForeignDatabase) or channel.version != version:
+            raise outcome_unknown(db)
+        databases.append(channel)
+    session = {name: request.body[name] for name in ("lsid", "txnNumber", "autocommit")}
+    transaction = ForeignTransaction(databases[0], session)
+    for database in databases:
+        transaction.add(database)
+    return without_times(await transaction.recover())
 
 
 COMMANDS = (

@@ -17,6 +17,7 @@ from psdb_base.errors import MongoError
 from psdb_router.catalog.routing_table import REROUTE_CODES, RoutingTable, Target
 from psdb_router.query_sampler import QuerySampler
 from psdb_router.servers.messages import NOT_OK, observe_cluster_time
+from psdb_router.servers.shards import LocalShard
 from psdb_router.writes.statements import REROUTE_WRITE_CODES
 from psdb_server.dispatch.error_labels import labeled
 from psdb_server.dispatch.operations import Operations
@@ -73,6 +74,7 @@ class Relay:
         if (
             type(target) is not Target
             or target.is_foreign
+            or type(target.channel) is LocalShard  # the database has moved into this process
             or target.moved
             or self._sampler.analyzers
         ):

@@ -8,14 +8,16 @@ A read is answered only if the entry is known to have been unchanged when the re
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final
 
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
-from psdb_router.foreign import plain
+from psdb_router.foreign import translation
+from psdb_router.foreign.change_streams import truncate_batch
 from psdb_router.servers.messages import decoded
 from psdb_router.servers.selection import only_reads
 from psdb_router.servers.shards import Shard, StandaloneServer
@@ -28,18 +30,57 @@ from psdb_wire.pool import ConnectionPool
 from psdb_world.ports import World
 
 _RENEW_SECONDS: Final = 0.2
-_HELD_SECONDS: Final = 0.05
+_BLOCKED_POLL_SECONDS: Final = 0.05
 _SESSIONS_MAX: Final = 100_000
 
 
-class ForeignDatabase(StandaloneServer):
-    """A `Shard` for one database on another engine, valid while its catalog entry is unchanged.
+class ForeignChannel(StandaloneServer, ABC):
+    """A `Shard` that translates commands for another engine.
+
+    Args:
+        reply_times: Returns the encoded `$clusterTime` and `operationTime` of a reply.
+        has_error_labels: Whether errors may invite a retry, which requires retryable writes.
+    """
+
+    def __init__(self, reply_times: Callable[[], bytes], *, has_error_labels: bool) -> None:
+        self.reply_times = reply_times
+        self._has_error_labels = has_error_labels
+
+    @abstractmethod
+    async def run(
+        self, connection: Connection, body: Document, sequences: list[tuple[str, list[bytes]]]
+    ) -> bytes:
+        """Run a command, and return the elements of its reply."""
+
+    async def forward(self, connection: Connection, message: Message) -> bytes:
+        body = message.decoded or bson_codec.decode(message.body)
+        try:
+            elements = await self.run(connection, body, message.sequences)
+        except MongoError as error:
+            failure = labeled(error, body) if self._has_error_labels else error
+            elements = replies.document_elements(replies.error_document(failure))
+        raw = replies.close_body(elements + self.reply_times())
+        return build_op_msg(message.request_id, message.request_id, raw)
+
+    async def command(self, db: str, command: Document) -> Document:
+        elements = await self.run(LocalConnection(0), {**command, "$db": db}, [])
+        return decoded(replies.close_body(elements))
+
+    def pools(self) -> list[ConnectionPool]:
+        """Return no pools: the connections belong to the engine's channel."""
+        return []
+
+    async def close(self) -> None:
+        """Do nothing: the connections belong to the engine's channel."""
+
+
+class ForeignDatabase(ForeignChannel):
+    """The channel to one database on another engine, valid while its catalog entry is unchanged.
 
     Args:
         row: The database's document in `config.databases`.
         engine: The description of the engine's capabilities.
         channel: The channel to the engine.
-        reply_times: Returns the encoded `$clusterTime` and `operationTime` of a reply.
         last_writes: The last `txnNumber` that each session has sent to an engine without retryable
             writes. All foreign databases of a router share it.
     """
@@ -55,76 +96,78 @@ class ForeignDatabase(StandaloneServer):
         reply_times: Callable[[], bytes],
         last_writes: dict[bytes, int],
     ) -> None:
+        super().__init__(reply_times, has_error_labels=engine["replicaSet"])
+        self.name: str = row["_id"]
+        self.shard: str = row["primary"]
+        self.version: Document = row["version"]
+        self.has_transactions: bool = engine["replicaSet"]
         self._config = config
-        self._reply_times = reply_times
         self._last_writes = last_writes
-        self._row = row
         self._engine = engine
         self._channel = channel
-        self._mask = world.random.below(2**62)
+        self._cursor_mask = world.random.below(2**62)
         self._now = world.clock.monotonic
         self._begin_until = self._end_until = float("-inf")
+        self._ending_streams: set[int] = set()
+        """The change stream cursors that have been read since the database moved away."""
 
-    async def forward(self, connection: Connection, message: Message) -> bytes:
-        body = message.decoded or bson_codec.decode(message.body)
-        try:
-            elements = await self._run(connection, body, message.sequences)
-        except MongoError as error:
-            failure = labeled(error, body) if self._engine["replicaSet"] else error
-            elements = replies.document_elements(replies.error_document(failure))
-        raw = replies.close_body(elements + self._reply_times())
-        return build_op_msg(message.request_id, message.request_id, raw)
-
-    async def command(self, db: str, command: Document) -> Document:
-        elements = await self._run(LocalConnection(0), {**command, "$db": db}, [])
-        return decoded(replies.close_body(elements))
-
-    def pools(self) -> list[ConnectionPool]:
-        """Return no pools: the connections belong to the engine's channel."""
-        return []
-
-    async def close(self) -> None:
-        """Do nothing: the connections belong to the engine's channel."""
-
-    async def _run(
+    async def run(
         self, connection: Connection, body: Document, sequences: list[tuple[str, list[bytes]]]
     ) -> bytes:
         if "autocommit" in body or "fromRouter" in body:
-            await self._lease(begun=False)  # raises if the database has moved back
-            feature = "transactions" if "autocommit" in body else "pipelines over several databases"
+            await self.request_lease(begun=False)  # raises if the database has moved back
+            feature = (
+                "it does not support transactions"
+                if "autocommit" in body
+                else "pipelines over several databases cannot use it"
+            )
             raise MongoError(
                 Code.COMMAND_NOT_SUPPORTED,
-                f"database {self._row['_id']} is on shard {self._row['primary']}, which is another "
-                f"engine: {feature} cannot use it",
+                f"database {self.name} is on another engine (shard {self.shard}): {feature}",
             )
-        command = plain.command_for(body, self._engine, self._mask)
+        if not only_reads(body):
+
+            async def write() -> bytes:
+                self._reject_retry(body)
+                return await self.send(connection, body, sequences)
+
+            return await write_under_leases([self], write)
+        reply = await self.send(connection, body, sequences)
+        try:
+            if "killCursors" not in body:
+                await self.confirm_placement()
+        except MongoError as error:
+            if "getMore" not in body or error.code != Code.STALE_DB_VERSION:
+                raise
+            return await self._get_more_after_move(body["getMore"], replies.close_body(reply))
+        return reply
+
+    async def send(
+        self, connection: Connection, body: Document, sequences: list[tuple[str, list[bytes]]]
+    ) -> bytes:
+        """Send a command to the engine without a lease, and return the elements of its reply."""
+        command = translation.command_for(body, self._engine, self._cursor_mask)
         raw = bson_codec.encode(command)
         frame = build_op_msg(1, 0, raw, sequences=sequences)
         message = Message(frame, 1, 0, OP_MSG, 0, raw, sequences, decoded=command)
-        if only_reads(body):
-            reply = await self._channel.forward(connection, message)
-            if self._now() >= self._end_until and "killCursors" not in body:
-                await self._confirm(body)
-        else:
-            while self._now() >= self._begin_until:
-                if await self._lease(begun=False):
-                    break
-                await asyncio.sleep(_HELD_SECONDS)
-            self._refuse_retry(body)
-            reply = await self._write(connection, message)
+        reply = await self._channel.forward(connection, message)
         assert reply is not None, "the command expects a reply"
-        return plain.reply_elements(parse(reply).body, self._mask)
+        return translation.reply_elements(parse(reply).body, self._cursor_mask)
 
-    async def _confirm(self, body: Document) -> None:
-        try:
-            await self._lease(begun=False)
-        except MongoError as error:
-            if "getMore" in body and error.code == Code.STALE_DB_VERSION:
-                message = f"database {self._row['_id']} was moved or dropped"
-                raise MongoError(Code.QUERY_PLAN_KILLED, message) from None
-            raise
+    async def _get_more_after_move(self, cursor_id: int, reply_body: bytes) -> bytes:
+        """Return a change stream's last events. Any other cursor gets QueryPlanKilled (175)."""
+        cursor = bson_codec.decode(reply_body).get("cursor", {})
+        if "postBatchResumeToken" in cursor or cursor_id in self._ending_streams:
+            self._ending_streams.add(cursor_id)
+            query = {"find": "engineSwitches", "filter": {"_id": self.name}}
+            for record in (await self._config.command("config", query))["cursor"]["firstBatch"]:
+                for end in record["engineEnds"]:
+                    if end["version"] == self.version:
+                        events = truncate_batch(reply_body, cursor_id, self.name, end["token"])
+                        return events + replies.OK_ELEMENT
+        raise MongoError(Code.QUERY_PLAN_KILLED, f"database {self.name} was moved or dropped")
 
-    def _refuse_retry(self, body: Document) -> None:
+    def _reject_retry(self, body: Document) -> None:
         """Raise IncompleteTransactionHistory (217) for a retry that the engine would repeat."""
         if "txnNumber" not in body or "stmtIds" in body or self._engine["replicaSet"]:
             return
@@ -132,7 +175,7 @@ class ForeignDatabase(StandaloneServer):
         if sent.get(session, -1) >= body["txnNumber"]:
             raise MongoError(
                 Code.INCOMPLETE_TRANSACTION_HISTORY,
-                f"shard {self._row['primary']} has no retryable writes: the first attempt at this "
+                f"shard {self.shard} has no retryable writes: the first attempt at this "
                 "write may have taken effect",
             )
         sent.pop(session, None)
@@ -140,39 +183,74 @@ class ForeignDatabase(StandaloneServer):
         if len(sent) > _SESSIONS_MAX:
             del sent[next(iter(sent))]
 
-    async def _write(self, connection: Connection, message: Message) -> bytes | None:
-        renewing = asyncio.get_running_loop().create_task(self._renew())
-        try:
-            reply = await self._channel.forward(connection, message)
-        finally:
-            renewing.cancel()
-        with suppress(MongoError):
-            if self._now() < self._end_until or await self._lease(begun=True):
-                return reply
-        raise MongoError(
-            Code.CONFLICTING_OPERATION_IN_PROGRESS,
-            f"database {self._row['_id']} may have moved during this write: the outcome is unknown",
-        )
+    # The lease
 
-    async def _renew(self) -> None:
-        """Renew the lease while a write runs, which delays any move of the database."""
+    @property
+    def may_begin_write(self) -> bool:
+        return self._now() < self._begin_until
+
+    async def confirm_placement(self) -> None:
+        """Raise StaleDbVersion (249) unless the database is known to be on this shard still."""
+        if self._now() >= self._end_until:
+            await self.request_lease(begun=False)
+
+    async def may_acknowledge_write(self) -> bool:
+        with suppress(MongoError):
+            return self._now() < self._end_until or await self.request_lease(begun=True)
+        return False
+
+    async def renew_lease(self) -> None:
+        """Keep renewing the lease of a running write, which delays any move of the database."""
         while True:
             await asyncio.sleep(_RENEW_SECONDS)
             with suppress(MongoError):
-                await self._lease(begun=True)
+                await self.request_lease(begun=True)
 
-    async def _lease(self, *, begun: bool) -> bool:
+    async def request_lease(self, *, begun: bool) -> bool:
         """Request a lease for new writes, or for running ones if `begun`; return if granted.
 
         Raises StaleDbVersion (249) if the database has moved.
         """
         requested_at = self._now()
         reply = await self._config.command(
-            "admin",
-            {"_configsvrLease": self._row["_id"], "version": self._row["version"], "begun": begun},
+            "admin", {"_configsvrLease": self.name, "version": self.version, "begun": begun}
         )
         if reply["seconds"]:
             self._end_until = max(self._end_until, requested_at + reply["seconds"])
             if not begun:  # leave the last write time to renew the lease
                 self._begin_until = requested_at + reply["seconds"] / 2
         return bool(reply["seconds"])
+
+
+async def write_under_leases(
+    databases: list[ForeignDatabase], write: Callable[[], Awaitable[bytes]]
+) -> bytes:
+    """Start and acknowledge a write under the lease of each database.
+
+    Raises StaleDbVersion (249) if a database has moved and the write was not started.
+    """
+    is_granted = False
+    while not is_granted:
+        is_granted = all(
+            [db.may_begin_write or await db.request_lease(begun=False) for db in databases]
+        )
+        if not is_granted:
+            await asyncio.sleep(_BLOCKED_POLL_SECONDS)
+    loop = asyncio.get_running_loop()
+    renewals = [loop.create_task(database.renew_lease()) for database in databases]
+    try:
+        reply = await write()
+    finally:
+        for renewal in renewals:
+            renewal.cancel()
+    for database in databases:
+        if not await database.may_acknowledge_write():
+            raise outcome_unknown(database.name)
+    return reply
+
+
+def outcome_unknown(db: str) -> MongoError:
+    return MongoError(
+        Code.CONFLICTING_OPERATION_IN_PROGRESS,
+        f"database {db} may have moved during this write: the outcome is unknown",
+    )

@@ -214,7 +214,8 @@ class ReplicaSetShard:
         found = allowed(self.view, preference, AWAIT_SECONDS)
         if not found:
             seconds = self._selection_seconds
-            limit: Any = body.get("maxTimeMS")
+            # In a getMore, `maxTimeMS` limits only the wait for new data.
+            limit: Any = None if "getMore" in body else body.get("maxTimeMS")
             if type(limit) in (int, Int64) and limit > 0:
                 seconds = min(seconds, limit / 1000)
             found = await self._wait_for(preference, seconds)

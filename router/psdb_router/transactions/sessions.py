@@ -19,6 +19,8 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_router.catalog.routing_table import STALE_CODES, RoutingTable
+from psdb_router.foreign.database import ForeignDatabase
+from psdb_router.foreign.transactions import ForeignTransaction, moved_during_transaction
 from psdb_router.servers.messages import is_error, observe_cluster_time
 from psdb_router.servers.shards import Shard
 from psdb_server.dispatch.command import RawReply, Request
@@ -58,6 +60,7 @@ class RoutedTransaction:
 
     Attributes:
         participants: The participants by channel, in the order in which they were contacted.
+        foreign: The channel to the only participant, if that is a shard of another engine.
         ended: Whether a commit or abort has been started.
         reads_confirmed: Whether the read-only participants have confirmed that their reads cannot
             be rolled back.
@@ -83,6 +86,8 @@ class RoutedTransaction:
             and "atClusterTime" not in self._read_concern
         )
         self.participants: dict[Shard, Participant] = {}
+        self.foreign: ForeignTransaction | None = None
+        self._native_databases: set[str] = set()
         self.ended = self.reads_confirmed = False
         self.abort_cause: MongoError | None = None
         if self._chooses_time:
@@ -92,19 +97,58 @@ class RoutedTransaction:
         self, connection: Connection, channel: Shard, message: Message
     ) -> bytes | None:
         """Send a message to a shard as part of the transaction; return the raw reply."""
-        participant = self.participants.get(channel)
-        if participant is None:
-            participant = Participant(channel, self._routing.name_of(channel))
-            self.participants[channel] = participant
         body = message.decoded
         assert body is not None, "the router decodes every command"
+        if channel is not self.foreign and (self.foreign or isinstance(channel, ForeignDatabase)):
+            channel = await self._confine_to_engine(channel)
+        if self.foreign is None:
+            self._native_databases.add(body.get("$db", ""))
+        participant = self.participants.get(channel)
+        if participant is None:
+            shard = self.foreign.shard if self.foreign else self._routing.name_of(channel)
+            participant = self.participants[channel] = Participant(channel, shard)
         participant.writes = participant.writes or next(iter(body)) in _WRITING
         reply = await channel.forward(connection, self._message(message, body, participant))
         if reply is not None:
             observe_cluster_time(self._clock, reply)
         if not participant.begun:
             participant.begun = code_of(reply) not in _NOT_BEGUN
+            if self.foreign and not participant.begun:  # the database has moved back
+                self.foreign, self.participants = None, {}
         return reply
+
+    async def _confine_to_engine(self, channel: Shard) -> Shard:
+        """Return the channel for a statement if it or the transaction involves a foreign shard.
+
+        Raises CommandNotSupported (115) if the transaction would span that shard and another one,
+        or NoSuchTransaction (251) if that is so only because a database has moved since it began.
+        """
+        if isinstance(channel, ForeignDatabase):
+            if not channel.has_transactions:
+                return channel  # it rejects the statement
+            if self.foreign is None and not any(p.begun for p in self.participants.values()):
+                self.participants = {}
+                self.foreign = ForeignTransaction(
+                    channel, self.fields(), ignores_read_time=self._chooses_time
+                )
+            if self.foreign is not None and self.foreign.shard == channel.shard:
+                self.foreign.add(channel)
+                return self.foreign
+            if channel.name in self._native_databases:
+                raise moved_during_transaction(channel.name)
+            try:
+                await channel.confirm_placement()
+            except MongoError as error:
+                if error.code != Code.STALE_DB_VERSION:
+                    raise
+                self._routing.forget(channel.name)
+                raise moved_during_transaction(channel.name) from None
+        if self.foreign is not None:
+            await self.foreign.check_not_moved()
+        raise MongoError(
+            Code.COMMAND_NOT_SUPPORTED,
+            "a transaction that uses a shard of another engine cannot use any other shard",
+        )
 
     def _choose_time(self) -> None:
         """Choose the latest known cluster time as the snapshot time of all participants.
@@ -126,7 +170,7 @@ class RoutedTransaction:
         self._chooses_time = False
         if not await abort_participants(self):
             return False  # a shard may still hold the effects of the first attempt
-        self.participants = {}
+        self.foreign, self.participants = None, {}
         self._choose_time()
         return True
 
@@ -319,6 +363,9 @@ def with_recovery_token(reply: Any, transaction: RoutedTransaction) -> Any:
     """
     writers = transaction.writers
     token: Document = {"recoveryToken": ({"recoveryShardId": writers[0].shard} if writers else {})}
+    if writers and transaction.foreign:
+        versions = {database.name: database.version for database in transaction.foreign.databases}
+        token["recoveryToken"]["databases"] = versions
     if type(reply) is dict:
         return reply | token
     elements = bson_codec.encode(token)[4:-1]

@@ -1,20 +1,25 @@
-"""Databases on a shard that is another engine. PSDB stands in for those that are not installed."""
+"""Databases on a shard that runs another engine. PSDB with `foreign: true` also acts as one."""
 
 from __future__ import annotations
 
-from concurrent.futures import ThreadPoolExecutor
+import signal
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack
+from datetime import datetime
 from types import SimpleNamespace
 
 import pytest
-from bson import Int64
+from bson import Code, Int64, Timestamp
 from pymongo import InsertOne, MongoClient
 from pymongo.errors import OperationFailure
+from pymongo.read_concern import ReadConcern
 
 from integration.sharding.writers import written
+from integration.sync.harness import snapshot
 from psdb.testing import ReplicaSet, ShardedCluster, Standalone
 from support.errors import code_of
 from support.other_engines import other_engine
+from support.servers import Server
 from support.waiting import wait_until
 
 
@@ -60,7 +65,7 @@ def test_there_and_back_under_writes(mixed):
     assert "live" not in mixed.direct.list_database_names()
 
 
-def test_what_clients_see(mixed):
+def test_client_operations_on_a_foreign_database(mixed):
     client, db = mixed.other, mixed.other.seen
     db.c.insert_many([{"_id": n, "odd": n % 2} for n in range(300)])
     with db.c.watch() as stream:
@@ -75,7 +80,12 @@ def test_what_clients_see(mixed):
     with client.start_session() as session:
         db.c.find_one_and_update({"_id": 1}, {"$set": {"x": 1}}, session=session)
         assert db.c.find_one(1, session=session)["x"] == 1
-        assert code_of(session.with_transaction, lambda one: db.c.find_one(session=one)) == 115
+        if mixed.is_set:
+            assert session.with_transaction(lambda _: db.c.find_one(1, session=session))["x"] == 1
+        else:
+            assert (
+                code_of(session.with_transaction, lambda _: db.c.find_one(session=session)) == 115
+            )
     db.c.rename("d")
     assert db.list_collection_names() == ["d"]
     assert db.command("dbStats")["collections"] == 1
@@ -142,7 +152,7 @@ def test_a_move_outlives_the_config_server(mixed):
     assert mixed.other.cut.c.count_documents({}) == 100
 
 
-def test_what_cannot_move_is_told_first(mixed):
+def test_an_impossible_move_fails_before_it_starts(mixed):
     db = mixed.one.kept
     db.c.insert_one({"_id": 1})
     mixed.direct.kept.theirs.insert_one({})
@@ -157,3 +167,215 @@ def test_what_cannot_move_is_told_first(mixed):
     mixed.one.admin.command("shardCollection", "kept.c", key={"_id": 1})
     assert code_of(mixed.move, "kept", "far") == 20
     assert list(db.c.find()) == [{"_id": 1}]
+
+
+def needs_replica_set(mixed):
+    if not mixed.is_set:
+        pytest.skip("it needs transactions or change streams on the engine")
+
+
+def test_definitions_and_values_survive_both_moves(mixed):
+    if mixed.kind == "ferretdb":
+        pytest.skip("FerretDB lacks these collection types")
+    db = mixed.one.exact
+    db.create_collection("c", collation={"locale": "en", "strength": 2})
+    db.c.create_index("code", unique=True, collation={"locale": "simple"})
+    db.c.insert_many([{"code": "a"}, {"code": "A"}])
+    db.d.create_index("at", expireAfterSeconds=60, hidden=True)
+    db.d.create_index([("place", "2dsphere")])
+    db.d.create_index("n")
+    db.command("insert", "d", documents=[{"t": Timestamp(0, 0)}] * 2, bypassEmptyTsReplacement=True)
+    db.command("collMod", "d", index={"name": "n_1", "prepareUnique": True})
+    db.create_collection("capped", capped=True, size=4096).insert_many(
+        {"_id": n} for n in (3, 1, 2)
+    )
+    db.command("collMod", "capped", cappedMax=2)
+    db.create_collection("series", timeseries={"timeField": "t"}, expireAfterSeconds=10**9)
+    db.series.insert_one({"t": datetime(2026, 1, 1)})
+    db.create_collection("view", viewOn="d", pipeline=[{"$limit": 1}])
+    db["system.js"].insert_one({"_id": "f", "value": Code("1")})
+    before = snapshot(db)
+    mixed.move("exact", "far")
+    assert snapshot(mixed.direct.exact) == before
+    mixed.move("exact", "shard0")
+    assert snapshot(db) == before
+
+
+def test_transactions_within_the_engine_pass_through(mixed):
+    needs_replica_set(mixed)
+    client = mixed.other
+    for name in ("left", "right"):
+        client.admin.command("enableSharding", name, primaryShard="far")
+    for name in ("left", "right", "native"):
+        client[name].c.insert_one({"_id": 1, "n": 0})
+
+    def add(session, *names):
+        for name in names:
+            client[name].c.update_one({}, {"$inc": {"n": 1}}, session=session)
+
+    def values():
+        return [client[name].c.find_one()["n"] for name in ("left", "right", "native")]
+
+    with client.start_session() as session:
+        with session.start_transaction(ReadConcern("snapshot")):
+            add(session, "left", "right")
+            assert client.left.c.find_one(session=session)["n"] == 1
+            assert values() == [0, 0, 0]
+        assert values() == [1, 1, 0]
+        session.commit_transaction()  # a repeated commit succeeds
+        session.start_transaction()
+        add(session, "left")
+        session.abort_transaction()
+        for names in (("left", "native"), ("native", "left")):
+            session.start_transaction()
+            assert code_of(add, session, *names) == 115
+            session.abort_transaction()
+    assert values() == [1, 1, 0]
+
+
+@pytest.mark.parametrize("committed", [True, False])
+def test_another_router_recovers_the_outcome_of_a_transaction(mixed, committed):
+    needs_replica_set(mixed)
+    name = f"recovered{committed}"
+    mixed.one.admin.command("enableSharding", name, primaryShard="far")
+    mixed.one[name].create_collection("c")
+    with mixed.one.start_session() as first, mixed.other.start_session() as second:
+        fields = {"txnNumber": Int64(10**6), "autocommit": False}
+        reply = mixed.one[name].command(
+            "insert", "c", documents=[{}], startTransaction=True, session=first, **fields
+        )
+        if committed:
+            mixed.one.admin.command("commitTransaction", session=first, **fields)
+        assert second.session_id
+        second._server_session.session_id = first.session_id
+        for session in (first, second):
+            session._server_session.mark_dirty()
+        recover = {"commitTransaction": 1, "recoveryToken": reply["recoveryToken"], **fields}
+        if committed:
+            mixed.other.admin.command(recover, session=second)
+        else:
+            assert code_of(mixed.other.admin.command, recover, session=second) == 251
+    assert mixed.one[name].c.count_documents({}) == committed
+
+
+def test_transactions_take_effect_once_across_moves(mixed):
+    needs_replica_set(mixed)
+    db, commits, is_done = mixed.other.bank, [], False
+    db.c.insert_many([{"_id": 1, "n": 0}, {"_id": 2, "n": 0}])
+
+    def add(session):
+        for key in (1, 2):
+            db.c.update_one({"_id": key}, {"$inc": {"n": 1}}, session=session)
+
+    def run():
+        with mixed.other.start_session() as session:
+            while not is_done:
+                commits.append(session.with_transaction(add))
+
+    with ThreadPoolExecutor() as pool:
+        running = pool.submit(run)
+        try:
+            for shard in ("far", "shard0"):
+                mixed.move("bank", shard)
+                goal = len(commits) + 3
+                wait_until(lambda goal=goal: len(commits) >= goal or running.done())
+        finally:
+            is_done = True
+        running.result()
+    assert [row["n"] for row in db.c.find()] == [len(commits)] * 2
+
+
+def check_stream_ends_at_move(db, move):
+    """Check that an idle stream returns the events before a move, and then the error."""
+    with db.c.watch(batch_size=2) as stream, db.watch() as unread:
+        keys = db.c.insert_many({} for _ in range(5)).inserted_ids
+        move()
+        db.c.insert_one({"after": "the move"})
+        for cursor in (stream, unread):
+            events = [next(cursor) for _ in keys]
+            assert [event["documentKey"]["_id"] for event in events] == keys
+            with pytest.raises(OperationFailure, match=r"moved .*movePrimary") as failure:
+                next(cursor)
+            assert failure.value.code == 280
+            assert not failure.value.has_error_label("ResumableChangeStreamError")
+    assert code_of(db.c.watch, resume_after=events[0]["_id"]) in (280, 286)
+
+
+def test_a_change_stream_returns_all_events_before_a_move(mixed):
+    needs_replica_set(mixed)
+    db = mixed.other.watched
+    db.c.insert_one({})
+    for shard in ("far", "shard0", "far"):
+        check_stream_ends_at_move(db, lambda shard=shard: mixed.move("watched", shard))
+    mixed.one.drop_database("watched")
+
+
+@pytest.fixture(scope="module")
+def engine():
+    """The `host` of a PSDB replica set, to be added as a foreign shard."""
+    with ReplicaSet(1) as replica_set:
+        name = replica_set.client().admin.command("hello")["setName"]
+        yield f"{name}/{replica_set.members[0]}"
+
+
+def test_a_merged_change_stream_returns_all_events_before_a_move(engine):
+    with ShardedCluster(shards=2) as cluster:
+        client = cluster.client()
+        client.admin.command("addShard", engine, name="far", foreign=True)
+        client.merged.c.insert_one({})
+        with client.merged.empty.watch(max_await_time_ms=50) as idle:
+            check_stream_ends_at_move(
+                client.merged, lambda: client.admin.command("movePrimary", "merged", to="far")
+            )
+            assert code_of(next, idle) == 280
+        client.drop_database("merged")
+
+
+def test_a_writing_client_survives_both_moves_in_a_single_process(engine, tmp_path):
+    with Server.up(tmp_path) as server, MongoClient(server.uri) as client:
+        client.admin.command("addShard", engine, name="far", foreign=True)
+        keys, is_done = [], False
+
+        def insert():
+            with MongoClient(server.uri) as writer:
+                while not is_done:
+                    keys.append(writer.single.c.insert_one({"_id": len(keys)}).inserted_id)
+
+        def wait_for_inserts():
+            goal = len(keys) + 50
+            wait_until(lambda: len(keys) >= goal or inserting.done())
+
+        with ThreadPoolExecutor() as pool:
+            inserting = pool.submit(insert)
+            try:
+                wait_for_inserts()
+                for shard in ("far", "shard0"):
+                    client.admin.command("movePrimary", "single", to=shard)
+                    wait_for_inserts()
+            finally:
+                is_done = True
+            inserting.result()
+        assert client.single.c.distinct("_id") == keys
+
+
+@pytest.mark.long
+def test_a_move_back_survives_a_stall(engine, tmp_path):
+    with Server.up(tmp_path) as server, MongoClient(server.uri) as client:
+        client.admin.command("addShard", engine, name="far", foreign=True)
+        client.admin.command("enableSharding", "stalled", primaryShard="far")
+        client.stalled.c.insert_many({"_id": n} for n in range(30_000))
+
+        def is_copying():
+            operations = client.admin.command("currentOp")["inprog"]
+            return any(operation.get("documentsCopied") for operation in operations)
+
+        with ThreadPoolExecutor() as pool:
+            moving = pool.submit(client.admin.command, "movePrimary", "stalled", to="shard0")
+            wait_until(is_copying)
+            server.process.send_signal(signal.SIGSTOP)
+            try:  # the stall outlasts the router's knowledge of the engine's primary
+                assert not wait([moving], timeout=5).done
+            finally:
+                server.process.send_signal(signal.SIGCONT)
+            moving.result()
+        assert client.stalled.c.count_documents({}) == 30_000

@@ -85,6 +85,7 @@ def snapshot(database):
             options.setdefault(option, default)
         if options.get("max") == 2**31 - 1:
             del options["max"]
+        options.get("collation", {}).pop("version", None)  # that of the server's ICU library
         found[name] = {"options": options}
         if row["type"] == "view":
             continue
@@ -92,6 +93,7 @@ def snapshot(database):
         for index in indexes.values():
             index["key"] = list(index["key"].items())
             index.pop("2dsphereIndexVersion", None)  # each server has its own default
+            index.get("collation", {}).pop("version", None)
             if index.get("clustered"):
                 index.pop("expireAfterSeconds", None)  # MongoDB repeats the collection's option
         if row["type"] == "timeseries":

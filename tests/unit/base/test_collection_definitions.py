@@ -19,6 +19,10 @@ def definition(*indexes, **options):
         (definition(), definition(validationLevel="strict", validationAction="error")),
         (definition(capped=True, size=9), definition(capped=True, size=Int64(9), max=2**31 - 1)),
         (definition(collation={"a": 1, "b": 2}), definition(collation={"b": 2, "a": 1})),
+        (
+            definition({"collation": {"version": "57.1"}}),
+            definition({"collation": {"version": "75"}}),
+        ),
         (definition({}), definition({"v": 1, "background": True, "sparse": False})),
         (definition({"2dsphereIndexVersion": 3}), definition({"2dsphereIndexVersion": 4})),
     ],

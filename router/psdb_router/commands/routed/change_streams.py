@@ -7,21 +7,23 @@ from typing import Any, Final
 
 from bson.timestamp import Timestamp
 
-from psdb_base import resume_tokens
+from psdb_base import bson_codec, resume_tokens
 from psdb_base.errors import Code, MongoError, without_frames
 from psdb_base.values import Document
 from psdb_query.event_pipeline import EventPipeline
 from psdb_query.stages.change_stream import NAME, refuse_level
-from psdb_router.change_streams.merged import MergedEvents, check_not_foreign, shards_changed_error
+from psdb_router.change_streams.merged import MergedEvents, find_move, shards_changed_error
 from psdb_router.change_streams.shard_stream import ShardStream, token_of
+from psdb_router.foreign.change_streams import moved_error, truncate_batch
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
 from psdb_router.servers.shards import Shard
 from psdb_server.arguments.numbers import at_least
 from psdb_server.dispatch.command import RawReply, Request
 from psdb_server.dispatch.error_labels import with_stream_label
-from psdb_server.dispatch.replies import cursor_elements
+from psdb_server.dispatch.replies import close_body, cursor_elements, document_elements
 from psdb_server.sessions.cursors import Cursor, batch_size_of
+from psdb_wire.frames import build_op_msg, parse
 from psdb_world.hybrid_clock import HybridClock, number_of
 
 _AWAIT_MS_DEFAULT: Final = 1000
@@ -33,13 +35,18 @@ async def open_stream(request: Request[Router]) -> Any:
     router, body = request.node, request.body
     shards = await router.routing.shards()
     if request.db in router.routing.foreign_databases:
+        switch = router.routing.engine_switches.get(request.db, {})
+        if (token := _requested_start(body)) and token < switch.get("resumableFrom", ""):
+            raise moved_error(request.db)
         router.routing.forget(request.db)
         return NotImplemented  # the other engine serves or rejects the stream
-    check_not_foreign(router.routing, request.db, router.routing.returned_databases)
+    if move := find_move(router.routing, request.db, router.routing.latest_moves):
+        raise moved_error(move[1])
     _check_history(router, body)
     if len(shards) == 1:
+        latest_moves = router.routing.latest_moves
         reply = await router.forwarder.forward(request, shards[0][1], None, opens_cursor=True)
-        router.owners.mark_change_stream(reply, router.routing.returned_databases)
+        router.owners.mark_change_stream(reply, latest_moves)
         return reply
     refuse_level(request.generic.read_concern.get("level"))
     if "cursor" not in body:
@@ -81,18 +88,20 @@ def _check_history(router: Router, body: Document) -> None:
         at for db, at in router.routing.returned_databases.items() if body["$db"] in (db, "admin")
     ]
     lost = max([router.routing.events_lost_up_to, *returned])
-    spec = body["pipeline"][0][NAME]
-    if not lost or type(spec) is not dict:
-        return
-    given = spec.get("resumeAfter") or spec.get("startAfter")
-    start = spec.get("startAtOperationTime")
-    begin = lost
-    if type(given) is dict and type(given.get("_data")) is str:
-        begin = given["_data"].upper()
-    elif type(start) is Timestamp:
-        begin = resume_tokens.high_water_mark(number_of(start))
-    if begin < lost:
+    if (start := _requested_start(body)) is not None and start < lost:
         raise with_stream_label(resume_tokens.history_lost())
+
+
+def _requested_start(body: Document) -> str | None:
+    """Return the token from which a client wants a stream to start, or None for the present."""
+    spec = body["pipeline"][0][NAME]
+    if type(spec) is not dict:
+        return None
+    given = spec.get("resumeAfter") or spec.get("startAfter")
+    if type(given) is dict and type(given.get("_data")) is str:
+        return str(given["_data"].upper())
+    time = spec.get("startAtOperationTime")
+    return resume_tokens.high_water_mark(number_of(time)) if type(time) is Timestamp else None
 
 
 def _start(router: Router, pipeline: EventPipeline) -> Document:
@@ -209,12 +218,24 @@ async def get_more(request: Request[Router]) -> RawReply:
     return await _reply(router, cursor, batch, b"nextBatch")
 
 
-async def check_single_shard(router: Router, cursor_id: int, body: Document) -> None:
-    """End a forwarded change stream if its shard is no longer the only one."""
+async def check_single_shard(router: Router, cursor_id: int, body: Document, reply: bytes) -> bytes:
+    """Return the reply to a forwarded change stream's getMore, or end the stream.
+
+    It ends if its shard is no longer the only one, or at a move of its database to another engine.
+    """
     try:
         if len(await router.routing.shards()) > 1:
             raise with_stream_label(shards_changed_error())
-        check_not_foreign(router.routing, body["$db"], router.owners.returned_before(cursor_id))
+        move = find_move(router.routing, body["$db"], router.owners.moves_before(cursor_id))
+        if move is None:
+            return reply
+        end, db = move
+        message = parse(reply)
+        elements = truncate_batch(message.body, cursor_id, db, end)
     except MongoError:
         await router.close_cursor(cursor_id, body)
         raise
+    fields = bson_codec.decode(message.body)
+    del fields["cursor"]
+    raw = close_body(elements + document_elements(fields))
+    return build_op_msg(message.request_id, message.response_to, raw)

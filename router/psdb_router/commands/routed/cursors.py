@@ -60,10 +60,10 @@ async def get_more(request: Request[Router]) -> Any:
                 raise with_stream_label(error) from error
             raise
     reply = await router.forwarder.forward(request, owner)
-    if router.owners.is_change_stream(cursor_id):
+    if reply is not None and router.owners.is_change_stream(cursor_id):
         from psdb_router.commands.routed import change_streams
 
-        await change_streams.check_single_shard(router, cursor_id, body)
+        reply = await change_streams.check_single_shard(router, cursor_id, body, reply)
     if reply is not None:
         cursor = replies.read_cursor(reply[BODY_AT:])
         if cursor is None or not cursor[0]:

@@ -11,7 +11,7 @@ from psdb_base.values import Document
 from psdb_server.dispatch.replies import close_body, document_elements
 
 _CLUSTER_FIELDS: Final = frozenset(
-    {"$audit", "$clusterTime", "runtimeConstants", "stmtId", "stmtIds"}
+    {"$audit", "$clusterTime", "recoveryToken", "runtimeConstants", "stmtId", "stmtIds"}
 )
 _ENGINE_FIELDS: Final = frozenset(
     {
@@ -21,6 +21,7 @@ _ENGINE_FIELDS: Final = frozenset(
         "electionId",
         "opTime",
         "operationTime",
+        "recoveryToken",
         "topologyVersion",
     }
 )
