@@ -47,7 +47,7 @@ class Receipts(ShardedTransfers):
         return committed
 
     async def ask_both(self) -> bool:
-        """Send the commit late or twice by its own router, after asking the other one."""
+        """Query the other router for the outcome, then send the commit late or twice."""
         own = self.inner
         body = self.part({"commitTransaction": 1, "recoveryToken": self.token})
         if self.rng.random() < 0.5:
@@ -71,7 +71,7 @@ class Receipts(ShardedTransfers):
 
 
 class AmbushedCommits(TransactionsOverShards):
-    """One run; everything about it follows from the seed."""
+    """One run, fully determined by its seed."""
 
     sharded: Document = {**TransactionsOverShards.sharded, "receipts": {"_id": 1}}  # noqa: RUF012
 
@@ -93,7 +93,7 @@ class AmbushedCommits(TransactionsOverShards):
         await asyncio.gather(super().chaos(), self.ambush())
 
     async def ambush(self) -> None:
-        """Hit primaries that have something prepared, one every few seconds."""
+        """Every few seconds, inject a fault into a primary that has a prepared transaction."""
         # much of the cluster stalls after the first fault
         await asyncio.sleep(self.rng.random() * 6)
         while not self.stopping:

@@ -41,12 +41,12 @@ class Multiplier(Worker):
 
 
 class Namer(Worker):
-    """Makes, renames and drops collections; each step is tried once."""
+    """Creates, renames and drops collections. Each step is attempted once."""
 
     def __init__(self, session: Session, name: str) -> None:
         super().__init__(session, name)
         self.stages: list[tuple[int, bool]] = []
-        """By generation: how far it came for sure, and whether the next step was tried."""
+        """Per generation: the last confirmed step, and whether the next one was attempted."""
 
     async def step(self) -> None:
         generation = len(self.stages)
@@ -83,7 +83,7 @@ class Namer(Worker):
                 await self.check_content(generation, one if stage == 1 else other, sure)
 
     async def check_content(self, generation: int, name: str, sure: int) -> None:
-        """See that a collection holds its one document, if that was acknowledged."""
+        """Check that a collection has its single document, if the insert was acknowledged."""
         reply = await self.sure({"find": name})
         batch = reply["cursor"]["firstBatch"]
         whole = [{"_id": generation, "x": "x" * 50}]
@@ -114,7 +114,7 @@ class Bulk(Worker):
         expect(got == wanted, f"{self.name}: {got} in round {number}, not {wanted}")
 
     async def bulk(self, body: Document) -> Document:
-        """Write until it is answered."""
+        """Retry the write until it gets a reply."""
         reply = await self.session.attempt(self.client.write("admin", body))
         expect(reply is not None, f"{self.name}: a retried bulkWrite is unknown")
         assert reply is not None

@@ -27,7 +27,7 @@ RETRYABLE_LABEL = "RetryableWriteError"
 
 
 class ConnectionLost(Exception):
-    """No answer: the request may have been carried out or not."""
+    """The request got no reply, and may or may not have been executed."""
 
 
 def statement_errors(reply: Document) -> list[int]:
@@ -67,15 +67,14 @@ class SimClient:
     """A client of one server.
 
     Args:
-        network: The client machine's.
+        network: The network of the client machine.
         address: The server's name and port.
-        seed: Gives the session's id.
-        timeout_seconds: An answer that takes longer counts as a lost connection.
+        seed: Determines the session id.
+        timeout_seconds: A slower reply counts as a lost connection.
 
     Attributes:
-        retries: How often a retryable write was sent again.
-        retry_codes: Errors after which an application would try again, label or not.
-
+        retries: The number of times that a retryable write was resent.
+        retry_codes: Errors that an application would retry after, even without a label.
     """
 
     def __init__(
@@ -104,30 +103,29 @@ class SimClient:
             self._wire = None
 
     def abort(self) -> None:
-        """Give the connection up without a word."""
+        """Abort the connection."""
         if self._wire is not None:
             self._wire.transport.abort()
             self._wire = None
 
     async def claim(self) -> None:
-        """Claim to be a server of the cluster, for as long as the connection holds."""
+        """Identify as a server of the cluster for the lifetime of the connection."""
         await self.command("admin", {"hello": 1, "internalClient": {}})
 
     async def command(
         self, db: str, body: Document, sequences: dict[str, list[Document]] | None = None
     ) -> Document:
-        """Run a command; return its reply.
+        """Run a command and return its reply.
 
         Raises:
-            ConnectionLost: It is not known whether it was carried out.
-            MongoError: The reply is not ok.
-
+            ConnectionLost: The outcome is unknown.
+            MongoError: The command failed.
         """
         reply = await self._send({**body, "$db": db}, sequences)
         return raise_for(cast("Document", reply))
 
     async def reply_to(self, db: str, body: Document) -> bytes:
-        """Run a command; return the BSON of its reply, ok or not."""
+        """Run a command and return the BSON of its reply, even for an error."""
         return await self._reply_to({**body, "$db": db}, None)
 
     async def send_only(self, db: str, body: Document) -> None:
@@ -149,7 +147,7 @@ class SimClient:
         *,
         pause_seconds: float = 0.2,
     ) -> Document:
-        """Run a retryable write until it is answered, however often it takes."""
+        """Retry a retryable write until it gets a reply."""
         self._txn_number += 1
         body = {**body, "lsid": self.lsid, "txnNumber": Int64(self._txn_number)}
         while True:

@@ -75,12 +75,12 @@ class SimNode:
 
     @property
     def member(self) -> Member:
-        """The running server as the replica-set member it is."""
+        """The running server, as a replica set member."""
         assert isinstance(self.node, Member)
         return self.node
 
     async def start(self) -> None:
-        """Switch the machine on; PowerLost when its power goes before it serves."""
+        """Start the machine. Raises PowerLost if the power fails before it is ready."""
         assert self.owner is None, f"{self.name} is on"
         loop = self.machine.loop
         owner = self.owner = loop.owner(self.name)
@@ -110,7 +110,7 @@ class SimNode:
             self.note(f"{self.name} serves")
 
     async def stop(self) -> None:
-        """Shut the server down in order, then switch the machine off."""
+        """Shut the server down cleanly, then switch the machine off."""
         owner, node = self.owner, self.node
         assert owner is not None
         assert node is not None
@@ -161,7 +161,7 @@ class SimNode:
         machine.disk.sync_seconds = old.sync_seconds
 
     def cut_power_at(self, nth: int, *, keeps_cache: bool = False) -> None:
-        """Take the power away at the nth operation on the disk from now, in its middle."""
+        """Cut the power in the middle of the nth disk operation from now."""
         disk, left = self.machine.disk, nth
 
         def before(operation: str, path: str) -> None:
@@ -176,7 +176,7 @@ class SimNode:
         disk.before = before
 
     def fail_disk_at(self, nth: int, number: int) -> None:
-        """Let the nth operation on the disk from now, and all later ones of this life, fail."""
+        """Fail the nth disk operation from now, and all later ones until the next restart."""
         disk = self.machine.disk
         disk.fail_at(nth - 1, number)
         self.machine.log.expected = DISK_FAILURE_LINES
@@ -260,7 +260,7 @@ class SimCluster:
                     continue
 
     async def stop(self) -> None:
-        """Shut everything down in order, the router first."""
+        """Shut all servers down cleanly, the router first."""
         for node in reversed(self.nodes):
             await node.stop()
 

@@ -15,14 +15,13 @@ STATES_MAX: Final = 2_000_000
 
 @dataclass(slots=True)
 class Operation:
-    """One operation of a client.
+    """One client operation.
 
     Attributes:
         kind: `read`, `write` or `cas`.
-        value: Read, written, or put in the place of `old`.
-        old: Of a `cas` that found it.
-        begin, end: Times; `end` is infinite when there was no answer.
-
+        value: The value that was read or written.
+        old: The value that a successful `cas` replaced.
+        begin, end: The invocation and response times. `end` is infinite without a response.
     """
 
     kind: str

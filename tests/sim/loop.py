@@ -47,7 +47,7 @@ class LimitExceeded(SimulationError):
 
 
 class NonDeterminism(SimulationError):
-    """The same seed did something else this time."""
+    """Two runs with the same seed diverged."""
 
 
 class PowerLost(SimulationError):
@@ -55,7 +55,7 @@ class PowerLost(SimulationError):
 
 
 class PowerCut(BaseException):
-    """Raised inside the very operation in which the power goes; no handler may take it."""
+    """Raised inside the operation during which the power fails. No handler may catch it."""
 
 
 class Owner:
@@ -81,11 +81,11 @@ class Owner:
         self._at_death: list[Callable[[], None]] = []
 
     def at_death(self, callback: Callable[[], None]) -> None:
-        """Have `callback` called when the power goes, in the order of these calls."""
+        """Register a callback for the power failure. Callbacks run in registration order."""
         self._at_death.append(callback)
 
     def power_off(self) -> None:
-        """Take the power away: nothing of this machine runs from now on."""
+        """Cut the power. No code of this machine runs afterward."""
         if not self.dead:
             self.dead = True
             callbacks, self._at_death = self._at_death, []
@@ -93,7 +93,7 @@ class Owner:
                 callback()
 
     def keep(self, task: asyncio.Task[Any]) -> None:
-        """Hold a task: a dead machine's coroutines must not be closed, which would run code."""
+        """Keep a reference to a task, because closing a dead machine's coroutine would run code."""
         self.tasks.append(task)
         if len(self.tasks) >= self._prune_at:
             self.tasks = [kept for kept in self.tasks if not kept.done()]
@@ -244,7 +244,7 @@ class SimLoop(asyncio.BaseEventLoop):
         raise Deadlock("every task waits for something that will not happen")
 
     def _step(self, handle: asyncio.Handle) -> None:
-        # This runs several hundred thousand times a run, so calls are spared.
+        # This runs several hundred thousand times per run, so it avoids function calls.
         if handle._cancelled:  # type: ignore[attr-defined]
             return
         owner: Owner = handle._context.get(OWNER, WORLD_OUTSIDE)  # type: ignore[attr-defined]
@@ -276,11 +276,11 @@ class SimLoop(asyncio.BaseEventLoop):
             raise failure
 
     def note(self, data: bytes) -> None:
-        """Put something that follows from the seed into the trace."""
+        """Add a deterministic value to the trace."""
         self.checksum = _crc32(data, self.checksum)
 
     def fail(self, error: BaseException) -> None:
-        """Have the run end with this error after the present step; the first one counts."""
+        """End the run with this error after the current step. The first error wins."""
         if self._failure is None and not self._over:
             self._failure = error
 
@@ -338,7 +338,7 @@ class SimLoop(asyncio.BaseEventLoop):
         return task.result()
 
     def end(self) -> None:
-        """Let nothing run any more, then close everything the run left, quietly."""
+        """Stop running callbacks, then silently close everything that the run left open."""
         self._over = True
         self._ready.clear()
         self._timers.clear()
@@ -348,7 +348,7 @@ class SimLoop(asyncio.BaseEventLoop):
             for task in owner.tasks:
                 if not task.done():
                     task._log_destroy_pending = False  # type: ignore[attr-defined]
-                    # Its `finally` blocks want a loop that runs, or wait for something.
+                    # Its `finally` blocks need a running loop, or await something.
                     with contextlib.suppress(BaseException):
                         task.get_coro().close()  # type: ignore[union-attr]
             owner.tasks.clear()
@@ -373,7 +373,7 @@ def label_of(handle: asyncio.Handle) -> str:
 
 @contextlib.contextmanager
 def running(loop: SimLoop) -> Iterator[SimLoop]:
-    """Use a loop for one run: no garbage collector at moments of its own choice, no leftovers."""
+    """Use a loop for one run, without automatic garbage collection, and clean up afterward."""
     collecting = gc.isenabled()
     gc.disable()
     try:

@@ -83,7 +83,7 @@ class Pipe:
         if not self._due and not self.broken and (self.data or self.ending):
             self._due = True
             seconds = max(self.fabric.delay(), self.quiet_until - self.fabric.loop.time())
-            # The system answers for an end that is lost, also when its process is gone.
+            # The kernel responds for a lost endpoint, even if its process has exited.
             end = self.source if self.target.lost else self.target
             self.fabric.later(seconds, end, self._arrive)
 
@@ -93,7 +93,7 @@ class Pipe:
         if self.broken:
             return
         if fabric.is_cut(self.source.name[0], target.name[0]):
-            fabric.hold(self)  # the packet is lost; it is sent again when the cut is healed
+            fabric.hold(self)  # the packet is lost, and is retransmitted when the partition heals
             return
         if fabric.loop.time() < self.quiet_until:
             self.wake()
@@ -147,7 +147,7 @@ class SimTransport(asyncio.Transport):
 
     @property
     def is_deaf(self) -> bool:
-        """Whether nothing is read now."""
+        """Whether reading is paused."""
         return not self.lost and (not self._reading or self._closing)
 
     # -- asyncio's transport -------------------------------------------------------------------
@@ -230,7 +230,7 @@ class SimTransport(asyncio.Transport):
     # -- called by pipes and the fabric --------------------------------------------------------
 
     def relieved(self) -> None:
-        """Note that the peer took something."""
+        """Record that the peer consumed data."""
         if self.lost or self.owner.dead or len(self.out.data) > self._low:
             return
         if self._closing:
@@ -257,7 +257,7 @@ class SimTransport(asyncio.Transport):
         self._lose(ConnectionResetError(errno.ECONNRESET, "Connection reset by peer"))
 
     def was_silent(self) -> None:
-        """Give the connection up: nothing has been acknowledged for too long."""
+        """Abort the connection after the retransmission timeout."""
         if not self.lost and not self._losing:
             self._closing = self.out.broken = True
             self._lose(TimeoutError(errno.ETIMEDOUT, "Connection timed out"))
@@ -325,14 +325,14 @@ class Fabric:
     # -- time and chance -----------------------------------------------------------------------
 
     def delay(self) -> float:
-        """Draw how long a packet takes."""
+        """Choose a random packet delay."""
         conditions = self.conditions
         if conditions.spike and self.random.random() < conditions.spike:
             return self.random.random() * conditions.spike_seconds
         return conditions.delay_seconds * (0.1 + 0.9 * self.random.random())
 
     def notice(self) -> float:
-        """Draw how long it takes until an end learns that the other is gone."""
+        """Choose the random delay until an endpoint detects the loss of its peer."""
         if self.random.random() < self.conditions.silent:
             return self.random.random() * self.conditions.silent_seconds
         return self.delay()
@@ -374,7 +374,7 @@ class Fabric:
         self._ends.pop(end.number, None)
 
     def reset(self, end: SimTransport, seconds: float) -> None:
-        """Have one end learn, after a time, that its peer is gone."""
+        """Notify one endpoint, after a delay, that its peer is gone."""
         self.later(seconds, end, end.was_reset)
 
     def hold(self, pipe: Pipe) -> None:
@@ -429,7 +429,7 @@ class Fabric:
             pipe.wake()
 
     def drop(self, count: int = 1) -> None:
-        """Break some connections: both ends learn of it, each in its time."""
+        """Break some connections. Each endpoint detects this after its own delay."""
         ends = list(self._ends.values())
         for _ in range(min(count, len(ends))):
             end = self.random.choice(ends)
@@ -480,7 +480,7 @@ class SimNetwork:
         *,
         silent_seconds: float = SILENT_SECONDS_MAX,
     ) -> asyncio.Protocol:
-        """Three packets go to and fro; a machine that is cut off gives no answer at all."""
+        """Simulate the three-way handshake. A partitioned machine does not respond."""
         fabric = self._fabric
         conditions = fabric.conditions
         target = self._name if host in _LOCAL_NAMES else host

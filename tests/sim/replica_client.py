@@ -39,11 +39,10 @@ class SetClient:
 
     Args:
         fabric: The network.
-        name: The client machine's.
+        name: The name of the client machine.
         hosts: The members' addresses.
-        seed: For its session's id and its choices.
-        timeout_seconds: An answer that takes longer counts as a lost connection.
-
+        seed: Determines its session id and its random choices.
+        timeout_seconds: A slower reply counts as a lost connection.
     """
 
     def __init__(
@@ -91,7 +90,7 @@ class SetClient:
     async def command(self, db: str, body: Document) -> Document:
         """Run a command on the primary once.
 
-        Raises ConnectionLost when it is unknown whether it was carried out, MongoError else.
+        Raises ConnectionLost if the outcome is unknown, and MongoError for any other failure.
         """
         primary = await self.find_primary()
         try:
@@ -110,14 +109,14 @@ class SetClient:
         return reply
 
     async def write(self, db: str, body: Document) -> Document:
-        """Run a retryable write until it is answered, however often it takes."""
+        """Retry a retryable write until it gets a reply."""
         self._txn_number += 1
         return await self.sure(
             db, {**body, "lsid": self.lsid, "txnNumber": Int64(self._txn_number)}
         )
 
     async def sure(self, db: str, body: Document) -> Document:
-        """Repeat until it is answered."""
+        """Retry until there is a reply."""
         while True:
             try:
                 return await self.command(db, body)

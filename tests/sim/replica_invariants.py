@@ -69,7 +69,7 @@ class InvariantChecker:
 
     @contextlib.contextmanager
     def watching(self) -> Iterator[None]:
-        """Watch everything that happens within."""
+        """Observe all members for the duration of the context."""
         referee = self
 
         def around(
@@ -246,7 +246,7 @@ class InvariantChecker:
             )
 
     def _sender(self, real: Any) -> Any:
-        """Look at messages; lose some, send some twice, some late."""
+        """Check messages, and drop, duplicate or delay some of them."""
         referee, rng = self, self._rng
 
         def send(transport: Transport, message: Message, lines: list[bytes]) -> None:

@@ -119,7 +119,7 @@ class Result:
 
 
 class ReplicaScenario(Trial):
-    """One run; everything about it follows from the seed."""
+    """One run, fully determined by its seed."""
 
     LOOK_SECONDS = 0.1
     AWAY_SECONDS_MAX = 10.0
@@ -145,7 +145,8 @@ class ReplicaScenario(Trial):
             node.machine.disk.delay_seconds = self.plan.disk_seconds
             node.machine.clock.skew_ms = rng.choice([0, 0, -5000, 60_000])
             node.machine.clock.drift = rng.choice([0.0, 0.0, 0.001])
-            # With a short log a member that was away needs a snapshot, with a whole one never.
+            # With a trimmed log a lagging member needs a snapshot. With a complete log it never
+            # does.
             node.store_options = replace(draw_store_options(rng), oplog_bytes=10**9)
             if self.plan.short_logs:
                 node.store_options = replace(
@@ -196,7 +197,7 @@ class ReplicaScenario(Trial):
         return next(node for node in self.nodes if node.name == name)
 
     def client(self) -> SetClient:
-        """Make a client on a machine of its own, which never fails."""
+        """Create a client on a separate machine that never fails."""
         self.clients += 1
         hosts = [(node.name, PORT) for node in self.nodes]
         return SetClient(
@@ -295,7 +296,7 @@ class ReplicaScenario(Trial):
             node.machine.disk.before = None
             node.machine.disk.sync_seconds = 0.0
             if node.is_on and node.machine.log.expected:
-                node.cut_power()  # its disk failed for good
+                node.cut_power()  # its disk failed permanently
             while not node.is_on:
                 try:
                     await node.start()
@@ -303,7 +304,7 @@ class ReplicaScenario(Trial):
                     continue
 
     async def settle(self, workers: list[Worker], tasks: list[asyncio.Task[None]]) -> None:
-        """Wait for a primary and all answers; with all faults over that may not take long."""
+        """Wait for a primary and all replies, which must come soon after the faults end."""
         began = self.loop.time()
         client = self.client()
         try:
@@ -344,13 +345,13 @@ class ReplicaScenario(Trial):
                 node.cut_power_at(self.rng.randint(1, 30), keeps_cache=keeps_cache)
 
     async def restart_orderly(self) -> None:
-        """Shut a member down in order and start it again."""
+        """Shut a member down cleanly and restart it."""
         node = self.victim()
         if node.is_on and node.node is not None and not node.machine.log.expected:
             await self.during(self.restart(node), 30.0)
 
     async def during(self, work: Coroutine[Any, Any, None], seconds: float) -> None:
-        """Let something happen beside the other faults."""
+        """Run an action concurrently with the other faults."""
 
         async def limited() -> None:
             async with asyncio.timeout(seconds):
@@ -359,7 +360,7 @@ class ReplicaScenario(Trial):
         self._background.append(self.guarded(limited()))
 
     async def checkpoint(self) -> None:
-        """Have a member save everything now."""
+        """Force a checkpoint on a member."""
         node = self.rng.choice(self.nodes)
         if node.node is None or node.machine.log.expected:
             return
@@ -405,7 +406,7 @@ class ReplicaScenario(Trial):
         self._background.append(self.guarded(mend()))
 
     async def pause(self) -> None:
-        """Stop a process for a while, as SIGSTOP does; it does not notice."""
+        """Suspend a process for some time, as SIGSTOP does."""
         node = self.victim()
         owner, seconds = node.owner, self.rng.random() ** 2 * 10
         if owner is None or owner.paused:
@@ -419,7 +420,7 @@ class ReplicaScenario(Trial):
         self._background.append(self.guarded(go_on()))
 
     async def fail_disk(self) -> None:
-        """Let a member's disk fail for good at a coming operation; later the machine restarts."""
+        """Fail a member's disk permanently at a future operation. The machine restarts later."""
         node = self.victim()
         if not node.is_on or node.node is None:
             return
@@ -434,7 +435,7 @@ class ReplicaScenario(Trial):
         self._background.append(self.guarded(replace_disk()))
 
     async def wipe(self) -> None:
-        """Empty a member's disk: it comes back as another, by the log or by a snapshot."""
+        """Wipe a member's disk. It rejoins as a new member, from the log or a snapshot."""
         node = self._dispensable()
         if node is not None:
             node.wipe()
@@ -448,7 +449,7 @@ class ReplicaScenario(Trial):
             self.copied(source.name, node.name)
 
     def copied(self, source: str, target: str) -> None:
-        """Have the referee expect one member's log on another's disk."""
+        """Make the invariant checker expect one member's log on another's disk."""
         self.referee.logs[target] = dict(self.referee.logs.get(source, {}))
 
     def _dispensable(self) -> SimNode | None:
@@ -475,14 +476,14 @@ class ReplicaScenario(Trial):
         return self.rng.choice([node for node in self.nodes if node is not leader])
 
     async def hang_disk(self) -> None:
-        """Let a thread of some member's disk do nothing for a while."""
+        """Stall a disk thread of a random member for some time."""
         node = self.victim()
         if node.is_on:
             thread = self.rng.choice(["journal", "journal", "checkpoint"])
             node.hang_disk(thread, self.rng.random() * 8)
 
     async def slow_disk(self) -> None:
-        """Let each sync of some member's disk, or of all, take its time for a while."""
+        """Slow down every sync on one member or on all of them for some time."""
         nodes = self.nodes if self.rng.random() < 0.3 else [self.victim()]
         sync_seconds, seconds = self.rng.choice([0.05, 0.3, 1.0]), self.rng.random() * 10
         for node in nodes:
@@ -496,7 +497,7 @@ class ReplicaScenario(Trial):
         self._background.append(self.guarded(recover()))
 
     async def sleep(self) -> None:
-        """Let all machines wake up hours later: their wall clocks have gone on, nothing else."""
+        """Simulate a suspend of all machines: only their wall clocks advance, by hours."""
         hours = self.rng.choice([1, 8])
         for node in self.nodes:
             node.machine.clock.skew_ms += hours * 3_600_000
@@ -527,7 +528,7 @@ class ReplicaScenario(Trial):
         await self.during(ask(), 30.0)
 
     async def reconfigure(self) -> None:
-        """Change a member's part: votes, priority, in or out."""
+        """Change a member's votes or priority, or add or remove it."""
         node = self.leader()
         config = None if node is None else node.member.replica_set.config  # type: ignore[union-attr]
         if node is None or config is None:
@@ -574,7 +575,7 @@ class ReplicaScenario(Trial):
             check_lines(node.machine.disk, running=True)
 
     def present(self) -> list[SimNode]:
-        """Return the members by the primary's configuration; others may be out of the set."""
+        """Return the members in the primary's configuration. Others may have been removed."""
         leader = self.leader()
         config = None if leader is None else leader.member.replica_set.config  # type: ignore[union-attr]
         hosts = [] if config is None else [row.host for row in config.members]
@@ -595,7 +596,7 @@ class ReplicaScenario(Trial):
         raise Violation(f"the members do not come to one state: {ends}")
 
     async def read(self, client: SetClient, name: str) -> dict[Any, Document]:
-        """Read a whole collection at the majority's state."""
+        """Read a whole collection with majority read concern."""
         while True:
             try:
                 primary = await client.find_primary()

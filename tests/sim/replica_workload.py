@@ -50,7 +50,7 @@ class ClientHistory:
 
 
 class Worker:
-    """A client that does one kind of thing again and again."""
+    """A client that repeats one kind of operation."""
 
     def __init__(self, books: ClientHistory, name: str, client: SetClient) -> None:
         self.books = books
@@ -79,7 +79,7 @@ class Worker:
 
 
 class Registers(Worker):
-    """Reads, writes and compares-and-sets registers; all of it has to be linearizable."""
+    """Runs reads, writes and compare-and-sets on registers. The history must be linearizable."""
 
     def __init__(self, books: ClientHistory, name: str, client: SetClient, keys: list[str]) -> None:
         super().__init__(books, name, client)
@@ -123,7 +123,7 @@ class Registers(Worker):
         self.last[key] = op.value
 
     async def send(self, body: Document) -> Document:
-        """Send a write, sure or not."""
+        """Send a write, whose outcome may remain unknown."""
         body["writeConcern"] = MAJORITY
         if self.rng.random() < 0.6:
             return await self.client.write(DB, body)
@@ -167,7 +167,7 @@ class Registers(Worker):
 
 
 class Counter(Worker):
-    """Adds one to a counter that all share; every addition is sent until it is answered."""
+    """Increments a shared counter, retrying each increment until it gets a reply."""
 
     async def step(self) -> None:
         by = f"{self.name}:{self.number + 1}"

@@ -52,7 +52,7 @@ class SimReplicas:
         return SetClient(self.fabric, f"client{'-'.join(h for h, _ in hosts)}", hosts, 7, 60.0)
 
     def run(self, script: Callable[[SimReplicas], Awaitable[None]]) -> None:
-        """Start all, found the set, and run the script."""
+        """Start all members, initiate the set, and run the script."""
 
         async def main() -> None:
             for node in self.nodes:
@@ -75,7 +75,7 @@ class SimReplicas:
         return [node for node in self.nodes if node is not self.primary()]
 
     async def until(self, condition: Callable[[], bool]) -> float:
-        """Wait until something holds; return the virtual seconds that it took."""
+        """Wait until a condition holds, and return the elapsed virtual seconds."""
         began = self.loop.time()
         async with asyncio.timeout(WAIT_SECONDS_MAX):
             while not condition():
@@ -108,7 +108,7 @@ def _votes(config: ReplSetConfig, member_id: str, host: str) -> bool:
 
 
 def set_of(node: SimNode) -> ReplicaSet:
-    """Return a machine's replication side."""
+    """Return the replication component of a machine."""
     assert node.member.replica_set is not None
     return node.member.replica_set
 

@@ -22,7 +22,7 @@ REFUSALS = BAD_CHANGES | {61, 118, 338, 339, 340, 341, 405, 4952606}
 
 
 class KeyChanger(Mover):
-    """Gives collections other keys, or none; moves them; changes its mind."""
+    """Reshards, unshards and moves collections, and aborts some of these operations."""
 
     def draw(self) -> Document:
         rng, shard = self.rng, self.rng.choice(self.trial.shards)

@@ -60,7 +60,7 @@ KNOBS: dict[str, Callable[[random.Random], Any]] = {
 
 
 def draw_store_options(rng: random.Random) -> StoreOptions:
-    """Draw a store's settings, often such that everything happens often."""
+    """Choose random store settings, often with low thresholds so that rare events occur."""
     aside = random.Random(rng.getstate()[1][0])  # leaves the sequence of `rng` unchanged
     return StoreOptions(
         cache_bytes=aside.choice([0, 3000, 10**8]),
@@ -153,11 +153,10 @@ class Scenario(Trial):
     """One run.
 
     Args:
-        seed: Decides everything.
-        expected: Checksums of an earlier run with this seed.
-        spoil: Called with each machine before its first start: plants a fault.
-        keep_log: Keep all log lines, not only the last.
-
+        seed: Determines the whole run.
+        expected: The checksums of an earlier run with this seed.
+        spoil: Called with each machine before its first start, to plant a fault.
+        keep_log: Keep all log lines, not only the most recent.
     """
 
     LOOK_SECONDS = 0.05
@@ -208,7 +207,7 @@ class Scenario(Trial):
         return FAULTS
 
     def connect(self) -> SimClient:
-        """Make a client on a machine of its own, which never fails."""
+        """Create a client on a separate machine that never fails."""
         self.clients += 1
         return self.cluster.client(
             f"client{self.clients}",
@@ -337,7 +336,7 @@ class Scenario(Trial):
             await self.restart(node)
 
     async def checkpoint(self) -> None:
-        """Have a member save everything now."""
+        """Force a checkpoint on a member."""
         node = self.rng.choice([self.cluster.shard, self.cluster.shard, self.cluster.config])
         if node.node is not None:
             self._background.append(self.guarded(_checkpoint(node)))
@@ -356,7 +355,7 @@ class Scenario(Trial):
         self._background.append(self.guarded(mend()))
 
     async def fail_disk(self) -> None:
-        """Let a machine's disk fail for good at a coming operation; later the power goes."""
+        """Fail a machine's disk permanently at a future operation, and cut its power later."""
         node = self.rng.choice([self.cluster.shard, self.cluster.config])
         if not node.is_on or node.node is None:
             return
@@ -372,7 +371,7 @@ class Scenario(Trial):
         self._background.append(self.guarded(replace()))
 
     async def hang_disk(self) -> None:
-        """Let a thread of some machine's disk do nothing for a while."""
+        """Stall a disk thread of a random machine for some time."""
         node = self.rng.choice([self.cluster.shard, self.cluster.shard, self.cluster.config])
         thread = self.rng.choice(["journal", "journal", "checkpoint"])
         if node.is_on:

@@ -161,7 +161,7 @@ class RouterClient:
         await self.inner.close()
 
     async def command(self, db: str, body: Document) -> Document:
-        """Run a command once; ConnectionLost when it is unknown whether it was carried out."""
+        """Run a command once. Raises ConnectionLost if the outcome is unknown."""
         try:
             reply = await self.inner.command(db, body)
         except MongoError as error:
@@ -173,7 +173,7 @@ class RouterClient:
         return reply
 
     async def write(self, db: str, body: Document) -> Document:
-        """Run a retryable write until it is answered, however often it takes."""
+        """Retry a retryable write until it gets a reply."""
         return await self.inner.write(db, body)
 
     async def on_secondary(self, db: str, body: Document) -> tuple[SimClient, Any]:
@@ -186,7 +186,7 @@ class RouterClient:
 
 
 class Adder(Worker):
-    """Adds to items by their shard key, and without it: each addition happens once."""
+    """Increments items with and without their shard key. Each increment must apply once."""
 
     def __init__(self, books: ClientHistory, name: str, client: Any, keys: list[int]) -> None:
         super().__init__(books, name, client)
@@ -263,7 +263,7 @@ class Upserter(Worker):
 
 
 class Everyone(Worker):
-    """Updates all items; an update that is answered has hit each once, any other once at most."""
+    """Updates all items. Each is updated exactly once if acknowledged, else at most once."""
 
     def __init__(self, books: ClientHistory, name: str, client: Any) -> None:
         super().__init__(books, name, client)
@@ -321,7 +321,7 @@ class Scanner(Worker):
 
 
 class Mover(Worker):
-    """Moves, splits and merges chunks, moves the primary, has a shard come and go."""
+    """Moves, splits and merges chunks, moves the primary shard, and adds and removes a shard."""
 
     def __init__(
         self, books: ClientHistory, name: str, client: Any, trial: ShardedScenario
@@ -396,13 +396,12 @@ BAD_CHANGES = {2, 20, 26, 67, 72, 96, 178, 11000}
 
 
 class ShardedScenario(ReplicaScenario):
-    """One run; everything about it follows from the seed.
+    """One run, fully determined by its seed.
 
-    The faults of a replica set hit one of the sets, which is drawn for each.
+    Each replica set fault targets a randomly chosen set.
 
     Attributes:
         sharded: The sharded collections with their keys.
-
     """
 
     sharded: Document = SHARDED
@@ -443,7 +442,7 @@ class ShardedScenario(ReplicaScenario):
         self.clients = 0
 
     def copied(self, source: str, target: str) -> None:
-        """Do nothing: no referee watches these logs."""
+        """Do nothing, because no invariant checker observes these logs."""
 
     def _set(self, name: str, count: int, seed: int) -> list[SimNode]:
         make: Any = ConfigServer if name == CONFIG else None
@@ -492,7 +491,7 @@ class ShardedScenario(ReplicaScenario):
 
     @property
     def nodes(self) -> list[SimNode]:
-        """The members' machines: of the set that a fault is about to hit, of all otherwise."""
+        """The machines of the set that the current fault targets, or else of all sets."""
         if self.group is not None:
             return self.group
         return [node for group in self.groups.values() for node in group]
@@ -616,7 +615,7 @@ class ShardedScenario(ReplicaScenario):
         await client.close()
 
     async def surely(self, client: RouterClient, command: Document) -> None:
-        """Run a command until it is answered."""
+        """Retry a command until it gets a reply."""
         while True:
             try:
                 await client.command("admin", command)
@@ -662,7 +661,7 @@ class ShardedScenario(ReplicaScenario):
         for node in [*self.nodes, *self.routers]:
             node.machine.disk.before = None
             if node.is_on and node.machine.log.expected:
-                node.cut_power()  # its disk failed for good
+                node.cut_power()  # its disk failed permanently
             while not node.is_on:
                 try:
                     await node.start()
@@ -671,7 +670,7 @@ class ShardedScenario(ReplicaScenario):
         self.note("all faults are over")
 
     async def settle(self, workers: list[Worker], tasks: list[asyncio.Task[None]]) -> None:
-        """Wait for all answers; with all faults over that may not take long."""
+        """Wait for all replies, which must come soon after the faults end."""
         await self.answers(workers, tasks, self.loop.time())
 
     async def supervise(self, node: SimNode) -> None:
@@ -699,7 +698,7 @@ class ShardedScenario(ReplicaScenario):
     # -- faults ------------------------------------------------------------------------------------
 
     async def hit_a_set(self, fault: Any) -> None:
-        """Have a fault of replica sets hit one of the sets."""
+        """Inject a replica set fault into one of the sets."""
         self.group = self.rng.choice(list(self.groups.values()))
         if len(self.group) == 1 and fault in _OF_SEVERAL:
             fault = ShardedScenario.cut_one
@@ -738,7 +737,7 @@ class ShardedScenario(ReplicaScenario):
         self._background.append(self.guarded(mend()))
 
     async def config_gone(self) -> None:
-        """Take all config servers away for a while, and a shard's primary with them."""
+        """Stop all config servers and one shard's primary for some time."""
         rng, group = self.rng, self.groups[CONFIG]
         names = [node.name for node in group]
         self.kept_off.update(names)
@@ -758,7 +757,7 @@ class ShardedScenario(ReplicaScenario):
         self._background.append(self.guarded(give_back()))
 
     async def restart_router(self) -> None:
-        """End a router's process; it comes back and knows nothing."""
+        """Kill a router, which restarts with an empty cache."""
         self.rng.choice(self.routers).cut_power()
 
     # -- final checks ------------------------------------------------------------------------------
@@ -786,9 +785,7 @@ class ShardedScenario(ReplicaScenario):
             await self.same_state()
         self.group = None
         for node in self.nodes:
-            node.member.engine.set_history_window(
-                0
-            )  # which the reads at one moment have made it keep
+            node.member.engine.set_history_window(0)  # which snapshot reads made it retain
             check_consistent(node.member.engine)
             check_lines(node.machine.disk, running=True)
 
@@ -853,7 +850,7 @@ class ShardedScenario(ReplicaScenario):
     async def check_orphans(
         self, client: RouterClient, state: dict[str, dict[Any, Document]]
     ) -> None:
-        """The shards together hold each document once, when they had time to tidy up."""
+        """Check that after range deletion, each document is on exactly one shard."""
         end = self.loop.time() + 2 * SETTLE_SECONDS_MAX
         while True:
             # A removed member may still have deleted documents.

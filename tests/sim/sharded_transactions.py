@@ -23,7 +23,7 @@ _OPEN = {
     int(Code.NO_SUCH_TRANSACTION),
     int(Code.WRITE_CONFLICT),
 }
-"""It has met an orphan, another transaction or a failover, or was sent again when it was one."""
+"""Errors from an orphan, a conflict, a failover, or the retry of a converted write."""
 
 
 class ShardedAppends(ShardedTransfers, ListAppends):
@@ -63,7 +63,7 @@ class TokenMover(Worker):
 
 
 class TransactionsOverShards(ShardedScenario):
-    """One run; everything about it follows from the seed."""
+    """One run, fully determined by its seed."""
 
     sharded: Document = {  # noqa: RUF012
         **SHARDED,

@@ -48,7 +48,7 @@ class ShardedTransfers(Transfers):
         return reply
 
     async def commit(self) -> bool:
-        """Commit until there is an answer, from whichever router."""
+        """Retry the commit on any router until there is a reply."""
         while True:
             body: Document = {
                 "commitTransaction": 1,
@@ -81,7 +81,7 @@ class ShardedTransfers(Transfers):
 
 
 class ShardedAuditor(Worker):
-    """Reads all accounts of all shards at one moment."""
+    """Reads all accounts on all shards in one snapshot."""
 
     looks = 0
 
@@ -99,7 +99,7 @@ class ShardedAuditor(Worker):
 
 
 async def nothing_left(nodes: Callable[[], list[Any]], until: Callable[[], bool]) -> None:
-    """Check that no transaction is open or prepared, and no claim left, when all have answers."""
+    """Check that no open or prepared transaction and no write intent remains at the end."""
     while True:
         left = []
         for node in nodes():

@@ -233,7 +233,7 @@ def test_a_change_resumes_after_a_crash(
         assert row["key"] == command["key"]
         found = await cluster.client().command(DB, {"find": row["_id"].partition(".")[2]})
         assert found["cursor"]["firstBatch"] == [{"_id": 1, "n": 1}]
-        assert cluster.loop.time() - before < 10  # no section waits for its time to be over
+        assert cluster.loop.time() - before < 10  # no critical section has to wait for its timeout
         assert not cluster.shard.member.sharding.sections.closed
 
     play(script)

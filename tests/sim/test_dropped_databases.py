@@ -62,7 +62,7 @@ def before_the_end(
 
 
 def test_concurrent_writes_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
-    """An insert between the shard's drop and the removal of the database's row had no database."""
+    """An insert between the shard's drop and the catalog update must not lose its database."""
 
     async def script(cluster: SimCluster) -> None:
         await prepare(cluster)

@@ -32,8 +32,7 @@ class Trio:
     """Three members on simulated machines.
 
     Args:
-        speaks: Whether their threads send signs of life.
-
+        speaks: Whether their threads send liveness signals.
     """
 
     def __init__(self, *, speaks: bool = True) -> None:
@@ -55,7 +54,7 @@ class Trio:
         return SimNode(machine, PORT, make)
 
     def run(self, what: Callable[[Trio], Awaitable[None]]) -> None:
-        """Found the set, then do something with it."""
+        """Initiate the set, then run a script on it."""
 
         async def main() -> None:
             for node in self.nodes:
@@ -80,7 +79,7 @@ class Trio:
         return [node for node in self.nodes if not _is_primary(node)]
 
     async def until(self, condition: Callable[[], bool]) -> float:
-        """Wait until something holds; return the virtual seconds that it took."""
+        """Wait until a condition holds, and return the elapsed virtual seconds."""
         began = self.loop.time()
         async with asyncio.timeout(WAIT_SECONDS_MAX):
             while not condition():
@@ -150,7 +149,7 @@ def test_event_loop_stalls_cause_no_election(who: str) -> None:
 
 @pytest.mark.parametrize("who", ["primary", "secondaries"])
 def test_stalls_cause_elections_without_liveness_signals(who: str) -> None:
-    """The test above would notice."""
+    """A control experiment for the previous test."""
     who_is, turn_seconds = BUSY[who]
 
     async def busy(trio: Trio) -> None:

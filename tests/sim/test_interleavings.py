@@ -88,7 +88,7 @@ async def values(client: SimClient) -> list[int]:
 
 
 async def fails(work: Any) -> None:
-    """Check that a transaction may be run again as a whole."""
+    """Check that the error allows the whole transaction to be retried."""
     with pytest.raises(MongoError) as ended:
         await work
     assert "TransientTransactionError" in ended.value.labels, ended.value
@@ -109,7 +109,7 @@ async def prepare(engine: Engine, k: int) -> PreparedTransaction:
 
 
 def cut_off(trial: Scripted, node: SimNode, name: str) -> None:
-    """Part a primary from the other members of its set; all others still reach it."""
+    """Partition a primary from its set, but not from the other machines."""
     for other in trial.groups[name]:
         if other is not node:
             trial.fabric.cut(node.name, other.name)

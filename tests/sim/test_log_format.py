@@ -107,7 +107,7 @@ def test_the_format_is_upgraded_when_the_last_old_member_is_replaced(
         for name in ("m0", "m1", "m2"):
             segments, entries = replicas.formats(name)
             assert segments == [1, FORMAT]
-            assert entries == sorted(entries)  # it never goes back
+            assert entries == sorted(entries)  # the format is never downgraded
         # Every later leader keeps the new format, and rejects members that cannot read it.
         replicas.old.add("m3")
         for node in replicas.nodes[:3]:

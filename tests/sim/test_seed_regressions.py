@@ -20,7 +20,7 @@ from sim.script import play
 
 
 def test_seed_3_an_unreachable_shard_gives_a_retryable_error() -> None:
-    """The router gave HostUnreachable without the label, so that no driver tried again."""
+    """The router returned HostUnreachable (6) without the label, so drivers did not retry."""
 
     async def script(cluster: SimCluster) -> None:
         client = cluster.client()
@@ -41,7 +41,7 @@ def test_seed_3_an_unreachable_shard_gives_a_retryable_error() -> None:
 
 
 def test_seed_36_a_retry_waits_for_the_first_attempt() -> None:
-    """Both looked the statement up before either was carried out, so that it was done twice."""
+    """Both attempts checked for the statement before either executed it, so it ran twice."""
 
     async def script(cluster: SimCluster) -> None:
         client, again, builder = (cluster.client(name) for name in "abc")
@@ -74,7 +74,7 @@ async def _sharded(cluster: SimCluster) -> None:
 
 
 async def _ask_shard(cluster: SimCluster, command: Document, *, give_up_after: float) -> None:
-    """Send the shard a command of the config server's, which goes away without the answer."""
+    """Send the shard a config server command, and disconnect before the reply."""
     asker = SimClient(
         cluster.fabric.network("config"), SHARD_ADDRESS, 1, timeout_seconds=give_up_after
     )
@@ -133,7 +133,7 @@ def test_sharded_seed_99_a_removed_shard_reports_stale_routing() -> None:
 
 
 def test_sharded_seed_448_an_upsert_is_retried_on_a_shard_with_orphans() -> None:
-    """The shard's own condition beside the query was taken for a part of it."""
+    """The shard's ownership filter was mistaken for a part of the query."""
     found = compile_filter({"_id": 1}, CompileContext()).guarded(_Everything())
     error = MongoError(
         Code.DUPLICATE_KEY, "", extra={"keyPattern": {"_id": 1}, "keyValue": {"_id": 1}}

@@ -44,7 +44,7 @@ def test_a_sharded_cluster_keeps_its_guarantees(seed: int) -> None:
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_cross_shard_transfers_are_atomic(seed: int) -> None:
-    """Every snapshot shows the same total, and no transfer by half."""
+    """Every snapshot shows the same total and no partial transfer."""
     try:
         result = AmbushedCommits(seed).run()
     except Exception as error:

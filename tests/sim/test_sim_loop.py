@@ -68,10 +68,10 @@ def test_the_order_of_arrival_can_be_kept() -> None:
 
 def test_the_trace_is_the_same_for_the_same_seed() -> None:
     async def one() -> None:
-        """Differ from the other by name."""
+        """A callback that differs from its counterpart only by name."""
 
     async def other() -> None:
-        """Differ from the one by name."""
+        """A callback that differs from its counterpart only by name."""
 
     async def main() -> None:
         await asyncio.gather(*(work() for _ in range(5) for work in (one, other)))
@@ -92,7 +92,7 @@ def test_the_first_different_step_is_named() -> None:
         await asyncio.sleep(1)
 
     async def surprise() -> None:
-        """Was not there the first time."""
+        """A callback that the first run did not have."""
 
     first = SimLoop(1)
     run(first, main(None))
@@ -130,7 +130,7 @@ def test_an_unhandled_exception_fails_the_run() -> None:
 
 
 def test_nothing_of_a_dead_machine_runs() -> None:
-    """Not even `finally`: the power is gone."""
+    """After a power failure, not even a `finally` block runs."""
     loop = SimLoop(1)
     seen: list[str] = []
 

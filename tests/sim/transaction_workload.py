@@ -85,7 +85,7 @@ class Transfers(Worker):
         return await self.commit()
 
     async def commit(self) -> bool:
-        """Commit until there is an answer."""
+        """Retry the commit until there is a reply."""
         while True:
             try:
                 await self.send({"commitTransaction": 1, "writeConcern": MAJORITY}, "admin")
@@ -179,7 +179,7 @@ def together(workers: Sequence[ListAppends]) -> None:
 
 
 class Auditor(Worker):
-    """Reads all accounts at one moment, on any member."""
+    """Reads all accounts in one snapshot, on any member."""
 
     async def step(self) -> None:
         body: Document = {"find": "accounts", "readConcern": {"level": "snapshot"}}
@@ -193,7 +193,7 @@ class Auditor(Worker):
 
 
 class TransactionScenario(ReplicaScenario):
-    """A replica set whose clients run transactions, under all faults of the others."""
+    """A replica set whose clients run transactions, under all replica set faults."""
 
     COLLECTIONS = ("accounts", "lists")
     appending: list[ListAppends]
@@ -211,7 +211,7 @@ class TransactionScenario(ReplicaScenario):
     async def check(self, workers: list[Worker]) -> None:
         await super().check(workers)
         if any(len(node.member.engine.transactions) for node in self.nodes):
-            # A client that has lost its connection and stopped leaves one to its time limit.
+            # A client that stopped after losing its connection leaves its transaction to expire.
             await asyncio.sleep(self.nodes[0].member.parameters["transactionLifetimeLimitSeconds"])
         for node in self.nodes:
             engine = node.member.engine

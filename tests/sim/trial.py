@@ -30,13 +30,13 @@ class Trial(ABC):
     """
 
     LOOK_SECONDS: ClassVar[float]
-    """Between two looks at something that is waited for."""
+    """The polling interval."""
     AWAY_SECONDS_MAX: ClassVar[float]
     """How long a machine stays without power at most."""
     AGAIN: ClassVar[float]
-    """Chance of a machine to lose its power again while it starts."""
+    """The probability that a machine loses power again while it starts."""
     FIRST_FAULT: ClassVar[str] = ""
-    """The fault without which no run ends."""
+    """The fault that every run must inject at least once."""
 
     def __init__(self, rng: random.Random, plan: Any, loop: SimLoop, fabric: Fabric) -> None:
         self.rng = rng
@@ -71,7 +71,7 @@ class Trial(ABC):
         self.happened.append((self.loop.time(), f"*** {text}"))
 
     def guarded(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """Begin a task whose failure is the run's."""
+        """Start a task whose failure fails the run."""
 
         async def guard() -> None:
             try:
@@ -109,7 +109,7 @@ class Trial(ABC):
                 await starting
 
     async def restart(self, node: SimNode) -> None:
-        """Shut a server down in order and start it again."""
+        """Shut a server down cleanly and restart it."""
         with contextlib.suppress(PowerLost):
             await node.stop()
             if not node.is_on:
@@ -120,14 +120,14 @@ class Trial(ABC):
         self.fabric.drop(self.rng.choice([1, 3, 10]))
 
     async def set_clock(self) -> None:
-        """Set a machine's wall clock, also back."""
+        """Set a machine's wall clock forward or backward."""
         node = self.rng.choice(self.nodes)
         node.machine.clock.skew_ms += self.rng.choice([-60_000, -1000, 1000, 60_000])
 
     async def answers(
         self, workers: Sequence[Any], tasks: Sequence[asyncio.Task[None]], began: float
     ) -> None:
-        """Wait until every request is answered; with all faults over that may not take long."""
+        """Wait for all replies, which must come soon after the faults end."""
         while not all(task.done() for task in tasks):
             await asyncio.sleep(self.LOOK_SECONDS)
             if self.loop.time() > began + SETTLE_SECONDS_MAX:

@@ -20,7 +20,7 @@ from sim.loop import SimulationError
 DB = "sim"
 PAUSE_SECONDS = 0.1
 OPERATIONS_FAST = 800
-"""After so many operations of a run its clients take their time, so that faults come as well."""
+"""After this many operations, clients slow down so that the run also has time for faults."""
 DISK_FAILED = {int(Code.LOG_WRITE_FAILED), int(Code.OUT_OF_DISK_SPACE)}
 """Errors of a server whose disk failed, until it is started again."""
 TRANSIENT = DISK_FAILED | {
@@ -81,7 +81,7 @@ class Session:
         """Documents acknowledged and not deleted since, by `_id`; whether a delete is tried."""
 
     async def attempt(self, work: Any) -> Document | None:
-        """Await a request; None when it is unknown whether it was carried out."""
+        """Await a request. Return None if its outcome is unknown."""
         try:
             reply: Document = await work
         except ConnectionLost:
@@ -99,7 +99,7 @@ class Session:
 
 
 class Worker:
-    """One client with one connection that does one kind of thing again and again."""
+    """A client with one connection that repeats one kind of operation."""
 
     def __init__(self, session: Session, name: str) -> None:
         self.session = session
@@ -124,7 +124,7 @@ class Worker:
         raise NotImplementedError
 
     async def sure(self, body: Document, db: str = DB) -> Document:
-        """Repeat a request that may be repeated until it is answered."""
+        """Retry a retryable request until it gets a reply."""
         while True:
             reply = await self.session.attempt(self.client.command(db, body))
             if reply is not None:
@@ -140,7 +140,7 @@ State = dict[str, dict[Any, Document]]
 
 
 class Inserter(Worker):
-    """Inserts numbered documents, single or in batches, sure of each or not."""
+    """Inserts numbered documents, singly or in batches, with known or unknown outcomes."""
 
     def __init__(self, session: Session, name: str, *, batch: int, retries: bool) -> None:
         super().__init__(session, name)
@@ -162,7 +162,7 @@ class Inserter(Worker):
             await self.insert()
 
     def body(self) -> Document:
-        """Draw the arguments beside the documents."""
+        """Choose random values for the arguments other than the documents."""
         body: Document = {"insert": "docs"}
         if self.rng.random() < 0.3:
             body["ordered"] = self.rng.random() < 0.5
@@ -236,7 +236,7 @@ class Inserter(Worker):
 
 
 class Counter(Worker):
-    """Adds one to shared counters; every addition is retried until it is answered."""
+    """Increments shared counters, retrying each increment until it gets a reply."""
 
     def __init__(
         self, session: Session, name: str, answers: dict[str, dict[int, str]], counters: int
@@ -309,7 +309,7 @@ class Counter(Worker):
 
 
 class Versioner(Worker):
-    """Replaces one document of its own again and again, unsure of the outcome."""
+    """Repeatedly replaces its own document. Some outcomes remain unknown."""
 
     def __init__(self, session: Session, name: str) -> None:
         super().__init__(session, name)
@@ -513,7 +513,7 @@ class Indexer(Worker):
         await asyncio.sleep(self.rng.random() * 0.5)
 
     async def drop(self, name: str) -> None:
-        """Drop an index; a drop that was unknown may find it gone."""
+        """Drop an index, which may be gone if an earlier drop had an unknown outcome."""
         while True:
             try:
                 reply = await self.client.command(DB, {"dropIndexes": "docs", "index": name})

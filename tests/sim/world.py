@@ -19,12 +19,11 @@ LINES_KEPT = 1024
 
 @dataclass
 class SimClock:
-    """Wall time with an error of its own, and the loop's time.
+    """A skewed wall clock, and the loop's monotonic time.
 
     Attributes:
-        skew_ms: How far the wall clock is wrong; may be changed at any time.
-        drift: Seconds by which it goes wrong in one second.
-
+        skew_ms: The error of the wall clock. It may be changed at any time.
+        drift: The additional error per second, in seconds.
     """
 
     loop: SimLoop
@@ -110,7 +109,7 @@ class SimMachine:
         self.starts = 0
 
     def world(self) -> World:
-        """Return the world of the machine's next life: other random numbers, the same disk."""
+        """Return the world of the next incarnation, with new random numbers and the same disk."""
         self.starts += 1
         numbers = Random(self.random.getrandbits(64), self.clock)
         network = self.fabric.network(self.name)

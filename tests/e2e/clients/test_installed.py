@@ -37,7 +37,7 @@ def environment(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPat
 
 @pytest.fixture(params=sample(APPLICATIONS))
 def application(request: pytest.FixtureRequest, environment: Path, tmp_path: Path) -> Path:
-    """Write an application with a test of its own, and give it the environment."""
+    """Write an application with one test, and provide its environment."""
     folder = tmp_path / "application"
     tests = ""
     for name in APPLICATIONS[request.param]:

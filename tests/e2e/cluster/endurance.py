@@ -28,16 +28,16 @@ from psdb.testing.faults import Fault
 from support.waiting import wait_until
 
 PROCESSES = 4
-"""Of clients: each has its own limit of open files."""
+"""The number of client processes. Each has its own open-file limit."""
 CLIENTS = 75
 """In each process."""
 DOCUMENTS = 8
 WAIT_SECONDS_MAX = 120.0
 MEMORY_BYTES_MAX = 200 * 2**20
 DESCRIPTORS_MORE_MAX = 60
-"""Of connections between the servers, which are kept for a while."""
+"""The allowance for connections between servers, which stay pooled for a while."""
 PAUSE_SECONDS_MAX = 20.0
-"""Of a client between two documents: they are people, not a benchmark."""
+"""A client's pause between two documents. The clients model people, not a benchmark."""
 Client = MongoClient[dict[str, Any]]
 
 
@@ -51,7 +51,7 @@ class Visitors:
         self._numbers = itertools.count(first, PROCESSES)
 
     def client(self) -> None:
-        """Come and go until the day is over."""
+        """Connect, work and disconnect repeatedly until the run ends."""
         while not self.over.is_set():
             client: Client = MongoClient(
                 self.uri,
@@ -69,12 +69,12 @@ class Visitors:
             client.close()
 
     def _insert(self, client: Client, number: int) -> None:
-        """Insert a document, again and again until it is acknowledged."""
+        """Insert a document, retrying until it is acknowledged."""
         while not self.over.is_set():
             try:
                 client.life.items.insert_one({"_id": number, "text": "x" * 500})
             except DuplicateKeyError:
-                pass  # an earlier attempt has done it
+                pass  # an earlier attempt succeeded
             except PyMongoError:
                 time.sleep(2)
                 continue
@@ -94,7 +94,7 @@ def visit(uri: str, first: int, over: Any, answers: Any) -> None:
 
 
 def have_faults(cluster: ShardedCluster, seconds: float, seed: int) -> None:
-    """Have one fault after the other for so long."""
+    """Inject faults one after another for the given time."""
     rng, end = random.Random(seed), time.monotonic() + seconds
     while time.monotonic() < end:
         shard = rng.choice(list(cluster.shards))

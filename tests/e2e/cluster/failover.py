@@ -30,7 +30,7 @@ DATABASE = "failover"
 
 @dataclass
 class Round:
-    """One fault and how long fresh operations found no server, in seconds."""
+    """One fault and the resulting unavailability for new operations, in seconds."""
 
     kind: str
     unavailable: float
@@ -99,7 +99,7 @@ class Workload:
             time.sleep(0.01)
 
     def _probe(self) -> None:
-        """Note when each of a stream of short operations succeeded."""
+        """Record the completion times of a continuous series of short operations."""
         client = self.cluster.client(socketTimeoutMS=PROBE_MS, serverSelectionTimeoutMS=20_000)
         self._clients.append(client)
         while not self._ending.is_set():
@@ -161,7 +161,7 @@ def stop_primary(cluster: Cluster, members: list[str]) -> None:
 
 
 def step_down(cluster: Cluster, members: list[str]) -> None:
-    """Order the primary to hand leadership over."""
+    """Make the primary transfer leadership."""
     cluster.direct(_primary(cluster, members)).admin.command("replSetStepDown", 10)
 
 

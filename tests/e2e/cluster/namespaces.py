@@ -69,7 +69,7 @@ class Service:
         self._plug = f"p{network.number:02x}x{number}"
 
     def connect(self) -> None:
-        """Make the namespace and lay its cable to the bridge."""
+        """Create the namespace and connect it to the bridge."""
         self.data.mkdir(parents=True, exist_ok=True)
         ip("netns", "add", self.namespace)
         ip("link", "set", "lo", "up", inside=self.namespace)
@@ -165,11 +165,11 @@ class Service:
         return self.log.read_text(errors="replace") if self.log.exists() else ""
 
     def kill(self) -> None:
-        """End it as a power cut would."""
+        """Kill the service, as a power failure would."""
         self._signal(signal.SIGKILL)
 
     def stop(self, seconds: float = 30) -> int:
-        """End it as `docker compose stop` would; return the exit code."""
+        """Stop the service as `docker compose stop` would, and return the exit code."""
         return self._signal(signal.SIGTERM, seconds)
 
     def _signal(self, number: signal.Signals, seconds: float = 10) -> int:
@@ -194,7 +194,7 @@ class Service:
         ip("link", "set", self._plug, "up", inside=self.network.hub)
 
     def remove(self) -> None:
-        """End it and remove its namespace."""
+        """Stop the service and remove its namespace."""
         self.kill()
         subprocess.run(["ip", "netns", "del", self.namespace], capture_output=True)
         shutil.rmtree(ETC_NETNS / self.namespace, ignore_errors=True)

@@ -152,14 +152,13 @@ def migration_after(client: Client, count: int) -> dict[str, Any] | None:
 
 
 def kill(cluster: Cluster, client: Client, role: str, pause: float) -> None:
-    """`kill -9` the primary of the next migration's donor (`from`), recipient or config servers.
+    """Kill the primary of the next migration's donor, recipient or config servers.
 
     Args:
-        cluster: Where.
-        client: A router's.
+        cluster: The running cluster.
+        client: A client of a router.
         role: `from`, `to` or `config`.
-        pause: Seconds between the migration's beginning and the signal.
-
+        pause: Seconds between the start of the migration and SIGKILL.
     """
     begun = client.config.changelog.count_documents({"what": "moveChunk.start"})
     details = wait_until(lambda: migration_after(client, begun), "a migration", seconds=90)
@@ -229,7 +228,7 @@ def play(cluster: Cluster, documents: int, rounds: list[tuple[str, float]]) -> W
 
 
 class Adders:
-    """Two clients that add one to documents of a collection while it changes hands."""
+    """Two clients that increment documents of a collection while it moves between shards."""
 
     def __init__(self, collections: list[Any], documents: int) -> None:
         self.counts = dict.fromkeys(range(documents), 0)

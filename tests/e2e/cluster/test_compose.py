@@ -36,7 +36,8 @@ def test_every_service_has_a_valid_command() -> None:
         assert program == "psdb"
         options.parse(arguments)
         if str(service["restart"]) == "no":
-            # `up --wait` waits for a service that ends only where another one waits for that.
+            # `up --wait` waits for a one-off service only if another service depends on its
+            # completion.
             assert service["healthcheck"] == {"disable": True}
             assert name in waited_for
             continue
@@ -67,7 +68,7 @@ def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Network]:
         for service in made.daemons():
             service.start()
         made["router1"].wait_answers()
-        assert not made["router1"].healthy()  # it answers, and no client could work
+        assert not made["router1"].healthy()  # the router responds, but cannot serve clients yet
         made["init"].run()
         for service in made.daemons():
             service.wait_healthy()

@@ -97,7 +97,7 @@ def members(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Members]:
 
 @pytest.fixture
 def load(members: Members) -> Iterator[Client]:
-    """Give a client beside which another writes all the time."""
+    """Provide a client while a second client writes continuously."""
     ending = threading.Event()
     failures: list[Exception] = []
 

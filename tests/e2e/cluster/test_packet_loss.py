@@ -33,7 +33,7 @@ MEMBERS = {
     for name in ("a", "b", "c")
 }
 OUTAGE_SECONDS = 27
-"""TCP sends again after 25 s, and then after 51."""
+"""TCP retransmits after 25 s, and again after 51 s."""
 RECOVERY_SECONDS_MAX = 12
 
 

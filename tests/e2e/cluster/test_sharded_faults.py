@@ -19,7 +19,7 @@ from support.waiting import wait_until
 
 FIRST = int(os.environ.get("PSDB_BALANCE_FIRST", "0"))
 ROUNDS = int(os.environ.get("PSDB_BALANCE_ROUNDS", "0"))
-"""How many whole runs on three shards and three config servers; without, one small run."""
+"""The number of full runs on three shards and three config servers. If unset, one small run."""
 KILLS = ("from", "to", "config")
 CHANGES = ("movePrimary", "shardCollection", "moveChunk")
 
@@ -78,7 +78,7 @@ def psdb_status(*arguments: str) -> subprocess.CompletedProcess[str]:
 
 
 def assert_is_a_screen(text: str, members: list[str]) -> None:
-    """See that a status fits on a screen and has members, roles, terms, lag and chunks."""
+    """Check that the status fits on a screen and shows members, roles, terms, lag and chunks."""
     lines = text.splitlines()
     assert len(lines) <= 40
     assert max(map(len, lines)) <= 80

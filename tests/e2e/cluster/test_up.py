@@ -113,7 +113,7 @@ def test_a_sharded_cluster_of_processes(tmp_path: Path, how: str) -> None:
         # With this process killed, the children stop by themselves.
         assert cluster.process is not None
         children = list(cluster.pids().values())
-        client.close()  # later it would look for a server to end its sessions on
+        client.close()  # closing it later would wait for a server on which to end its sessions
         cluster.process.kill()
         wait_until(lambda: not any(map(runs, children)), "the children stop")
 

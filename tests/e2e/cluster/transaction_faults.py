@@ -85,7 +85,7 @@ def found(client: Client) -> tuple[int, int]:
 
 
 def victims(cluster: Cluster) -> dict[str, list[str]]:
-    """Return the addresses of each party."""
+    """Return the addresses of each participant."""
     parties: dict[str, list[str]] = {name: cluster.addresses(name) for name in PARTIES[:3]}
     members = {address for addresses in parties.values() for address in addresses}
     parties["mongos"] = [address for address in cluster.pids() if address not in members]

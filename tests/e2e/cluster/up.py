@@ -50,7 +50,7 @@ class Cluster:
         self._clients: list[Client] = []
 
     def start(self) -> None:
-        """Start it and wait for its connection string."""
+        """Start the cluster and wait for its connection string."""
         self.dbpath.parent.mkdir(parents=True, exist_ok=True)
         began = time.monotonic()
         self._output.write_bytes(b"")
@@ -92,7 +92,7 @@ class Cluster:
         return self._errors.read_text(encoding="utf-8")
 
     def stop(self) -> int:
-        """End it as Ctrl-C does; return its exit code."""
+        """Stop the cluster as Ctrl-C does, and return the exit code."""
         assert self.process is not None
         for client in self._clients:
             client.close()
@@ -155,7 +155,7 @@ class Cluster:
         }
 
     def tree(self) -> list[int]:
-        """Return the process ids of all that runs for it: this process, its children, theirs."""
+        """Return the process ids of the supervisor and all its descendants."""
         assert self.process is not None
         found = [self.process.pid]
         for pid in found:

@@ -37,7 +37,7 @@ class Verdict:
 
 
 class KnownFailures:
-    """The list, ready to judge runs by."""
+    """The parsed list of known failures."""
 
     def __init__(self, text: str, topology: str = "default") -> None:
         self.single: dict[str, str] = {}
@@ -67,13 +67,14 @@ class KnownFailures:
         if found is not None:
             return found
         for pattern, reason in self.groups.items():
-            # A parametrised test's brackets are letters here, not a set of letters.
+            # The brackets of a parametrized test are literal characters here, not a character
+            # class.
             if fnmatchcase(test, pattern.replace("[", "[[]")):
                 return reason
         return None
 
     def judge(self, runs: Iterable[FileRun]) -> Verdict:
-        """Hold runs against the list."""
+        """Compare runs with the list."""
         verdict = Verdict()
         files, seen = set(), set()
         for run in runs:

@@ -62,7 +62,7 @@ def record_of(topology: str, name: str) -> Path:
 
 
 def run_all(topology: str, files: list[str], *, resume: bool) -> list[suite.FileRun]:
-    """Run files one after the other; each sees a server that answers."""
+    """Run the files sequentially, checking before each that the server responds."""
     runs: list[suite.FileRun] = []
     with tempfile.TemporaryDirectory(prefix="psdb-compat-") as folder:
         with _start(topology, Path(folder) / "data") as port:
@@ -87,7 +87,7 @@ def run_all(topology: str, files: list[str], *, resume: bool) -> list[suite.File
 def _start(topology: str, dbpath: Path) -> Iterator[Callable[[], int]]:
     """Start a topology, and provide its port after checking that it is still running."""
     flags = TOPOLOGIES[topology][1]
-    if topology == "secured":  # the suite finds that out, and makes its user, by itself
+    if topology == "secured":  # the suite detects this and creates its own user
         folder = suite.fetch() / "test" / "certificates"
         flags += (
             "--tlsCertificateKeyFile",
@@ -206,7 +206,7 @@ def main() -> int:
 
 
 def _recorded(files: list[str]) -> dict[str, list[suite.FileRun]]:
-    """Return the latest runs of every topology that has run as a whole."""
+    """Return the latest runs of every topology whose files have all run."""
     found = {}
     for topology in TOPOLOGIES:
         records = {name: record_of(topology, name) for name in files}

@@ -96,7 +96,7 @@ def fetch() -> Path:
 
 
 def _check(archive: Path) -> None:
-    """Hold the archive to the hashes of the lock file."""
+    """Verify the archive against the hashes in the lock file."""
     digest = hashlib.sha256(archive.read_bytes()).hexdigest()
     if digest not in (ROOT / "requirements.lock").read_text(encoding="utf-8"):
         archive.unlink()
@@ -104,7 +104,7 @@ def _check(archive: Path) -> None:
 
 
 def _unpack(archive: Path) -> None:
-    """Unpack the tests alone: beside the package's source they would import that instead."""
+    """Unpack only the tests, which would otherwise import the adjacent package source."""
     unfinished = FOLDER.with_suffix(".unpacking")
     prefix = f"pymongo-{VERSION}/"
     with tarfile.open(archive) as tar:
@@ -155,7 +155,7 @@ class FileRun:
     ended_early: str
 
     def count(self, result: str) -> int:
-        """Return how many tests ended so."""
+        """Return the number of tests with the given result."""
         return sum(outcome.result == result for outcome in self.outcomes)
 
 
@@ -223,7 +223,7 @@ def run_files(names: Sequence[str], port: int, record: Path, seconds_max: float)
 
 
 _PYTEST_ENDINGS: Final = (0, 1, 5)
-"""All passed, some failed, none were found for the marker: the run came to its end."""
+"""The exit codes of a completed run: all passed, some failed, or none were selected."""
 
 
 def _end(process: subprocess.Popen[bytes]) -> None:

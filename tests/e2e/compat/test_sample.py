@@ -32,7 +32,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture(scope="module")
 def runs(tmp_path_factory: pytest.TempPathFactory) -> dict[str, FileRun]:
-    """Run the sample's files in one process: its start alone takes the suite five seconds."""
+    """Run the sample's files in one process, because the suite takes five seconds to start."""
     try:
         suite.fetch()
     except suite.SuiteUnavailableError as error:

@@ -267,7 +267,7 @@ def flag(r: random.Random) -> Any:
 
 
 def some(*values: Any) -> Maker:
-    """Make one of these values."""
+    """Return a generator that picks one of these values."""
     return lambda r: r.choice(values)
 
 
@@ -277,7 +277,7 @@ def lists(maker: Maker) -> Maker:
 
 
 def statement(**makers: Maker) -> Maker:
-    """Make an object with most of these fields."""
+    """Return a generator of objects with most of these fields."""
     return lambda r: {name: maker(r) for name, maker in makers.items() if r.random() < 0.85}
 
 
@@ -419,7 +419,7 @@ GENERIC: dict[str, Maker] = {
 
 
 def command(r: random.Random) -> dict[str, Any]:
-    """Make a command that is nearly one."""
+    """Generate an almost valid command."""
     name = r.choice(tuple(COMMANDS))
     target = TARGETS.get(name, some("c", "c", "c", "d", ""))(r)
     result: dict[str, Any] = {name: target if r.random() < 0.95 else anything(r)}

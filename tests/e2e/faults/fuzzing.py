@@ -62,7 +62,7 @@ def hello(connection: socket.socket) -> None:
 
 
 def send(connection: socket.socket, message: bytes) -> bool:
-    """Send one message; False when the connection can be used no more."""
+    """Send one message. Return False if the connection is no longer usable."""
     try:
         connection.sendall(message)
         # The server rightly waits for the rest of a message that is cut short.

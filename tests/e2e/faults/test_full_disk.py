@@ -85,7 +85,7 @@ def test_a_full_disk_refuses_writes_and_loses_nothing(small_disk: Path, tmp_path
         seen = {row["_id"] for row in coll.find({}, {"_id": 1})}
         assert seen >= set(acknowledged)
         assert coll.count_documents({"n": 3}) == sum(i % 7 == 3 for i in seen)
-        client.close()  # it would look for its server to end its session
+        client.close()  # the client would wait for its server in order to end its session
         running.kill()
     ballast.unlink()
     with server("has_room") as running, MongoClient[dict[str, Any]](running.uri) as client:

@@ -67,7 +67,7 @@ def accepts(argv: list[str]) -> bool:
 
 
 def line(command: str, needs: Needs, name: str, *values: str) -> list[str]:
-    """Return a command line with one argument beside all that must be there."""
+    """Return a command line with one argument in addition to the required ones."""
     places, flags = [], []
     for key, own in {**needs, name: list(values)}.items():
         if key.startswith("-"):

@@ -18,7 +18,7 @@ from bson.raw_bson import RawBSONDocument
 
 Document = dict[str, Any]
 Ask = Callable[[str, Document], Awaitable[bytes]]
-"""Sends a command to a database and returns the reply's BSON, ok or not."""
+"""Sends a command to a database and returns the reply's BSON, even for an error."""
 
 RAW = CodecOptions(document_class=RawBSONDocument)
 ANY_DATE = CodecOptions(datetime_conversion=DatetimeConversion.DATETIME_MS)
@@ -41,11 +41,11 @@ CATALOG = ("chunks", "collections", "databases", "shards", "tags")
 
 
 class Refused(AssertionError):
-    """A reply that is not ok."""
+    """A command failed."""
 
 
 async def ask_for(ask: Ask, db: str, command: Document) -> Document:
-    """Run a command; Refused unless it is carried out."""
+    """Run a command. Raises Refused if it fails."""
     reply = bson.decode(await ask(db, command), ANY_DATE)
     if reply["ok"] != 1 or "writeErrors" in reply or "writeConcernError" in reply:
         raise Refused(f"{db}: {command}: {reply}"[:2000])
@@ -132,7 +132,7 @@ async def contents(ask: Ask, *, sharded: bool = False) -> Document:
 
 
 async def validated(ask: Ask, found: Document) -> list[str]:
-    """Return the collections of `contents` that are not valid in themselves."""
+    """Return the collections of `contents` that fail validation."""
     wrong = []
     for ns, row in found.items():
         if isinstance(row, dict) and row.get("type") == "collection":

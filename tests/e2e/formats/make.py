@@ -78,7 +78,7 @@ class Release:
     def running(
         self, dbpath: Path, *arguments: str, host: str = "127.0.0.1", port: int = 0
     ) -> Iterator[Running]:
-        """Run a server; it is stopped in order at the end unless it was ended before."""
+        """Run a server, and shut it down cleanly at the end if it is still running."""
         log_path = dbpath.parent / f"{dbpath.name}.log"
         command = [self.python, "-m", "psdb", *arguments, "--bind_ip", host, "--port", str(port)]
         with log_path.open("wb") as log:
@@ -116,7 +116,7 @@ class Running:
         self.client = RawClient(address)
 
     def kill(self) -> None:
-        """End it as a crash does."""
+        """Kill the server, as a crash would."""
         self.process.kill()
         self.process.wait()
 
@@ -134,7 +134,7 @@ class Running:
 
 
 def listening_port(process: subprocess.Popen[bytes], log: Path) -> int:
-    """Return the port that a server's log names, 0 before."""
+    """Return the port in a server's log, or 0 if it has not been logged yet."""
     assert process.poll() is None, log.read_text()
     for line in log.read_text().splitlines():
         if '"Waiting for connections"' in line and line.endswith("}"):
@@ -157,7 +157,7 @@ def fill(server: Running) -> list[Document]:
 
 
 def write_retryably(server: Running, collection: str, session: int = 1) -> list[Document]:
-    """Carry out retryable writes; return each with its answer."""
+    """Run retryable writes, and return each with its reply."""
     return [
         {
             "command": base64.b64encode(bson.encode(command)).decode(),
@@ -214,7 +214,7 @@ def laid_out(value: Any, depth: int = 0) -> str:
 
 
 def one_process(release: Release, scratch: Path, target: Path) -> None:
-    """`psdb up`, a backup of it while it runs, and a stop in order."""
+    """`psdb up`, a backup while it runs, and a clean shutdown."""
     folder, backup = scratch / "one-process", scratch / "backup"
     with release.running(folder, "up", "--dbpath", str(folder)) as server:
         retried = fill(server)
@@ -299,7 +299,7 @@ def _left_over(member: Path) -> list[str]:
 
 
 def replica_set(release: Release, scratch: Path, target: Path) -> None:
-    """Three members: writes, a hand-over, a primary that is killed and comes back, more writes."""
+    """Three members: writes, a leadership transfer, a killed and restarted primary, more writes."""
     folder = scratch / "replica-set"
 
     def member(host: str) -> Any:
@@ -435,7 +435,7 @@ def _spread(router: Running) -> list[Document]:
         )
     send("shop", {"createIndexes": "ranged", "indexes": [{"key": {"b": 1}, "name": "b"}]})
     retried = write_retryably(router, "ranged")
-    # A cursor that shows the range keeps it from being deleted once it has moved.
+    # An open cursor on the range prevents its deletion after the migration.
     send("shop", {"find": "ranged", "batchSize": 2})
     send("admin", {"moveChunk": "shop.ranged", "find": {"k": 30}, "to": "shard1"})
     send(

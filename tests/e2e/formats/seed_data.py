@@ -25,7 +25,7 @@ Document = dict[str, Any]
 Send = Callable[[str, Document], Document]
 OID = ObjectId("0123456789abcdef01234567")
 FAR = datetime(2999, 1, 1)
-"""A time to live that no test run sees the end of."""
+"""A time to live that does not expire in any test run."""
 
 
 # -- documents -----------------------------------------------------------------------------------
@@ -317,12 +317,11 @@ SETTINGS: tuple[Document, ...] = (
 
 
 def retryable_writes(collection: str, session: int = 1) -> list[Document]:
-    """Return writes that a driver may send again: each has its effect once, whenever that is.
+    """Return retryable writes, each of which takes effect once regardless of when it is retried.
 
     Args:
-        collection: Where they write.
-        session: Number of the first of their sessions; each has one of its own.
-
+        collection: The target collection.
+        session: The number of the first session. Each write has its own.
     """
     inserted = [{"_id": f"retried {n}", "k": n, "n": 0} for n in range(4)]
     ids = [one["_id"] for one in inserted]
@@ -362,5 +361,5 @@ def retryable_writes(collection: str, session: int = 1) -> list[Document]:
 
 
 def filler(size: int, mark: int = 0) -> str:
-    """Return text that takes much room in a log and little in an archive."""
+    """Return text that is large in a log and compresses well in an archive."""
     return f"{mark:016x}" * (size // 16)

@@ -60,4 +60,4 @@ def test_invalid_settings_end_the_run(tmp_path: Path, setting: str, told: str) -
 def test_the_same_tests_run_against_another_server(tmp_path: Path, standalone: Standalone) -> None:
     assert "3 passed, 1 skipped" in run(tmp_path, "--psdb-uri", standalone.uri)
     with standalone.client() as client:
-        assert client.list_database_names() == ["admin"]  # each database went with its test
+        assert client.list_database_names() == ["admin"]  # each database was dropped after its test

@@ -24,7 +24,7 @@ ALLOWED = (
     "saslContinue",
     "saslStart",
 )
-"""As mongod answers without a login."""
+"""The commands that mongod accepts without authentication."""
 REFUSED = (
     "abortTransaction",
     "aggregate",
@@ -57,7 +57,7 @@ def nobody(guarded: Server) -> RawClient:
 
 
 def test_commands_allowed_before_authentication(nobody: RawClient) -> None:
-    nobody.command({"usersInfo": 1, "$db": "admin"})  # the server looks whether there is a user
+    nobody.command({"usersInfo": 1, "$db": "admin"})  # the server checks whether any user exists
     for name in ALLOWED:
         assert nobody.command({name: 1, "$db": "admin"}).get("code") != Code.UNAUTHORIZED, name
     for name in REFUSED:

@@ -35,7 +35,8 @@ def test_the_first_user_is_prompted_for(tmp_path):
                 assert b"s3cret" not in shown
                 os.write(ours, answer + b"\n")
             uri = f"mongodb://ada:s3cret@127.0.0.1:{port}/"
-            for mechanism in ("SCRAM-SHA-1", "SCRAM-SHA-256"):  # logins are of the stable API
+            # authentication commands belong to the Stable API
+            for mechanism in ("SCRAM-SHA-1", "SCRAM-SHA-256"):
                 strict = ServerApi("1", strict=True)
                 with MongoClient(uri, server_api=strict, authMechanism=mechanism) as client:
                     assert client.test.c.find_one() is None

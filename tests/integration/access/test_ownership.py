@@ -60,7 +60,7 @@ def test_sessions(users: tuple[Client, Client, Client]) -> None:
         assert session.session_id["id"] not in {row["_id"]["id"] for row in others}
         cursor = ada.x.things.find({}, batch_size=10, session=session)
         next(cursor)
-        bob.admin.command("killSessions", [session.session_id])  # one of the same id, and bob's
+        bob.admin.command("killSessions", [session.session_id])  # Bob's session with the same id
         bob.admin.command("killSessions", [])
         assert len(list(cursor)) == 299
         cursor = ada.x.things.find({}, batch_size=10, session=session)

@@ -112,7 +112,7 @@ def test_x509_authentication(secure: Server, authority: Authority) -> None:
         ("ada", "$external", {"user": "CN=eve"}, 18),
         ("ada", "admin", {}, 17),
         (None, "$external", {}, 18),
-        ("server", "$external", {}, 18),  # servers know each other by a key here
+        ("server", "$external", {}, 18),  # the servers authenticate each other by key file here
         ("ada", "$external", {"mechanism": "PLAIN"}, 18),
     ],
 )

@@ -23,7 +23,7 @@ def test_a_key_file_is_enabled_by_a_rolling_restart(tmp_path: Path) -> None:
     ended = threading.Event()
 
     def write() -> None:
-        """Write without a break, but for the time in which the set chooses another primary."""
+        """Write continuously, except while the set elects a new primary."""
         client = replicas.client(username="root", password="p")
         while not ended.is_set():
             row = {"_id": len(written)}

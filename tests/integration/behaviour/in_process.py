@@ -93,7 +93,7 @@ def _rotate_nothing() -> None:
 
 @contextmanager
 def member() -> Iterator[Target]:
-    """Give a member of its own."""
+    """Provide a standalone member."""
     with _loop() as loop:
         node = Member(_world(), MEMBER_COMMANDS, {}, "/data")
         node.rotate_log = _rotate_nothing

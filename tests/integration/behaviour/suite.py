@@ -18,7 +18,7 @@ from integration.behaviour.in_process import Target
 
 ROOT = Path(__file__).resolve().parents[3]
 SAMPLE = 12
-"""One in so many cases is sent to a router as well."""
+"""The sampling interval of the cases that are also sent to a router."""
 
 AGAIN_MAX = 3
 LATE = "'code': 50,"
@@ -43,7 +43,7 @@ def _beside() -> Path:
 
 
 def load_runner(cases: Path) -> ModuleType:
-    """Import the runner that lies beside the cases: it knows how they are read and judged."""
+    """Import the runner that is stored with the cases, which parses and evaluates them."""
     module = ModuleType("behaviour_runner")
     module.__file__ = str(cases / "run.py")
     # An import would write bytecode into a directory outside the repository.

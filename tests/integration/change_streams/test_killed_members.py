@@ -24,14 +24,14 @@ def write(things: Any, writer: int, stop: threading.Event, written: list[int]) -
         try:
             things.insert_one({"_id": f"{writer}-{written[writer]}", "by": by})
         except DuplicateKeyError:
-            pass  # the attempt before was not answered
+            pass  # the previous attempt got no reply
         except PyMongoError:
             continue
         written[writer] += 1
 
 
 def consume(things: Any, token: Any, seen: Seen, stop: threading.Event) -> None:
-    """Read events, with a new stream from the last token whenever the driver gives up."""
+    """Read events, reopening the stream from the last token whenever the driver fails to resume."""
     while not stop.is_set():
         try:
             with things.watch(resume_after=token, max_await_time_ms=200) as stream:

@@ -246,7 +246,8 @@ def test_a_start_before_the_last_event_of_a_removed_shard(tmp_path: Path) -> Non
             while admin.command("removeShard", shards[2])["state"] != "completed":
                 time.sleep(0.05)
             things.insert_one({"_id": 3})
-            assert stream.next()["documentKey"] == {"_id": 3}  # over the driver's resume
+            # across the driver's automatic resume
+            assert stream.next()["documentKey"] == {"_id": 3}
         with things.watch(resume_after=last) as resumed:
             assert resumed.next()["documentKey"] == {"_id": 3}
         starts: list[dict[str, Any]] = [

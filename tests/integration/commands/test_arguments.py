@@ -37,7 +37,7 @@ class Section:
         self.rows = [line for line in lines if not line.startswith("+ ")]
 
     def cases(self) -> Iterator[tuple[str, str, int]]:
-        """Give field, value and code."""
+        """Yield the field, value and code of each case."""
         for row in self.rows:
             path, most, *others = row.split(" | ")
             codes = dict.fromkeys(VALUES, int(most))

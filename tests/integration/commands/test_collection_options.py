@@ -110,7 +110,7 @@ def test_validation_actions(server: Server, db: Any) -> None:
         lines = [line for line in server.log_text().splitlines() if db.c.full_name in line]
         return [line for line in lines if '"id":20294' in line]
 
-    wait_until(lambda: len(logged()) == 2)  # the log is written beside the answers
+    wait_until(lambda: len(logged()) == 2)  # the log is written asynchronously
     assert "7654321" not in "".join(logged())
     db.command("collMod", "c", validationAction="error", validationLevel="moderate")
     db.c.update_one({"a": -7654321}, {"$set": {"a": -1}})

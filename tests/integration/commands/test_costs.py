@@ -22,7 +22,7 @@ from support.servers import RawClient, Server
 Doc = dict[str, Any]
 
 SECONDS_MAX: Final = 15.0
-"""Time of the processor for one request: most take some milliseconds."""
+"""The CPU time limit for one request. Most take a few milliseconds."""
 INT: Final = 2**31 - 1
 LONG: Final = Int64(2**62)
 HUGE: Final = Decimal128("1E+6000")

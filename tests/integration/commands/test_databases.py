@@ -25,11 +25,11 @@ NO_NAMES = ("", " ", "$", "a b", "a/b", "a.b", "..", "a\\b", 'a"b', "a\0b", "a" 
 
 
 def writes_into(target: str) -> list[dict[str, Any]]:
-    """Return the commands that name another database than their own to write there."""
+    """Return the commands that write to a database other than their own."""
     functions = {"map": "function() { emit(1, 1) }", "reduce": "function() { return 1 }"}
     place = {"db": target, "coll": "y"}
     stages: list[dict[str, Any]] = [{"$out": place}]
-    if target:  # an empty one is the pipeline's own
+    if target:  # an empty name means the pipeline's database
         stages.append({"$merge": {"into": place}})
     return [
         *({"aggregate": "c", "pipeline": [stage], "cursor": {}} for stage in stages),

@@ -74,7 +74,7 @@ def test_race(race: str, place: str, request: pytest.FixtureRequest) -> None:
 
 
 def at_once(db: Any, steps: list[Step]) -> Counter[int]:
-    """Take the steps in many threads that begin together; count the codes of the answers."""
+    """Run the steps in many threads that start together, and count the reply codes."""
     begin = Barrier(THREADS)
 
     def take(number: int) -> int:
@@ -85,7 +85,7 @@ def at_once(db: Any, steps: list[Step]) -> Counter[int]:
             return error.code or -1
         return 0
 
-    # Without retries: an answer that the driver hides is one all the same.
+    # Retries are disabled so that the driver does not hide any error.
     with (
         MongoClient(*db.client.address, retryWrites=False, directConnection=True) as client,
         ThreadPoolExecutor(THREADS) as pool,

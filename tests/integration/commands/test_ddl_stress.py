@@ -58,13 +58,13 @@ CHANGES: dict[str, tuple[Change, set[int]]] = {
     "listIndexes": (lambda db, rng: list(db[rng.choice(NAMES)].list_indexes()), {166}),
     "rename": (rename, {20, 26, 48, 166}),
 }
-"""By name: the change, and the codes of errors that it may meet."""
+"""Each change and its allowed error codes, by name."""
 
 
 def change_for(seconds: float, address: Any, name: str) -> dict[str, Counter[int]]:
-    """Let all clients change things; count the codes of the answers by kind of change."""
+    """Run changes from all clients, and count the reply codes by kind of change."""
     end = time.monotonic() + seconds
-    # Without retries: an answer that the driver hides is one all the same.
+    # Retries are disabled so that the driver does not hide any error.
     with MongoClient(
         *address, retryWrites=False, retryReads=False, directConnection=True
     ) as client:

@@ -91,7 +91,8 @@ def test_lost_client_loses_its_cursor(server: Server, db: Any) -> None:
         except CursorNotFound:
             return
         except OperationFailure as error:
-            if error.code != 13:  # open as yet, and refused as it is another collection's
+            # still open, and rejected because it belongs to another collection
+            if error.code != 13:
                 raise
     pytest.fail("the cursor of a client that is gone stayed open")
 

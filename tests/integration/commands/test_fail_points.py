@@ -151,7 +151,7 @@ def test_all_commands_fail_except_configure_fail_point(client: Client) -> None:
     raw = raw_of(client)
     fail(client, failAllCommands=True, errorCode=2)
     assert raw.command({"buildInfo": 1, "$db": "admin"})["code"] == 2
-    # The driver's own hellos fail as well: it may have given the server up already.
+    # The driver's own `hello` commands fail too, so it may have marked the server unknown.
     off = {"configureFailPoint": "failCommand", "mode": "off", "$db": "admin"}
     assert raw.command(off)["ok"] == 1
 
@@ -251,7 +251,8 @@ def test_max_time_always_time_out(client: Client) -> None:
     client.test.c.insert_many([{} for _ in range(5)])
     find = {"find": "c", "batchSize": 2, "maxTimeMS": 60_000, "$db": "test"}
     cursor = raw.command(find)["cursor"]["id"]
-    if client.admin.command("hello").get("msg") != "isdbgrid":  # there the shard keeps the time
+    # on a router, the shard enforces the time limit
+    if client.admin.command("hello").get("msg") != "isdbgrid":
         client.admin.command(point)
         more = raw.command({"getMore": Int64(cursor), "collection": "c", "$db": "test"})
         client.admin.command({**point, "mode": "off"})

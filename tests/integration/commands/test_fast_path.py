@@ -92,7 +92,7 @@ def history(client, extra, count=900):
             if "find" not in command:
                 command["txnNumber"] = Int64(number := number + 1)
             if "$gt" in repr(command) and "upsert" in repr(command):
-                continue  # it would draw an _id
+                continue  # the server would generate a random _id
             for _ in range(rng.choice([1, 1, 2])):
                 reply = raw.command({**command, **extra, "$db": "same"})
                 seen.append({k: v for k, v in reply.items() if "Time" not in k})

@@ -100,7 +100,7 @@ def test_clients_cannot_run_internal_config_server_commands(raw_keyed: RawClient
 
 
 def test_without_a_key_file_a_claimed_identity_is_accepted(raw: RawClient) -> None:
-    """As members of an earlier release make it, which know nothing else."""
+    """Members of earlier releases identify themselves like this, without a proof."""
     raw.claim()
     assert raw.command({"_shardsvrOrphans": 1, "$db": "admin"})["ok"] == 1
 

@@ -20,7 +20,7 @@ from support.waiting import wait_until
 Doc = dict[str, Any]
 DOCUMENTS = 3000
 BOUND_SECONDS = 60.0
-# Some tenths of a millisecond of work, which no index spares.
+# A few tenths of a millisecond of work that no index can avoid.
 SLOW: Doc = {
     "$reduce": {
         "input": {"$range": [0, 600]},
@@ -79,7 +79,7 @@ def running(coll: Collection[Doc], comment: str) -> list[Doc]:
 
 
 class Running:
-    """A command that runs in a thread on a socket of its own."""
+    """A command that runs in its own thread and on its own socket."""
 
     def __init__(self, server: Server, document: Doc) -> None:
         self.client = RawClient(("127.0.0.1", server.port))

@@ -119,7 +119,7 @@ def test_an_endless_script_can_be_killed_and_blocks_no_client(
 
 
 SLOW = [{"$set": {"z": function("function() { sleep(1200); return 1; }")}}]
-"""Much more than a script gets where others have to wait for it."""
+"""Much longer than a script may run while it blocks other operations."""
 UPDATES: dict[str, dict[str, Any]] = {
     "one": {"update": "things", "updates": [{"q": {"_id": 1}, "u": SLOW}]},
     "many": {"update": "things", "updates": [{"q": {"_id": 1}, "u": SLOW, "multi": True}]},

@@ -27,12 +27,12 @@ TWO: Final[Doc] = {"n": 2}
 NONE: Final[Doc] = {"n": 0}
 
 ROWS: Final[list[tuple[Doc, int | Doc]]] = [
-    # A limit in time has 31 bits; a double is whole, a decimal is rounded.
+    # A time limit has 31 bits. A double must be integral, and a decimal is rounded.
     *(({**FIND, "maxTimeMS": value}, 0) for value in (0, 1000.0, D("-0"), None)),
     *(({**FIND, "maxTimeMS": value}, 9) for value in (1.5, NAN, INFINITY, D("1000.5"), D("NaN"))),
     *(({**FIND, "maxTimeMS": value}, 2) for value in (-1, D("-1"), Int64(2**31))),
     *(({**COUNT, "maxTimeMS": value}, 14) for value in ("1000", True)),
-    # Counts are cut or rounded half even; NaN is 0, and infinity more than there is.
+    # Counts are truncated or rounded half to even. NaN is 0, and infinity exceeds any count.
     ({**COUNT, "skip": 1.9}, TWO),
     ({**COUNT, "skip": D("1.5")}, ONE),
     ({**COUNT, "skip": NAN}, {"n": 3}),

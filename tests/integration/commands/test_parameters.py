@@ -150,7 +150,7 @@ def test_verbosity_enables_debug_lines(client: Client, setting: Doc) -> None:
 def test_the_cursor_timeout_parameter_takes_effect(client: Client) -> None:
     client.ask([("d", {"insert": "idle", "documents": [{}, {}, {}]})])
     put(client, cursorTimeoutMillis=0)
-    alone: Doc = {"lsid": None}  # with a session a cursor lives as long as that
+    alone: Doc = {"lsid": None}  # a cursor with a session lives as long as the session
     opened = client.ask([("d", {"find": "idle", "batchSize": 1, **alone})])[0]["cursor"]["id"]
     client.target.loop.run_until_complete(client.target.node.reap())
     put(client, cursorTimeoutMillis=600_000)

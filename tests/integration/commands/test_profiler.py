@@ -153,7 +153,7 @@ def test_the_slow_query_log(member_server: Server, member_db: Any) -> None:
         ]
         return [line["attr"] for line in lines if line["attr"]["command"] == "find"]
 
-    (attr,) = wait_until(finds)  # the log is written beside the answers
+    (attr,) = wait_until(finds)  # the log is written asynchronously
     assert (attr["planSummary"], attr["docsExamined"], attr["nreturned"]) == ("COLLSCAN", 50, 1)
     assert "remote" in attr
     assert "reslen" in attr

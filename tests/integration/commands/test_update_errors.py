@@ -24,7 +24,7 @@ def test_stage_that_no_update_may_have_fails_its_statement(db: Any) -> None:
 
 
 def test_upsert_supplied(db: Any) -> None:
-    """The document `new` of the constants is inserted; it used to be ignored."""
+    """The constant `new` supplies the inserted document."""
     statement = {
         "q": {"_id": 1, "a": 5},
         "u": [{"$set": {"n": "$$new.n"}}],

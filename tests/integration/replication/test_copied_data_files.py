@@ -41,8 +41,9 @@ def test_a_member_starts_from_a_copy_of_another_members_files(tmp_path: Path) ->
         assert [row["host"] for row in config["members"]] == replicas.hosts
         wait_until(lambda: _states(client) == ["PRIMARY", "SECONDARY", "SECONDARY"])
 
-        # A second name of the same server is refused, and makes it no other member.
-        config["version"] += 10  # the copy gets its id, and then its vote, by versions of their own
+        # A second name for the same server is rejected, and does not create another member.
+        # separate configuration versions give the copy its id and then its vote
+        config["version"] += 10
         for number in range(3):
             alias = replicas.hosts[number].replace("127.0.0.1", "localhost")
             row = {"_id": 9, "host": alias, "votes": 0, "priority": 0}

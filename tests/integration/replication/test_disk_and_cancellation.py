@@ -148,7 +148,7 @@ class _Held:
 
 
 def test_hard_states_are_saved_in_order() -> None:
-    """Two at a time could reach the disk in either order; the term would go back."""
+    """Concurrent saves could reach the disk out of order and lower the term."""
 
     async def main(world: World) -> None:
         engine, driver = await _follower(world)

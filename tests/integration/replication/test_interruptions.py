@@ -25,11 +25,11 @@ PRODUCT: list[dict[str, Any]] = [
     ],
     {"$count": "n"},
 ]  # fmt: skip
-"""Goes through 200 to the fifth rows."""
+"""Processes 200^5 rows."""
 
 
 class Node:
-    """A member in this process, and clients of it that speak one command at a time."""
+    """An in-process member, with clients that send one command at a time."""
 
     def __init__(self, folder: Path, port: int) -> None:
         self.host = f"127.0.0.1:{port}"
@@ -48,7 +48,7 @@ class Node:
         self.member.host = self.host
 
     async def command(self, db: str, command: dict[str, Any]) -> dict[str, Any]:
-        """Send a command on a connection of its own, as it is; return the reply, ok or not."""
+        """Send a command unchanged on a new connection, and return the reply, even for an error."""
         reader, writer = await asyncio.open_connection("127.0.0.1", self.port)
         body = bson.encode({**command, "$db": db})
         writer.write(struct.pack("<iiiiIB", 21 + len(body), 1, 0, 2013, 0, 0) + body)
@@ -73,7 +73,7 @@ async def until(condition: Any) -> None:
 
 
 async def begin(tmp_path: Path, count: int = 2) -> list[Node]:
-    """Start a primary and others, two of which commit nothing alone; put something in."""
+    """Start a primary and its secondaries, which it needs for a commit, and insert data."""
     nodes = [Node(tmp_path / f"m{n}", port) for n, port in enumerate(free_ports(count))]
     for node in nodes:
         await node.start()
@@ -91,7 +91,7 @@ async def begin(tmp_path: Path, count: int = 2) -> list[Node]:
 
 
 class Running:
-    """Operations that take long, on a primary whose secondary takes no more entries."""
+    """Long operations on a primary whose secondary accepts no more entries."""
 
     def __init__(self, node: Node) -> None:
         self.node = node
@@ -199,7 +199,7 @@ def test_shutdown_interrupts_all_operations(tmp_path: Path) -> None:
 
 
 def test_a_write_concern_wait_is_interrupted_too(tmp_path: Path) -> None:
-    """The write is committed; that it has not come further yet is not an answer."""
+    """The write is committed, but its write concern is not yet satisfied."""
 
     async def main() -> None:
         primary, other, third = await begin(tmp_path, 3)

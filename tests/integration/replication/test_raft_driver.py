@@ -70,7 +70,7 @@ def test_a_lagging_peer_receives_each_configuration_in_old_entries() -> None:
 
 
 def test_seed_1338_a_leader_appends_nothing_after_stepping_down() -> None:
-    """The core had stepped down, the engine had not: an entry between was of no term."""
+    """The core had stepped down but the engine had not, so an entry belonged to no term."""
 
     async def main(world: World) -> None:
         engine = await open_engine(world, alone=False)

@@ -85,7 +85,7 @@ def test_seed_18_waiting_for_a_cluster_time_uses_the_current_store(
 def test_seed_182_a_snapshot_does_not_outlive_its_term(
     monkeypatch: pytest.MonkeyPatch, *, again: bool
 ) -> None:
-    """It stepped down while the last piece went out: the end named the sender as the new leader."""
+    """The sender stepped down during the last piece, and the final message named it as leader."""
 
     async def main() -> None:
         core = SimpleNamespace(is_leader=True, term=4)

@@ -194,7 +194,7 @@ def test_a_session_reads_its_own_writes_on_secondaries(replicas: Replicas) -> No
 
 
 def _ahead(time: Timestamp | None) -> Timestamp:
-    """Return a time that no write has reached: the primary has to move its log there."""
+    """Return a future cluster time, to which the primary must advance its log."""
     assert time is not None
     return Timestamp(time.time, time.inc + 1000)
 

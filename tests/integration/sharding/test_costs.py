@@ -121,7 +121,7 @@ def test_costs_do_not_depend_on_the_chunk_count(
 
 @pytest.mark.parametrize("kind", ["insert", "update"])
 def test_an_ordered_write_that_alternates_shards_has_linear_cost(tmp_path, monkeypatch, kind):
-    """It goes out as one command for every two statements or so; a retry does it no second time."""
+    """About every two statements become one command, and a retry repeats none of them."""
     size, looked_at = 400, Counter()
     unpack = sessions.unpack_runs
 

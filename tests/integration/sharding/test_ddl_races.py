@@ -43,7 +43,7 @@ A = {"key": {"a": 1}, "name": "a_1"}
 RACES: dict[str, tuple[list[Step], set[int]]] = {
     "sharding": ([shard], set()),
     "there": ([command("create"), insert_many], set()),
-    # 72: documents came first, and there is no index for the key
+    # InvalidOptions (72): documents were inserted first, and the key has no index
     "sharding_and_dropping": ([shard, command("drop"), command("create"), insert_many], {72}),
     "writing_and_dropping": ([insert_many, merge, command("drop")], set()),
     "indexing_and_dropping": ([indexes(A), command("drop")], set()),
@@ -75,7 +75,7 @@ def test_an_index_that_was_promised_outlives_those_who_fail(db: Any) -> None:
 
 
 def at_once(db: Any, steps: list[Step]) -> Counter[int]:
-    """Take the steps in many threads that begin together; count the codes of the answers."""
+    """Run the steps in many threads that start together, and count the reply codes."""
     begin = Barrier(THREADS)
 
     def take(number: int) -> int:

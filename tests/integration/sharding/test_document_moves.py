@@ -36,7 +36,7 @@ def things(
 
 
 def keys(things: Any) -> dict[Any, Any]:
-    """Return the shard key by `_id`, having seen that each document is found by it, once."""
+    """Return the shard key of each `_id`, checking that it finds the document exactly once."""
     rows = list(things.find())
     found = {row["_id"]: row.get("n") for row in rows}
     assert len(found) == len(rows)
@@ -79,7 +79,7 @@ MOVES: dict[str, Callable[[Any, ClientSession | None], Any]] = {
 
 @pytest.mark.parametrize("move", MOVES.values(), ids=MOVES)
 def test_a_document_that_moves(things: Any, move: Callable[..., Any]) -> None:
-    """A retryable write does it, and so does a transaction, which takes it back when aborted."""
+    """A retryable write or a transaction moves the document, and an abort undoes the move."""
     after = {**BEFORE, -2: 7}
     with things.database.client.start_session() as session:
         session.start_transaction()
@@ -142,7 +142,7 @@ def test_a_move_to_a_shard_that_has_the_same_id(things: Any) -> None:
 
 
 def test_a_move_that_conflicts_with_a_transaction(things: Any) -> None:
-    """It is tried for a while, and changes nothing when that does not end."""
+    """The move is retried for a while, and changes nothing if the transaction stays open."""
     with things.database.client.start_session() as session:
         session.start_transaction()
         things.update_one({"n": -2}, {"$set": {"v": 2}}, session=session)

@@ -51,7 +51,7 @@ class Chunks:
         return max(row["lastmod"] for row in self.rows)
 
     def _put(self, at: int, count: int, parts: list[Any], first: Timestamp) -> None:
-        """Put parts in the place of some chunks, with versions from `first` on."""
+        """Replace some chunks with their parts, whose versions start at `first`."""
         for number, part in enumerate(parts):
             part["lastmod"] = Timestamp(first.time, first.inc + number)
         self.rows[at : at + count] = parts

@@ -17,7 +17,7 @@ SHARDS = ("shard0", "shard1", "shard2")
 
 @pytest.fixture
 def zones(db: Any) -> Iterator[Any]:
-    """Puts shards into zones for the time of a test."""
+    """Assigns shards to zones for the duration of a test."""
     put: list[tuple[str, str]] = []
     left: list[dict[str, Any]] = []
     ns = f"{db.name}.c"

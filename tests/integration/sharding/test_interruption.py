@@ -87,7 +87,7 @@ def test_long_work_over_shards_is_interrupted(sharded: Any, split: Any, name: st
 
 
 def test_long_work_after_a_merge_is_charged_to_the_router(split: Any) -> None:
-    """The steps were counted by a shard's operation that had ended, and the router's gave up."""
+    """The steps must be charged to the router's operation, not to a finished shard operation."""
     pipeline = CURSORS["group"]["pipeline"]
     assert list(split.c.aggregate([pipeline[0], {"$limit": 1000}, *pipeline[1:]])) == []
 

@@ -155,7 +155,7 @@ def test_a_retried_statement_takes_effect_once(c: Any) -> None:
 
 
 async def overtaken(dbpath: Path, monkeypatch: pytest.MonkeyPatch) -> list[dict[str, Any]]:
-    """Hold an attempt between its look and its effect while another one is made; return all."""
+    """Pause an attempt between its lookup and its write while another runs. Return the results."""
     world = real_world()
     cluster = LocalCluster(world, {}, str(dbpath), 2)
     await cluster.start()

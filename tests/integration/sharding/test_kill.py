@@ -72,7 +72,7 @@ def count_up(cluster: Cluster, number: int, stop: threading.Event, sums: dict[in
             try:
                 done = collection.update_one({"k": key}, {"$inc": {"n": 1}})
             except PyMongoError:
-                # Whether it had its effect is not known: learn it from the document.
+                # The outcome is unknown, so read it from the document.
                 continue_at = _value(collection, key)
                 sums[key] = continue_at
                 break

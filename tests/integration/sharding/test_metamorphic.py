@@ -80,7 +80,7 @@ def document(number: int, chance: random.Random) -> dict[str, Any]:
 def answers(
     collection: pymongo.collection.Collection, seed: int, pause: Callable[[], Any] = lambda: None
 ) -> list[Any]:
-    """Do everything and return all that was answered; `pause` is called now and then."""
+    """Run all operations and return their results. `pause` is called occasionally."""
     chance = random.Random(seed)
     found: list[Any] = []
     collection.insert_many([document(n, chance) for n in range(120)], ordered=chance.random() < 0.5)

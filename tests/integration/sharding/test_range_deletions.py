@@ -58,7 +58,7 @@ def test_tasks_are_read_again_when_one_changes_in_place_or_is_undone() -> None:
             unit.put(c, {"_id": 2, "nss": "db.b"})
             assert state.tasks("db.b")
             unit.abort()
-        c.next_rid = 2  # as where another leader's entry takes the number
+        c.next_rid = 2  # as when another leader's entry replaces this index
         await engine.committed(await put(3, "db.c"))
         assert c.records[1] is kept
         assert not state.tasks("db.b")

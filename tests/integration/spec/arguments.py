@@ -89,7 +89,7 @@ _CONCERNS: Final = ("readConcern", "readPreference", "writeConcern")
 
 
 def parameters_of(method: Callable[..., Any]) -> tuple[frozenset[str], bool]:
-    """Return a method's parameter names, and whether it takes others for the server."""
+    """Return a method's parameter names, and whether it passes other options to the server."""
     if getattr(method, "__name__", "") in ("find", "find_one"):
         method = Cursor.__init__
     found = inspect.signature(method).parameters.values()

@@ -59,7 +59,7 @@ class Case:
 
     @property
     def name(self) -> str:
-        """As the list of known differences names it."""
+        """The name of the case in the list of known differences."""
         return f"{self.folder}/{self.file}: {self.test['description']}"
 
     @property

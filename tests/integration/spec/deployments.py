@@ -59,7 +59,7 @@ class Deployment:
 
     @property
     def topologies(self) -> frozenset[str]:
-        """The topologies of the format that this one is."""
+        """The format's topologies that this deployment matches."""
         return TOPOLOGIES[self.kind]
 
     @property

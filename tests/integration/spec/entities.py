@@ -37,7 +37,7 @@ def quick_heartbeats() -> Iterator[None]:
 
 
 class UnsupportedError(Exception):
-    """The driver has no such thing, or this runner has not: the case is skipped."""
+    """The driver or this runner lacks a feature, so the case is skipped."""
 
 
 class Entities:

@@ -149,7 +149,7 @@ class Observer(monitoring.CommandListener, monitoring.ConnectionPoolListener):
 
 
 class _Heartbeats(monitoring.ServerHeartbeatListener):
-    """Hands heartbeats on to an observer; a client that has no such listener closes faster."""
+    """Forwards heartbeat events to an observer. A client without this listener closes faster."""
 
     def __init__(self, observer: Observer) -> None:
         self._observer = observer
@@ -165,7 +165,7 @@ class _Heartbeats(monitoring.ServerHeartbeatListener):
 
 
 class _Topology(monitoring.ServerListener, monitoring.TopologyListener):
-    """Hands changes of servers and of the topology on to an observer."""
+    """Forwards server and topology events to an observer."""
 
     def __init__(self, observer: Observer) -> None:
         self._observer = observer

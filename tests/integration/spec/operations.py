@@ -123,7 +123,7 @@ def _drop_database(run: Run, client: MongoClient[Any], arguments: Json) -> Any:
 
 
 class Peeked:
-    """A find cursor whose command was sent already, by asking for its first document."""
+    """A find cursor whose command has been sent by fetching its first document."""
 
     def __init__(self, cursor: Any) -> None:
         self._cursor = cursor

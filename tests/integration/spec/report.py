@@ -29,7 +29,7 @@ class Report:
         return folders
 
     def run(self, case: Case, deployments: Deployments) -> None:
-        """Run a case and hold its result against the list of known differences."""
+        """Run a case and compare its result with the list of known differences."""
         name, reason = case.name, self.known.get(case.name)
         try:
             run_case(case, deployments)

@@ -22,7 +22,7 @@ def test_crud(case: Case, deployments: Deployments) -> None:
 
 
 def test_most_cases_pass() -> None:
-    """At least 70 % of all cases that need no fail point pass, skipped ones counted as not."""
+    """At least 70 % of the cases that need no fail point pass. A skip counts as not passing."""
     results = REPORT.by_folder().get("crud", [])
     if len(results) < len(CASES):
         pytest.skip("only some of the cases were run")

@@ -51,7 +51,7 @@ ON_REPLICA_SETS = frozenset(
         "sessions",
     }
 )
-"""Specifications that are about replica sets first of all."""
+"""Specifications that primarily concern replica sets."""
 
 
 class SkipError(Exception):
@@ -178,11 +178,10 @@ def _wants_two_routers(case: Case) -> bool:
 
 
 def choose(case: Case, deployments: Deployments) -> Deployment:
-    """Return the deployment a case runs on: the first kind of `kinds` that will do.
+    """Return the first deployment of `kinds` that meets a case's requirements.
 
     Raises:
-        SkipError: None of the deployments will do.
-
+        SkipError: No deployment meets them.
     """
     if "skipReason" in case.test:
         raise SkipError(case.test["skipReason"])

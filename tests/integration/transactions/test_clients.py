@@ -27,7 +27,7 @@ def client(port: int) -> Any:
 
 
 def test_transfers_keep_the_total(client: MongoClient[dict[str, Any]]) -> None:
-    """Clients that move money between few accounts meet each other all the time."""
+    """Clients that transfer money between a few accounts conflict constantly."""
     accounts = client.bank.accounts
     accounts.drop()
     accounts.insert_many([{"_id": number, "money": 100} for number in range(ACCOUNTS)])
@@ -68,7 +68,7 @@ def test_an_error_of_the_application_aborts(client: MongoClient[dict[str, Any]])
 
 
 def test_a_large_transaction(client: MongoClient[dict[str, Any]]) -> None:
-    """It is larger than any message, and read back by cursors before its end."""
+    """The transaction exceeds the message size limit, and cursors read it before the commit."""
     things = client.shop.large
     things.drop()
     things.create_index("n")

@@ -114,7 +114,7 @@ def until_it_waits(other: Party) -> None:
 
 
 def until_others_are_held_off(waiting: Party) -> None:
-    """Return when no transaction may begin to use a collection that is about to be changed."""
+    """Wait until a pending catalog change blocks new transactions on its collection."""
     other = Party(waiting.port, waiting.db)
     for _ in range(500):
         other.run("start")

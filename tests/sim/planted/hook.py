@@ -14,7 +14,7 @@ from support.sources import source_of
 
 
 class PatchDoesNotFit(Exception):
-    """The sources have changed: the text to be replaced is not there once."""
+    """The text to be replaced does not occur exactly once in the source."""
 
 
 def patched(module: str, patches: list[tuple[str, str]]) -> str:
@@ -54,7 +54,7 @@ class _Finder(importlib.abc.MetaPathFinder):
 
 
 def plant(patches: tuple[tuple[str, str, str], ...]) -> None:
-    """Have these modules patched when they are imported; none of them is yet."""
+    """Patch these modules on import. None of them may be imported yet."""
     by_module: dict[str, list[tuple[str, str]]] = {}
     for module, old, new in patches:
         assert module not in sys.modules, f"{module} is imported already"

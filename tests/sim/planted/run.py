@@ -41,7 +41,7 @@ def by_scripts(fault: Fault) -> str:
 
 
 def by_storm(fault: Fault) -> str:
-    """Run storms until one breaks."""
+    """Run Raft fault schedules until one fails."""
     from unit.raft.storm import Storm
 
     for seed in range(STORMS_MAX):
@@ -53,7 +53,7 @@ def by_storm(fault: Fault) -> str:
 
 
 def by_sim(fault: Fault) -> str:
-    """Run simulated replica sets until one breaks."""
+    """Run replica set simulations until one fails."""
     from sim.replica_scenario import run_seed
 
     for seed in range(SIM_SEEDS_MAX):
@@ -76,7 +76,7 @@ def by_test(fault: Fault) -> str:
 
 
 def by_transactions(fault: Fault) -> str:
-    """Run simulated clusters with transactions until one breaks."""
+    """Run transaction simulations until one fails."""
     from sim.ambushed_commits import AmbushedCommits
 
     for seed in range(SIM_SEEDS_MAX):
@@ -97,7 +97,7 @@ FINDERS = {
 
 
 def find(name: str, *finders: str) -> int:
-    """Look for one fault here: by its own finders, unless some are named."""
+    """Detect one fault in this process, with its own finders unless others are named."""
     fault = next(fault for fault in FAULTS if fault.name == name)
     plant(fault.patches)
     for finder in finders or fault.finders:
@@ -110,7 +110,7 @@ def find(name: str, *finders: str) -> int:
 
 
 def find_apart(name: str, seconds: float = 900.0, *finders: str) -> tuple[int, str]:
-    """Look for one fault in another process."""
+    """Detect one fault in a separate process."""
     env = {**os.environ, "PYTHONPATH": f"{ROOT}/tests:{ROOT}"}
     done = subprocess.run(
         [sys.executable, "-m", "sim.planted.run", name, *finders],

@@ -146,7 +146,7 @@ def check_optimizer(docs: list[Doc], pipeline: list[Doc]) -> None:
     one = Case("law", docs, pipeline, [], OTHERS)
     plain = outcome(lambda: run_case(one, optimize=False))
     better = outcome(lambda: run_case(one))
-    # A document that is no longer looked at raises no error.
+    # A document that is no longer examined raises no error.
     if not isinstance(plain, int):
         assert better == plain
 

@@ -421,7 +421,7 @@ def test_a_pipeline_that_writes_on_the_router_has_a_time_limit(
 
 
 def test_waiting_for_a_shard_ends_with_the_time_limit(cluster: Cluster, spread: str) -> None:
-    """The shards' work is cut short, too, and leaves no cursor."""
+    """The shards' operations are interrupted too, and leave no cursor."""
     cluster.fill(spread, [{"_id": n, "v": n} for n in range(60)])
     slow = {
         "$expr": {

@@ -59,7 +59,7 @@ MATCH = [
     case(M, SCORES, [{"$match": {"a": {"$near": [1, 1]}}}], Fails(5626500)),
     case(M, SCORES, [{"$limit": 1}, {"$match": {"$text": {"$search": "x"}}}], Fails(17313)),
     case(M, SCORES, [{"$match": {"$foo": 1}}], Fails(2, "unknown top level operator: $foo")),
-    # Moved forward, and yet the same.
+    # The stage moves earlier, with the same result.
     case(
         M, SCORES, [{"$sort": {"views": 1}}, {"$match": {"author": "li"}}], [SCORES[5], SCORES[3]]
     ),

@@ -107,7 +107,7 @@ def is_tuple(node: ast.ClassDef) -> bool:
 
 
 def named(node: ast.stmt) -> Iterator[tuple[int, str]]:
-    """Give the names that a statement gives to something, with their line."""
+    """Yield the names that a statement binds, with their line numbers."""
     if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
         yield node.lineno, node.name
     targets = node.targets if isinstance(node, ast.Assign) else [getattr(node, "target", None)]

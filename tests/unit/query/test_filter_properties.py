@@ -38,7 +38,7 @@ relaxed = settings(
     deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large]
 )
 
-# Small worlds, so that filters and documents meet.
+# Small value domains, so that filters often match documents.
 
 SCALARS = st.sampled_from(
     [0, 1, 2, Int64(1), 1.0, 1.5, Decimal128("1"), float("nan"), "a", "b", "ab", "", None,
@@ -63,7 +63,7 @@ def starts_with_dollar(value: Any) -> bool:
 
 
 def along(document: dict[str, Any], parts: list[str]) -> Iterator[Any]:
-    """Everything that a condition looks at, in no hurry."""
+    """All values that a condition examines, computed naively."""
     for value, through_position in ends(document, parts):
         if isinstance(value, list) and not through_position:
             yield from value
@@ -375,7 +375,7 @@ def test_paths_tell_all_that_is_needed(paths: list[str], document: dict[str, Any
         assert projection.apply(less, ENV) == projection.apply(document, ENV)
 
 
-# Anything at all ends in a result or in an error that a client may see.
+# Any input gives a result or a client-facing error.
 
 OPERATOR_NAMES = st.sampled_from(
     sorted({*FIELD, *PATHLESS, "$geometry", "$box", "$center", "$centerSphere", "$polygon",

@@ -33,7 +33,7 @@ class Held:
 
 
 def work_on(slot: Stubborn, held: Held) -> Callable[[], None]:
-    """Return work that ends when it is killed the second time."""
+    """Return work that ends on the second kill."""
 
     def work() -> None:
         while slot.kills < 2:

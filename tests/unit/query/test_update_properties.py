@@ -77,7 +77,7 @@ OPERANDS: dict[str, st.SearchStrategy[Any]] = {
 
 @st.composite
 def operator_updates(draw: st.DrawFn) -> Document:
-    """Draw an update of modifiers, sensible or not."""
+    """Generate an update with operators, which may be invalid."""
     update: Document = {}
     names = st.sampled_from([*OPERANDS, *OPERANDS, "$nope"])
     for name in draw(st.lists(names, max_size=3, unique=True)):

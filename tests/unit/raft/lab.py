@@ -304,7 +304,7 @@ class Node:
     # -- the disk ----------------------------------------------------------------------------------
 
     def sync(self, count: int | None = None) -> None:
-        """Let the disk do its next works (all), and report each."""
+        """Complete the next disk operations (by default all), and report each to the core."""
         left = len(self.queue) if count is None else count
         while left and self.queue:
             left -= 1
@@ -432,7 +432,7 @@ class Lab:
     # -- running -----------------------------------------------------------------------------------
 
     def work(self, names: list[str] | None = None) -> None:
-        """Let the members carry out their orders until none has any."""
+        """Execute the members' output until none has any."""
         busy = True
         while busy:
             busy = False
@@ -441,7 +441,7 @@ class Lab:
                     busy = True
 
     def deliver(self, message: Message) -> None:
-        """Hand a message over, through its plain form."""
+        """Deliver a message, after a round trip through its serialized form."""
         node = self.nodes.get(message.to)
         if node is None or not node.up or self.cut.get((message.sender, message.to)):
             return
@@ -459,7 +459,7 @@ class Lab:
         return bool(batch)
 
     def stabilize(self, names: list[str] | None = None, limit: int = 200) -> None:
-        """Deliver and work until nothing happens any more."""
+        """Deliver messages and complete disk operations until the group is idle."""
         self.work()
         while self.deliver_all(names):
             self.work()

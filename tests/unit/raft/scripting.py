@@ -105,7 +105,7 @@ class Script:
             self.lab.stabilize()
 
     def timeout(self, words: list[str]) -> None:
-        """`timeout a`: its election timeout is over."""
+        """`timeout a`: its election timeout expires."""
         core = self.node(words[0]).core
         core.elapsed = core.timeout - 1
         core.tick()
@@ -127,7 +127,7 @@ class Script:
         self.lab.stabilize(words or None)
 
     def deliver(self, words: list[str]) -> None:
-        """`deliver a b [n]`: the next messages from a to b (all)."""
+        """`deliver a b [n]`: deliver the next n messages from a to b (by default all)."""
         link = self.lab.links.get((words[0], words[1]))
         count = int(words[2]) if len(words) > 2 else len(link or ())
         for _ in range(count):
@@ -141,7 +141,7 @@ class Script:
         link.appendleft(link.pop())
 
     def again(self, words: list[str]) -> None:
-        """`again a b`: the next message comes twice."""
+        """`again a b`: the next message is duplicated."""
         link = self.lab.links[words[0], words[1]]
         link.appendleft(link[0])
 
@@ -179,17 +179,17 @@ class Script:
         self.node(words[0]).auto = False
 
     def slow(self, words: list[str]) -> None:
-        """`slow a 20`, `slow all 20`: its disk needs so many ticks for each work."""
+        """`slow a 20`, `slow all 20`: each disk operation takes this many ticks."""
         for name in self.lab.nodes if words[0] == "all" else [words[0]]:
             self.node(name).slow = int(words[1])
 
     def sync(self, words: list[str]) -> None:
-        """`sync a [n]`: its disk does its next works (all)."""
+        """`sync a [n]`: complete the next n disk operations (by default all)."""
         self.node(words[0]).sync(int(words[1]) if len(words) > 1 else None)
         self.lab.work()
 
     def report(self, words: list[str]) -> None:
-        """`report a 4 0`: of its disk, late: it has entry 4 of generation 0."""
+        """`report a 4 0`: a delayed report that entry 4 of generation 0 is durable."""
         node = self.node(words[0])
         node.core.durable_to(int(words[1]), int(words[2]))
         node.work()
@@ -212,7 +212,7 @@ class Script:
         self.node(words[0]).compact(int(words[1]))
 
     def snapshot(self, words: list[str]) -> None:
-        """`snapshot a b [failed]`: carry a snapshot over, or report that it failed."""
+        """`snapshot a b [failed]`: transfer a snapshot, or report that the transfer failed."""
         sender = self.node(words[0])
         self.lab.snapshots = [p for p in self.lab.snapshots if p != (words[0], words[1])]
         if words[2:] == ["failed"]:

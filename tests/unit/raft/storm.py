@@ -17,7 +17,7 @@ CALM_TICKS = 400
 
 
 class NoProgress(AssertionError):
-    """The storm is over, and the group does not work."""
+    """The group did not recover after the faults ended."""
 
 
 class Storm:
@@ -233,7 +233,7 @@ class Storm:
             leader.core.step_down(self.rng.choice([0, 5]))
 
     def wipe(self) -> None:
-        """Replace a member by an empty one, which has another id; at most one a run."""
+        """Replace a member with an empty one that has a new id, at most once per run."""
         if self.wiped or len(self.names) < 4:
             return
         name = self.rng.choice(self.names)

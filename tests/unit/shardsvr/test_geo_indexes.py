@@ -32,7 +32,7 @@ def geo_kit(documents: list[Document], key: Document, **options: Any) -> Kit:
     return kit
 
 
-# Places that are hard: poles, the antimeridian, corners of the cube.
+# Difficult locations: the poles, the antimeridian and the corners of the cube.
 SPECIAL = [(0, 0), (180, 0), (-180, 10), (0, 90), (30, -90), (45, 35.264389682754654), (90, 45),
            (179.9, -5), (-179.9, 5), (0, 45)]  # fmt: skip
 LONGITUDES = st.floats(-180, 180, allow_nan=False).map(lambda x: round(x, 3))

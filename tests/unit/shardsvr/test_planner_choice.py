@@ -18,7 +18,7 @@ SIZES = [150, 400]
 
 
 def value(chance: random.Random, kind: int) -> int:
-    """Draw a value: few different ones, some, skewed ones, many."""
+    """Generate a value of low, medium or high cardinality, or from a skewed distribution."""
     if kind == 2:
         return int(chance.expovariate(0.3))
     return chance.randrange((3, 40, 0, 1000)[kind])
@@ -78,7 +78,7 @@ def test_no_plan_examines_three_times_the_documents_of_the_best() -> None:
 
 
 def looked(kit: Kit, query: Document, **options: Any) -> tuple[int, int]:
-    """Return how many documents and keys a query looked at."""
+    """Return the number of documents and keys that a query examined."""
     stats = kit.explain(query, **options)["executionStats"]
     return stats["totalDocsExamined"], stats["totalKeysExamined"]
 
@@ -92,9 +92,9 @@ def test_a_sort_order_does_not_justify_scanning_everything() -> None:
     )
     for c in (3, 4):  # first by trial, then from the plan cache
         assert looked(kit, {"c": c}, sort={"a": 1}) == (2500, 2500)
-    # Where few are wanted it is worth it, and where the sort would not fit into memory.
+    # The sorted index wins if few results are needed, or if the sort would not fit in memory.
     docs, _keys = looked(kit, {"c": 3}, sort={"a": 1}, limit=20)
     assert docs < 200
     assert looked(kit, {"c": 3}, sort={"a": 1}, sort_memory_bytes=20_000)[0] == 20_000
-    # And where both look at the same.
+    # It also wins if both plans examine the same amount.
     assert looked(kit, {"c": {"$lt": 7}}, sort={"a": 1})[0] == 20_000

@@ -130,7 +130,7 @@ def test_lines_that_do_not_fit_are_refused() -> None:
 
 @pytest.mark.slow
 def test_a_power_cut_during_segment_truncation_leaves_no_gap() -> None:
-    """Their names went in any order: a later segment could stay without the one before it."""
+    """Removals can become durable in any order, which must not leave a gap between segments."""
     images: list[SimDisk] = []
     disk = SimDisk(1)
     kept = 5

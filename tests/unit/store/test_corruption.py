@@ -91,7 +91,7 @@ def flips(request):
 
 @pytest.mark.slow
 def test_every_flipped_bit_is_rejected_or_truncated(store, flips):
-    """The journal ends with a note that all is durable: only damage to that note is cut."""
+    """The journal ends with a durability marker, so only damage to that marker is truncated."""
     disk, states, data = store
     last_line = data.rindex(b"\n", 0, len(data) - 1) + 1
     for at, flipped in flips(data):
@@ -271,7 +271,7 @@ def _rewrite_digest(disk: SimDisk, name: str) -> None:
 
 
 def test_data_cached_after_a_failed_sync_is_not_trusted() -> None:
-    """A process whose sync failed is killed; the next one sees its bytes, the device has none."""
+    """After a failed sync and a kill, the next process reads bytes that are not on the device."""
     disk = SimDisk(5)
     found: list[SimDisk] = []
 

@@ -103,7 +103,7 @@ def test_the_catalog_takes_no_illegal_names(db: str, name: str) -> None:
 
 
 def test_a_database_without_a_name_opens(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Earlier versions made such ones, and kept their files in `data//collection`."""
+    """Earlier versions created such databases, with their files in `data//collection`."""
 
     def real(body: Callable[[Engine], Coroutine[Any, Any, None]], *, sound: bool = True) -> None:
         async def main() -> None:

@@ -60,7 +60,7 @@ UPDATES: dict[str, tuple[str, dict[str, Any], dict[str, Any], dict[str, Any]]] =
 
 
 async def _update(engine: Engine, kind: str, old: Any, new: Any) -> Effect:
-    """Change a document; return the effect, of which the store must make the same again."""
+    """Update a document and return the effect, from which the store must reproduce it."""
     c = await engine.create_collection("d", "c", {})
     await put(engine, c, old)
     with engine.unit("update") as unit:
@@ -129,7 +129,7 @@ def test_format_1_matches_released_versions() -> None:
     ({"missing": 1}, {"_id": 1}, {"_id": 1}),
 ])  # fmt: skip
 def test_the_key_holds_the_shard_keys_fields(key: Any, old: Any, new: Any) -> None:
-    """An update's new ones, a deletion's old ones, in the order of MongoDB's document keys."""
+    """The new values for an update and the old ones for a delete, in MongoDB's field order."""
 
     async def main(world: World) -> None:
         engine = await open_engine(world)

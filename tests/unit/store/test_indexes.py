@@ -343,7 +343,7 @@ def test_indexes_follow_random_writes() -> None:
         ]:  # fmt: skip
             name = f"i{len(c.indexes)}"
             await engine.create_index(c, {"key": key, "name": name, **options})
-        assert c.indexes["_id_"].scan(b"", b"", limit=1) == []  # from now on its tree is kept up
+        assert c.indexes["_id_"].scan(b"", b"", limit=1) == []  # from now on its tree is maintained
         for step in range(300):
             doc = {"a": rng.randrange(4), "b": {"c": rng.choice([1, "x", None])}}
             if rng.random() < 0.3:

@@ -115,7 +115,7 @@ def test_records_keys_and_record_ids_are_held_until_the_decision(restart: str) -
 
 
 def test_the_next_primary_reserves_prepared_record_ids() -> None:
-    """That one has applied nothing of it, and inserts before it is decided."""
+    """The next primary has applied none of the writes, and inserts before the decision."""
 
     async def scenario(world: World) -> None:
         engine = await open_engine(world)
@@ -144,7 +144,7 @@ def test_a_transaction_is_visible_at_its_commit_time_despite_later_entries() -> 
         await put(engine, c, {"_id": 9})
         between = engine.clock.now
         index = engine.transactions.commit_prepared(found, time, "commitTransaction")
-        # It has no effect before it is committed: a view at a time between would lose it again.
+        # It has no effect until it is committed, or a view at an intermediate time would lose it.
         assert by_id(c, 5) is None
         assert engine.state.prepared.undecided("db.c", number_of(between)) is found
         await engine.committed(index)
@@ -259,7 +259,7 @@ def test_changes_of_the_catalog_wait_for_the_decision(committed: bool) -> None:
 
 @pytest.mark.parametrize("entries", [1, 3])
 def test_a_collection_created_in_a_transaction_appears_with_its_documents(entries: int) -> None:
-    """At no moment is it there without them, unless a member reads older entries only."""
+    """The collection never exists without them, unless a member reads only the older format."""
 
     async def scenario(world: World) -> None:
         engine = await open_engine(world)

@@ -134,7 +134,7 @@ def test_a_checkpoint_of_undone_writes_records_no_position() -> None:
 
 
 def test_indexes_hold_what_was_saved_and_undone_and_saved_again() -> None:
-    """A start read its file's lines "5", "5 is gone", "5", and took it for gone in the indexes."""
+    """Startup read an insert, a delete and a reinsert of 5, and omitted it from the indexes."""
 
     async def main(world: World) -> None:
         engine, c = await _leader(world)
@@ -188,7 +188,7 @@ def test_truncated_segments_do_not_reappear(seed: int) -> None:
 
 
 def test_seed_1332_a_snapshot_waits_for_no_checkpoint_that_waits_for_a_commit() -> None:
-    """The commit can need the member for which the snapshot is: neither moved ever again."""
+    """The commit may need the member that awaits the snapshot, which would be a deadlock."""
 
     async def main(world: World) -> None:
         engine, c = await _leader(world)

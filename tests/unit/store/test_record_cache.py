@@ -32,7 +32,7 @@ def _hot_documents() -> Iterator[None]:
 
 
 async def filled(world: World, count: int = 40, **options: Any) -> tuple[Engine, Collection]:
-    """Open a store whose one collection is saved and has left memory."""
+    """Open a store whose single collection is checkpointed and evicted from memory."""
     engine = await open_engine(world, cache_bytes=0, eager_documents=0, **options)
     c = await engine.create_collection("db", "c", {})
     await put(engine, c, *({"_id": n, "n": n % 7, "t": "x" * n} for n in range(count)))

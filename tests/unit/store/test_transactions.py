@@ -117,7 +117,7 @@ def test_a_transaction_sees_its_snapshot_and_its_own_writes(seed: int) -> None:
 
 
 def test_keys_inserted_after_the_snapshot_conflict() -> None:
-    """A client runs the transaction again then: it could not have known of them."""
+    """The client then retries the transaction, whose snapshot could not include those keys."""
 
     async def scenario(world: World) -> None:
         engine = await open_engine(world)

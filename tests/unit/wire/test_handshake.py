@@ -83,7 +83,7 @@ def test_which_peers_are_accepted(
 
 
 def test_a_server_without_the_key_cannot_pretend_to_have_it(world: Any) -> None:
-    """Not even by the client's own proof, sent back to it."""
+    """Not even by reflecting the client's own proof back to it."""
     acceptor = Acceptor(world, (OLD,))
 
     class Mirror(Acceptor):

@@ -45,7 +45,7 @@ async def echo_at_once(connection, message):
 
 
 class Gated:
-    """A handler that answers a message when the test lets it."""
+    """A handler that replies to a message when the test releases it."""
 
     def __init__(self):
         self.started = []
