@@ -1,4 +1,4 @@
-"""Databases on a shard that runs another engine. PSDB with `foreign: true` also acts as one."""
+"""Databases on an external shard that runs another engine. PSDB replaces uninstalled engines."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def mixed(request, tmp_path_factory):
         )
 
 
-def test_there_and_back_under_writes(mixed):
+def test_a_database_moves_out_and_back_under_writes(mixed):
     mixed.one.live.c.create_index("k", unique=True)
     with written(mixed.other.live.c, 700) as some_more:
         mixed.move("live", "far")
