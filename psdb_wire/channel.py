@@ -26,7 +26,7 @@ _ERROR_FIELDS: Final = frozenset(
 """Reply fields omitted from `MongoError.extra`: standard error fields and per-hop timestamps."""
 
 
-def raise_for(reply: Document) -> Document:
+def check_reply(reply: Document) -> Document:
     """Return a successful reply, or raise the MongoError that a failed one describes."""
     if reply.get("ok") == 1:
         return reply
@@ -51,7 +51,7 @@ async def run_command(
     """Send a command as OP_MSG through `request`; return its reply or raise its error."""
     body = encode({**command, "$db": db})
     reply = await request(build_op_msg(request_id, 0, body))
-    return raise_for(decode(parse(reply).body))
+    return check_reply(decode(parse(reply).body))
 
 
 class LocalChannel:

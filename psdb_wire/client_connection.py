@@ -11,7 +11,7 @@ from psdb_base.codes import Code
 from psdb_base.errors import MongoError
 from psdb_base.limits import MESSAGE_INTERNAL_BYTES_MAX
 from psdb_wire.frames import MORE_TO_COME, FrameReader
-from psdb_wire.handshake import Greeting
+from psdb_wire.handshake import Handshake
 from psdb_world.keepalive import SILENT_SECONDS_MAX
 from psdb_world.ports import Network
 
@@ -113,7 +113,7 @@ class ClientConnection(asyncio.Protocol):
 async def open_connection(
     network: Network,
     address: str,
-    greeting: Greeting,
+    greeting: Handshake,
     lost: Callable[[ClientConnection], None],
     *,
     silent_seconds: float = SILENT_SECONDS_MAX,

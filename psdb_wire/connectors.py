@@ -20,7 +20,7 @@ class Peer(Protocol):
         """Run a command. Raises MongoError for an error reply."""
         ...
 
-    def leads_to(self, host: str) -> bool:
+    def reaches_host(self, host: str) -> bool:
         """Return whether this client reaches `host`, which has the same set or server name."""
         ...
 
@@ -66,7 +66,7 @@ class Connectors(Generic[PeerT]):
         """Return the client for a host string, creating it if necessary."""
         found = self._known.setdefault(set_name(host) or host, [])
         for client in found:
-            if client.leads_to(host):
+            if client.reaches_host(host):
                 return client
         client = self._connect(host)
         found.append(client)

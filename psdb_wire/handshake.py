@@ -44,13 +44,13 @@ from psdb_base.bson_codec import decode, encode
 from psdb_base.codes import Code
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
-from psdb_wire.channel import raise_for
+from psdb_wire.channel import check_reply
 from psdb_wire.frames import build_op_msg, parse
 from psdb_world.ports import World
 
 Exchange: TypeAlias = Generator[bytes, bytes, Document]
 """A sans-I/O handshake: yields messages, receives replies, and returns the `hello` response."""
-Greeting: TypeAlias = Callable[[], Exchange]
+Handshake: TypeAlias = Callable[[], Exchange]
 
 INTERNAL_CLIENT: Final[Document] = {"minWireVersion": 0, "maxWireVersion": 25}
 NONCE_BYTES: Final = 32
@@ -58,7 +58,7 @@ _CLIENT: Final = b"client"
 _SERVER: Final = b"server"
 
 
-def client_handshake(hello: Document) -> Greeting:
+def client_handshake(hello: Document) -> Handshake:
     """Return the handshake of an ordinary client. `hello` is the command, without `$db`."""
 
     def greet() -> Exchange:
@@ -67,7 +67,7 @@ def client_handshake(hello: Document) -> Greeting:
     return greet
 
 
-def as_server(world: World) -> Greeting:
+def member_handshake(world: World) -> Handshake:
     """Return the handshake with which one cluster member connects to another."""
 
     def greet() -> Exchange:
@@ -134,4 +134,4 @@ def encode_command(number: int, command: Document, db: str = "admin") -> bytes:
 
 def decode_reply(reply: bytes) -> Document:
     """Decode a reply. Raises MongoError for an error reply."""
-    return raise_for(decode(parse(reply).body))
+    return check_reply(decode(parse(reply).body))

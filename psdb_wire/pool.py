@@ -21,7 +21,7 @@ from psdb_base.errors import MongoError
 from psdb_base.values import Document
 from psdb_wire.channel import run_command
 from psdb_wire.client_connection import ClientConnection, open_connection
-from psdb_wire.handshake import Greeting
+from psdb_wire.handshake import Handshake
 from psdb_world.ports import Network
 
 CONNECT_SECONDS: Final = 10.0
@@ -63,7 +63,7 @@ class ConnectionPool:
         network: Network,
         host: str,
         port: int,
-        greeting: Greeting,
+        greeting: Handshake,
         *,
         size_min: int = 0,
         size_max: int = 100,

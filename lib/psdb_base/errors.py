@@ -15,7 +15,7 @@ from typing import Any, Self, TypeVar
 
 from psdb_base.codes import CODE_NAMES, Code
 
-__all__ = ["Code", "MongoError", "code_name", "error_context", "without_frames"]
+__all__ = ["Code", "MongoError", "code_name", "error_context", "without_traceback"]
 
 E = TypeVar("E", bound=BaseException)
 
@@ -95,7 +95,7 @@ def error_context(context: str, *, but: Container[int] = ()) -> Iterator[None]:
         raise error.with_context(context) from error
 
 
-def without_frames(error: E) -> E:
+def without_traceback(error: E) -> E:
     """Clear the tracebacks of a stored or handled error and of its causes, and return it.
 
     A frame that holds the error in a variable forms a reference cycle with the error's traceback.

@@ -97,7 +97,7 @@ def check_size(raw: bytes, limit: int = DOCUMENT_INTERNAL_BYTES_MAX) -> None:
         )
 
 
-def with_document(event: Document, document: Document | None) -> Document:
+def with_full_document(event: Document, document: Document | None) -> Document:
     """Return the event with `fullDocument` inserted before `ns`, as in MongoDB."""
     result: Document = {}
     for name, value in event.items():

@@ -46,7 +46,7 @@ from psdb_store.startup import Recovered, recover
 from psdb_store.transactions.registry import OpenTransactions
 from psdb_store.write_unit import WriteUnit
 from psdb_world import collector
-from psdb_world.hybrid_clock import HybridClock, number_of
+from psdb_world.hybrid_clock import HybridClock, timestamp_to_int
 from psdb_world.ports import World
 
 __all__ = ["Engine", "LogEntry", "ReadView", "StoreOptions", "WriteUnit"]
@@ -339,7 +339,7 @@ class Engine:
         """
         if time is None:
             return self.versions.open_view(self.state.last_at)
-        return self.versions.open_view(number_of(time))
+        return self.versions.open_view(timestamp_to_int(time))
 
     def set_oplog_retention(self, size_bytes: int | None, retention_ms: int | None) -> None:
         """Change the oplog's size and minimum retention. None leaves a setting unchanged."""

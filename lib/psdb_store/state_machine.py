@@ -20,7 +20,7 @@ from psdb_store.records.catalog import Catalog
 from psdb_store.records.mvcc import MvccStore, TailEntry
 from psdb_store.records.sessions import SessionTable
 from psdb_store.transactions.prepared import PreparedTransactions
-from psdb_world.hybrid_clock import HybridClock, int_to_timestamp, number_of
+from psdb_world.hybrid_clock import HybridClock, int_to_timestamp, timestamp_to_int
 
 
 class StateMachine:
@@ -99,8 +99,8 @@ class StateMachine:
         self.last_wall = entry.wall
 
     def _note_time(self, time: Timestamp) -> None:
-        if number_of(time) > self.last_at:
-            self.last_at = number_of(time)
+        if timestamp_to_int(time) > self.last_at:
+            self.last_at = timestamp_to_int(time)
             self._clock.restore(time)
 
     def commit_to(self, index: int) -> None:

@@ -6,7 +6,7 @@ Objects are frozen only right after a collection, because frozen cyclic garbage 
 steps run before many objects accumulate, so that no pause is long.
 
 A frozen object can be freed only by reference counting, so code must break the cycles it creates
-(see `psdb_base.errors.without_frames`). All settings here affect the whole process.
+(see `psdb_base.errors.without_traceback`). All settings here affect the whole process.
 """
 
 from __future__ import annotations

@@ -23,13 +23,13 @@ _SECONDS_MAX: Final = (1 << 31) - 1
 _INCREMENT_MASK: Final = (1 << 32) - 1
 
 
-def number_of(time: Timestamp) -> int:
+def timestamp_to_int(time: Timestamp) -> int:
     """Encode a timestamp as an integer with the same sort order."""
     return int(time.time << 32 | time.inc)
 
 
 def int_to_timestamp(number: int) -> Timestamp:
-    """The inverse of `number_of`."""
+    """The inverse of `timestamp_to_int`."""
     return Timestamp(number >> 32, number & _INCREMENT_MASK)
 
 
@@ -90,7 +90,7 @@ class HybridClock:
             MongoError: ClusterTimeFailsRateLimiter (205) if `remote` is more than
                 `AHEAD_SECONDS_MAX` ahead of the wall clock. The clock is then unchanged.
         """
-        self.observe_number(number_of(remote))
+        self.observe_number(timestamp_to_int(remote))
 
     def observe_number(self, remote: int) -> None:
         """Like `observe`, for a time given as an integer."""
@@ -109,6 +109,6 @@ class HybridClock:
 
     def restore(self, own: Timestamp) -> None:
         """Advance to a time from this node's own log, without the drift check."""
-        number = number_of(own)
+        number = timestamp_to_int(own)
         if number > self.number:
             self.number, self._now = number, own

@@ -16,7 +16,7 @@ from psdb.launch.layout import Layout, Process
 from psdb_base.addresses import split_address
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
-from psdb_wire.handshake import Greeting, client_handshake
+from psdb_wire.handshake import Handshake, client_handshake
 from psdb_wire.pool import ConnectionPool
 from psdb_world.ports import Network
 
@@ -138,7 +138,7 @@ class ClusterBootstrap:
         start_routers: Callable[[], None],
         *,
         poll_seconds: float = POLL_SECONDS,
-        greeting: Greeting = AS_CLIENT,
+        greeting: Handshake = AS_CLIENT,
         user: tuple[str, str] | None = None,
     ) -> None:
         self._greeting = greeting

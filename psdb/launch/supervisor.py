@@ -29,7 +29,7 @@ from psdb.launch.key_file import KeyFileError, read_keys
 from psdb.launch.layout import HOST, Layout, Process, Shape
 from psdb.launch.signals import stop_signals
 from psdb_base.errors import MongoError
-from psdb_wire.handshake import as_server
+from psdb_wire.handshake import member_handshake
 from psdb_world.real import real_world
 from psdb_world.tls import Tls, TlsError
 
@@ -144,7 +144,7 @@ class _Supervisor:
             self._layout,
             READY_SECONDS_MAX,
             lambda: self._start("router"),
-            greeting=as_server(world) if keys else AS_CLIENT,
+            greeting=member_handshake(world) if keys else AS_CLIENT,
             user=self._options.first_user,
         )
 

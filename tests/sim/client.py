@@ -19,7 +19,7 @@ from bson.int64 import Int64
 from psdb_base.bson_codec import decode, encode
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
-from psdb_wire.channel import raise_for
+from psdb_wire.channel import check_reply
 from psdb_wire.frames import MORE_TO_COME, FrameReader, build_op_msg, parse
 from psdb_world.ports import Network
 
@@ -122,7 +122,7 @@ class SimClient:
             MongoError: The command failed.
         """
         reply = await self._send({**body, "$db": db}, sequences)
-        return raise_for(cast("Document", reply))
+        return check_reply(cast("Document", reply))
 
     async def reply_to(self, db: str, body: Document) -> bytes:
         """Run a command and return the BSON of its reply, even for an error."""

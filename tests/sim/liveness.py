@@ -6,7 +6,7 @@ import asyncio
 
 from psdb_base.errors import MongoError
 from psdb_wire.client_connection import ClientConnection, open_connection
-from psdb_wire.handshake import Greeting
+from psdb_wire.handshake import Handshake
 from psdb_world.liveness import STALL_SECONDS_MAX
 from sim.loop import OWNER, Owner, SimLoop
 from sim.network import SimNetwork
@@ -30,10 +30,10 @@ class SimLiveness:
         self._alive = loop.time()
         self._messages: dict[tuple[str, int], bytes] = {}
         self._ways: dict[tuple[str, int], ClientConnection | None] = {}
-        self._greeting: Greeting
+        self._greeting: Handshake
         self._started = False
 
-    def send(self, messages: dict[tuple[str, int], bytes], greeting: Greeting) -> None:
+    def send(self, messages: dict[tuple[str, int], bytes], greeting: Handshake) -> None:
         self._greeting = greeting
         self._messages = messages
         if messages and not self._started:

@@ -17,7 +17,7 @@ from bson.int64 import Int64
 from psdb_base import resume_tokens
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
-from psdb_world.hybrid_clock import number_of
+from psdb_world.hybrid_clock import timestamp_to_int
 from sim import sharded
 from sim.client import ConnectionLost
 from sim.replica_workload import DB, ClientHistory, Worker
@@ -121,7 +121,10 @@ class Consumer(Worker):
 
     async def finish(self, time: Any, now: Any) -> None:
         """Read events up to a cluster time, after all faults have ended."""
-        mark, end = resume_tokens.high_water_mark(number_of(time) + 1), now() + SETTLE_SECONDS_MAX
+        mark, end = (
+            resume_tokens.high_water_mark(timestamp_to_int(time) + 1),
+            now() + SETTLE_SECONDS_MAX,
+        )
         while self.token is None or self.token["_data"] < mark:
             expect(now() < end, f"{self.name} does not reach {time}, only {self.token}")
             try:

@@ -16,13 +16,13 @@ from psdb_base.values import Document
 from psdb_configsvr import server
 from psdb_configsvr.catalog import routing, store
 from psdb_configsvr.ddl import refine_key, shard_collection
-from psdb_shardsvr.coordination.coordinator import Coordinator, GivenUpError, Kind, Phase
+from psdb_shardsvr.coordination.coordinator import AttemptAbortedError, Coordinator, Kind, Phase
 from sim.client import ConnectionLost, SimClient
 from sim.cluster import CONFIG_ADDRESS, SimCluster
 from sim.script import play
 
 DB = "db"
-BUSY = GivenUpError()
+BUSY = AttemptAbortedError()
 AWAY = MongoError(Code.HOST_UNREACHABLE, "away")
 WRONG = MongoError(Code.BAD_VALUE, "wrong")
 

@@ -69,7 +69,7 @@ async def detect_engine(peers: ClusterPeers, host: str, args: Document) -> Docum
 
 async def store_login(store: CatalogStore, host: str, login: Document) -> None:
     """Store a host's credentials, separately from the widely readable `config.shards`."""
-    await store.catalog.create_quietly("config", LOGINS, {})
+    await store.catalog.create_if_missing("config", LOGINS, {})
     await store.ready(LOGINS)
     store.write([(LOGINS, {"_id": host, "login": login})])
 

@@ -53,7 +53,7 @@ async def configure(request: Request[ConfigMember]) -> Reply:
     cluster, wanted = request.node.cluster, _configuration(request.args)
     source = await _source(request)
     options: Document = {"capped": True, "size": _SAMPLES_BYTES}
-    await cluster.store.catalog.create_quietly("config", "sampledQueries", options)
+    await cluster.store.catalog.create_if_missing("config", "sampledQueries", options)
     await cluster.store.ready(_ANALYZERS)
     old, now = (
         cluster.store.find(_ANALYZERS, source.ns),

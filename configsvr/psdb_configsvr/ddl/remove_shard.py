@@ -13,7 +13,7 @@ from psdb_configsvr.catalog.store import CatalogStore
 from psdb_configsvr.shards.participants import shard_row
 from psdb_server.auth.client_login import LOGINS
 from psdb_shardsvr.core.peers import ClusterPeers
-from psdb_world.hybrid_clock import number_of
+from psdb_world.hybrid_clock import timestamp_to_int
 
 
 async def drain(cluster: ClusterContext, name: str) -> Document:
@@ -106,7 +106,7 @@ async def _last_event(cluster: ClusterContext, host: str) -> str:
     try:
         reply = await cluster.peers.peer(host).command("admin", {"_shardsvrLastEvent": 1})
     except MongoError:  # an unreachable shard may have had events up to now
-        return resume_tokens.high_water_mark(number_of(cluster.store.clock.tick()))
+        return resume_tokens.high_water_mark(timestamp_to_int(cluster.store.clock.tick()))
     return str(reply["token"])
 
 

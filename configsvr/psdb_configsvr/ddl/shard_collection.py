@@ -29,7 +29,7 @@ from psdb_configsvr.shards.participants import (
 )
 from psdb_query.describe import text_of
 from psdb_server.arguments.namespaces import split_namespace
-from psdb_shardsvr.coordination.coordinator import Coordinator, GivenUpError, Kind, Phase
+from psdb_shardsvr.coordination.coordinator import AttemptAbortedError, Coordinator, Kind, Phase
 
 _NO_INDEX: Final = 6373200
 
@@ -76,7 +76,7 @@ async def prepare(
         await peer.command(db, {"create": name, "timeseries": args.get("timeseries")})
         part = await command_on(cluster, primary, {"_shardsvrDescribePart": 1, "ns": ns})
         if not part["exists"]:
-            raise GivenUpError  # dropped concurrently
+            raise AttemptAbortedError  # dropped concurrently
     options = part["options"]
     if options.get("capped"):
         raise MongoError(Code.INVALID_OPTIONS, f"can't shard a capped collection: {ns}")
@@ -124,7 +124,7 @@ async def _commit(change: Coordinator[ClusterContext]) -> None:
     identifier = await block(change, [primary])
     part = await command_on(cluster, primary, {"_shardsvrDescribePart": 1, "ns": ns})
     if not part["exists"]:
-        raise GivenUpError  # dropped concurrently
+        raise AttemptAbortedError  # dropped concurrently
     new_chunks = initial_chunks.initial_chunks_for(
         cluster.store, ns, pattern, args, primary, part["uuid"], is_empty=not part["count"]
     )

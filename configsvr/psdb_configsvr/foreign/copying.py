@@ -19,7 +19,7 @@ from psdb_base.collection_definitions import Definition
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
-from psdb_shardsvr.coordination.coordinator import GivenUpError
+from psdb_shardsvr.coordination.coordinator import AttemptAbortedError
 from psdb_wire.connectors import Peer
 
 _BATCH_DOCUMENTS: Final = 500
@@ -269,7 +269,7 @@ class DatabaseCopy:
             if not any(name in self._outdated for name in names):
                 continue
             if event["operationType"] not in _DOCUMENT_EVENTS:
-                raise GivenUpError  # a collection was dropped or renamed
+                raise AttemptAbortedError  # a collection was dropped or renamed
             key = event["documentKey"]["_id"]
             self._outdated[names[0]][order.key(key)] = key
         return cursor

@@ -23,8 +23,8 @@ from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.store import COORDINATORS
 from psdb_configsvr.foreign import leases
 from psdb_configsvr.shards import participants
-from psdb_shardsvr.coordination.coordinator import Coordinator, GivenUpError, Kind, Phase
-from psdb_world.hybrid_clock import number_of
+from psdb_shardsvr.coordination.coordinator import AttemptAbortedError, Coordinator, Kind, Phase
+from psdb_world.hybrid_clock import timestamp_to_int
 
 if TYPE_CHECKING:
     from psdb_configsvr.foreign.copying import DatabaseCopy, RemoteDatabase
@@ -71,7 +71,7 @@ class ForeignMove(Coordinator[ClusterContext]):
         except MongoError as error:
             await copy.close()
             if error.code in _CURSOR_LOST:
-                raise GivenUpError from error
+                raise AttemptAbortedError from error
             raise
         await copy.close()
 
@@ -98,7 +98,7 @@ class ForeignMove(Coordinator[ClusterContext]):
         await cluster.store.ready("databases", engines.RETURNED, engines.SWITCHES, routing.OUTCOMES)
         participants.check_not_fenced(cluster.store, attempt)
         participants.check_registered(cluster.store, [target])
-        token = resume_tokens.high_water_mark(number_of(cluster.store.clock.tick()))
+        token = resume_tokens.high_water_mark(timestamp_to_int(cluster.store.clock.tick()))
         self.end_phase(
             [
                 (engines.SWITCHES, self._switch_record(token, engine_times)),
@@ -127,7 +127,7 @@ class ForeignMove(Coordinator[ClusterContext]):
             **(store.find(engines.SWITCHES, db) or {}),
         }
         engine_tokens = {
-            end: resume_tokens.high_water_mark(number_of(time) + 1) if time else ""
+            end: resume_tokens.high_water_mark(timestamp_to_int(time) + 1) if time else ""
             for end, time in engine_times.items()
         }
         if "from" in engine_tokens:

@@ -36,7 +36,7 @@ from psdb_configsvr.shard_keys.initial_chunks import Part
 from psdb_configsvr.shard_keys.key_indexes import default_collation, index_for, usable_index
 from psdb_configsvr.shards import participants
 from psdb_configsvr.shards.source import Source, ownership
-from psdb_shardsvr.coordination.coordinator import Coordinator, GivenUpError, Kind, Phase
+from psdb_shardsvr.coordination.coordinator import AttemptAbortedError, Coordinator, Kind, Phase
 from psdb_shardsvr.resharding.recipient import temporary_ns
 
 _ATTEMPTS: Final = 100
@@ -90,7 +90,7 @@ class Resharding(Coordinator[ClusterContext]):
             await self._attempt()
         except MongoError as error:
             if error.code in _TRANSIENT_CODES:
-                raise GivenUpError from error
+                raise AttemptAbortedError from error
             raise
 
     async def _attempt(self) -> None:
@@ -116,9 +116,9 @@ class Resharding(Coordinator[ClusterContext]):
         now = await Source.look_up(cluster, self.ns)
         await cluster.store.ready("chunks", "collections", "tags", routing.OUTCOMES)
         if _shape(now) != _shape(source) or ownership(cluster.store, self.ns) != source.owned:
-            raise GivenUpError
+            raise AttemptAbortedError
         if any(part["building"] for part in now.parts.values()):
-            raise GivenUpError
+            raise AttemptAbortedError
         participants.check_not_fenced(cluster.store, attempt)
         participants.check_registered(cluster.store, transfer.recipients)
         self._enter("committing")

@@ -17,7 +17,7 @@ from psdb_configsvr.catalog import routing
 from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.shard_hosts import is_named
 from psdb_configsvr.catalog.store import CatalogStore
-from psdb_shardsvr.coordination.coordinator import Coordinator, GivenUpError
+from psdb_shardsvr.coordination.coordinator import AttemptAbortedError, Coordinator
 
 
 def shard_row(store: CatalogStore, name: str, *, any_engine: bool = False) -> Document:
@@ -128,9 +128,9 @@ async def refresh(cluster: ClusterContext, shards: list[str], ns: str) -> None:
 
 
 def check_not_fenced(store: CatalogStore, identifier: Binary) -> None:
-    """Raise GivenUpError if a shard timed out and fenced this attempt."""
+    """Raise AttemptAbortedError if a shard timed out and fenced this attempt."""
     if store.find(routing.OUTCOMES, identifier) is not None:
-        raise GivenUpError
+        raise AttemptAbortedError
 
 
 def check_registered(store: CatalogStore, shards: list[str]) -> None:

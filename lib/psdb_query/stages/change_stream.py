@@ -196,7 +196,7 @@ def _token(spec: Document) -> ResumeToken | None:
     return token
 
 
-def refuse_level(level: str | None) -> None:
+def check_stream_read_concern(level: str | None) -> None:
     """Raise InvalidOptions (72) for a read concern level that change streams do not support."""
     if level not in (None, "majority"):
         raise MongoError(

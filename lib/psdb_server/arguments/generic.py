@@ -18,7 +18,7 @@ from psdb_server.arguments.fields import CHECKS, is_number, type_name
 from psdb_server.arguments.stable_api import check_fields
 from psdb_server.arguments.write_concerns import check_provenance, parse_write_concern
 from psdb_server.sessions.transactions import check_statement
-from psdb_world.hybrid_clock import number_of
+from psdb_world.hybrid_clock import timestamp_to_int
 
 if TYPE_CHECKING:
     from psdb_server.dispatch.command import Command
@@ -248,7 +248,7 @@ def _max_time_ms(generic: Generic, value: Any, command: Command) -> None:
 def _cluster_time(generic: Generic, value: Any, _command: Command) -> None:
     time = value.get("clusterTime") if type(value) is dict else None
     if type(time) is Timestamp:
-        generic.cluster_time = number_of(time)
+        generic.cluster_time = timestamp_to_int(time)
         return
     gossip = CHECKS["object"](value, "$clusterTime")
     if "clusterTime" not in gossip:

@@ -16,7 +16,7 @@ from urllib.parse import parse_qsl, urlencode
 
 from psdb_base.values import Document
 from psdb_server.auth import scram
-from psdb_wire.handshake import Exchange, Greeting, decode_reply, encode_command
+from psdb_wire.handshake import Exchange, Handshake, decode_reply, encode_command
 
 PREFIX: Final = "client:"
 LOGINS: Final = "system.shardLogins"
@@ -29,7 +29,7 @@ def client_host(host: str, login: Document) -> str:
     return f"{PREFIX}{urlencode(login)}@{host}"
 
 
-def parse(host: str, secrets: Callable[[int], bytes]) -> tuple[str, Greeting]:
+def parse(host: str, secrets: Callable[[int], bytes]) -> tuple[str, Handshake]:
     """Split a host string into the engine's address and the handshake for its connections."""
     text, _, plain = host.removeprefix(PREFIX).partition("@")
     login = dict(parse_qsl(text, keep_blank_values=True))

@@ -15,7 +15,7 @@ from typing import Any, Final, TypeAlias
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
-from psdb_world.hybrid_clock import number_of
+from psdb_world.hybrid_clock import timestamp_to_int
 from psdb_world.ports import World
 
 Proof: TypeAlias = tuple[bytes, int]
@@ -51,7 +51,7 @@ class TimeProofs:
             return False
         proof = given.get("hash")
         if isinstance(proof, bytes) and hmac.compare_digest(
-            proof, _hash(key, number_of(gossip["clusterTime"]))
+            proof, _hash(key, timestamp_to_int(gossip["clusterTime"]))
         ):
             return True
         raise MongoError(Code.TIME_PROOF_MISMATCH, "Proof does not match the cluster time")

@@ -12,7 +12,7 @@ from typing import Final
 from bson.timestamp import Timestamp
 
 from psdb_base import bson_codec
-from psdb_base.errors import Code, MongoError, without_frames
+from psdb_base.errors import Code, MongoError, without_traceback
 from psdb_base.values import Document
 from psdb_server.auth.time_proofs import Proof
 from psdb_wire.frames import BODY_AT, OP_MSG
@@ -174,7 +174,7 @@ def error_document(error: BaseException) -> Document:
     An exception other than `MongoError` is a bug in PSDB. It becomes InternalError (1) with only
     the exception's type in the message, and the caller logs the details.
     """
-    without_frames(error)
+    without_traceback(error)
     if isinstance(error, MongoError):
         document: Document = {
             "ok": 0.0,
@@ -198,7 +198,7 @@ def error_document(error: BaseException) -> Document:
 
 def write_error(index: int, error: MongoError) -> Document:
     """Convert an error to an entry of `writeErrors`, and release its traceback."""
-    without_frames(error)
+    without_traceback(error)
     row: Document = {"index": index, "code": error.code}
     row |= error.extra
     row["errmsg"] = error.message

@@ -37,7 +37,7 @@ from psdb_store.records.catalog import Catalog, attach_index
 from psdb_store.records.mvcc import TailEntry
 from psdb_store.records.sessions import SessionTable, read_runs
 from psdb_store.transactions.prepared import KINDS, PreparedTransactions
-from psdb_world.hybrid_clock import number_of
+from psdb_world.hybrid_clock import timestamp_to_int
 
 APPLICABLE: Final = frozenset({"catalogue", "config", "noop", "write"})
 """The kinds of entries that do not belong to prepared transactions.
@@ -150,7 +150,7 @@ class Applier:
             raise unknown_kind(body["index"], kind)
         stamp = body["time"]["$timestamp"]
         time = self.last_time = Timestamp(stamp["t"], stamp["i"])
-        at = number_of(time)
+        at = timestamp_to_int(time)
         entry = TailEntry(body["index"], self.applied, line, body["wall"], at)
         if kind in KINDS:
             self._prepared.note(entry, body)

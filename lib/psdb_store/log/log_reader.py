@@ -8,7 +8,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_store.log.entry import LogEntry
 from psdb_store.log.journal import Journal
 from psdb_store.records.mvcc import MvccStore
-from psdb_world.hybrid_clock import number_of
+from psdb_world.hybrid_clock import timestamp_to_int
 
 
 class LogReader:
@@ -46,7 +46,7 @@ class LogReader:
         while low < high:
             middle = (low + high) // 2
             (entry,) = await self.read(middle - 1, 1)
-            if number_of(entry.time) >= time:
+            if timestamp_to_int(entry.time) >= time:
                 high = middle
             else:
                 low = middle + 1

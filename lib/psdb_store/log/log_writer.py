@@ -20,7 +20,7 @@ from psdb_store.records.collection import Collection
 from psdb_store.records.mvcc import Applied, TailEntry
 from psdb_store.state_machine import StateMachine
 from psdb_store.transactions.prepared import Effects, PreparedTransaction
-from psdb_world.hybrid_clock import HybridClock, number_of
+from psdb_world.hybrid_clock import HybridClock, timestamp_to_int
 from psdb_world.ports import Clock, World
 
 Acknowledge: TypeAlias = Callable[[int], None]
@@ -183,7 +183,7 @@ class LogWriter:
         self.check_writable()
         kind, at = "abort", None
         if session.commit_time is not None:
-            kind, at = "commit", number_of(session.commit_time)
+            kind, at = "commit", timestamp_to_int(session.commit_time)
             self._clock.restore(session.commit_time)  # the entry's own time must be later
         lines = [orjson.dumps(effect) for effect in effects]
         entry = self._append(kind, lines, session, self._wall.now_ms(), by=by)

@@ -25,7 +25,7 @@ from psdb_store.records.past_entries import PastEntries, version_keys
 from psdb_store.records.read_view import ReadView
 from psdb_store.records.record import Record
 from psdb_store.records.sessions import SessionRecord, SessionTable
-from psdb_world.hybrid_clock import int_to_timestamp, number_of
+from psdb_world.hybrid_clock import int_to_timestamp, timestamp_to_int
 
 Applied: TypeAlias = tuple[Collection, Record | None, Record | None]
 """An applied effect: (collection, new version or None if deleted, old version or None if new)."""
@@ -102,7 +102,7 @@ class MvccStore:
         """Initialize from a checkpoint, which has no earlier history."""
         self.commit_index = index
         self.committed_wall = wall_ms
-        self.committed_at = self.horizon = number_of(time)
+        self.committed_at = self.horizon = timestamp_to_int(time)
 
     @property
     def committed_time(self) -> Timestamp:

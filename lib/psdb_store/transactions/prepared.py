@@ -31,7 +31,7 @@ from psdb_store.log.record_effects import apply_effect
 from psdb_store.records.mvcc import Applied, TailEntry, purge_superseded
 from psdb_store.records.sessions import Run, pack_statements
 from psdb_store.transactions.write_intents import WriteIntents
-from psdb_world.hybrid_clock import int_to_timestamp, number_of
+from psdb_world.hybrid_clock import int_to_timestamp, timestamp_to_int
 
 if TYPE_CHECKING:
     from psdb_store.records.catalog import Catalog
@@ -176,7 +176,7 @@ class PreparedTransactions:
         at = None
         if body["kind"] == "commit":
             stamp = body["commitTime"]["$timestamp"]
-            at = number_of(Timestamp(stamp["t"], stamp["i"]))
+            at = timestamp_to_int(Timestamp(stamp["t"], stamp["i"]))
         self.decide(entry, lsid, number, at, body["effects"])
 
     def prepare(
@@ -307,4 +307,4 @@ def _stamp(at: int) -> dict[str, Any]:
 
 def _number(stamp: dict[str, Any]) -> int:
     parts = stamp["$timestamp"]
-    return number_of(Timestamp(parts["t"], parts["i"]))
+    return timestamp_to_int(Timestamp(parts["t"], parts["i"]))

@@ -29,7 +29,7 @@ from psdb_store.transactions import created_collections
 from psdb_store.transactions.apply import Step, apply_steps, effects_of
 from psdb_store.transactions.prepared import COMMITTED, OUTCOME, Effects, PreparedTransaction
 from psdb_store.transactions.staged import FIRST_TEMPORARY_RID, StagedCollection
-from psdb_world.hybrid_clock import number_of
+from psdb_world.hybrid_clock import timestamp_to_int
 
 if TYPE_CHECKING:
     from psdb_store.engine import Engine
@@ -150,7 +150,7 @@ class Transaction:
 
     def _next_timestamp(self) -> int:
         """Return a timestamp that orders staged writes within and across shards."""
-        return number_of(self._engine.clock.tick())
+        return timestamp_to_int(self._engine.clock.tick())
 
     def _version(self, rid: int, raw: bytes, doc: Document) -> Record:
         return Record(rid, raw, self.view.at, doc=None if is_plain(raw, doc) else NOT_PLAIN)

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
-from psdb_base.errors import MongoError, without_frames
+from psdb_base.errors import MongoError, without_traceback
 from psdb_router.catalog.routing_table import RoutingTable
 
 T = TypeVar("T")
@@ -29,5 +29,5 @@ async def retry_on_stale(routing: RoutingTable, ns: str, work: Callable[[], Awai
             attempt += 1
             if not routing.invalidate_for(error, ns) or attempt == ATTEMPTS_MAX:
                 raise
-            without_frames(error)
+            without_traceback(error)
         await asyncio.sleep(0.001 * (attempt - 1) ** 2)

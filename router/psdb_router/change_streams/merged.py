@@ -15,7 +15,7 @@ from psdb_base import bson_codec, resume_tokens
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_query.context import Env
-from psdb_query.event_pipeline import EventPipeline, check_size, with_document
+from psdb_query.event_pipeline import EventPipeline, check_size, with_full_document
 from psdb_query.stages.model import Run
 from psdb_router.catalog.routing_table import RoutingTable
 from psdb_router.change_streams.shard_stream import ShardStream, token_of
@@ -142,7 +142,7 @@ class MergedEvents:
         events = [bson_codec.decode(raw) for raw in raws]
         if looks_up:
             events = [
-                with_document(event, await self._look_up(event))
+                with_full_document(event, await self._look_up(event))
                 if event["operationType"] == "update"
                 else event
                 for event in events

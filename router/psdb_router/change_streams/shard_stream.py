@@ -12,7 +12,7 @@ from bson.int64 import Int64
 from bson.timestamp import Timestamp
 
 from psdb_base import bson_codec
-from psdb_base.errors import MongoError, without_frames
+from psdb_base.errors import MongoError, without_traceback
 from psdb_base.values import Document
 from psdb_router.passthrough import Passthrough
 from psdb_router.servers.messages import decoded, read_batch
@@ -80,7 +80,7 @@ class ShardStream:
         try:
             self._take(await self._passthrough.send(self._channel, self._db, command))
         except MongoError as error:
-            self.failure = without_frames(error)
+            self.failure = without_traceback(error)
             self._cursor_id = 0
         finally:
             self._fetching = None

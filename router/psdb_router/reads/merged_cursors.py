@@ -17,7 +17,7 @@ from typing import Any, Final
 from bson.int64 import Int64
 
 from psdb_base import bson_codec
-from psdb_base.errors import Code, MongoError, without_frames
+from psdb_base.errors import Code, MongoError, without_traceback
 from psdb_base.limits import FIRST_BATCH_COUNT, REPLY_BATCH_BYTES_MAX
 from psdb_base.shard_versions import Routed
 from psdb_base.values import Document
@@ -179,7 +179,7 @@ def _streams(
                 raise body
             cursor_id, batch = read_batch(body)
         except (MongoError, asyncio.CancelledError) as error:
-            errors.append(without_frames(error))
+            errors.append(without_traceback(error))
             continue
         streams.append(ShardCursor(passthrough, channel, db, collection, cursor_id, batch))
     return streams, errors

@@ -8,7 +8,7 @@ from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_server.dispatch.replies import read_cluster_time
-from psdb_wire.channel import error_of, raise_for
+from psdb_wire.channel import check_reply, error_of
 from psdb_wire.frames import Message, append_fields
 from psdb_world.hybrid_clock import HybridClock
 
@@ -42,7 +42,7 @@ def is_error(body: bytes) -> bool:
 
 def decoded(body: bytes) -> Document:
     """Decode a reply body; raise its error if it is one."""
-    return raise_for(bson_codec.decode(body))
+    return check_reply(bson_codec.decode(body))
 
 
 def without_times(document: Document) -> Document:

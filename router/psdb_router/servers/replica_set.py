@@ -33,11 +33,11 @@ from psdb_router.servers.selection import (
 from psdb_router.servers.topology import ReplicaSet, Server
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
 from psdb_server.dispatch.replies import read_cursor
-from psdb_wire.channel import raise_for
+from psdb_wire.channel import check_reply
 from psdb_wire.connection import Connection
 from psdb_wire.connectors import addresses
 from psdb_wire.frames import BODY_AT, Message, build_op_msg
-from psdb_wire.handshake import Greeting, as_server
+from psdb_wire.handshake import Handshake, member_handshake
 from psdb_wire.pool import ConnectionPool
 from psdb_world.ports import World
 
@@ -67,7 +67,7 @@ _REFUSED: Final = frozenset(
 class _Member:
     """The connection pools and the monitor task of one member."""
 
-    def __init__(self, world: World, address: str, greeting: Greeting) -> None:
+    def __init__(self, world: World, address: str, greeting: Handshake) -> None:
         self._make: Callable[..., ConnectionPool] = lambda **options: ConnectionPool(
             world.network,
             *split_address(address),
@@ -112,9 +112,9 @@ class ReplicaSetShard:
         seeds: list[str],
         *,
         selection_seconds: float = SELECTION_SECONDS,
-        greeting: Greeting | None = None,
+        greeting: Handshake | None = None,
     ) -> None:
-        self._greeting = greeting or as_server(world)
+        self._greeting = greeting or member_handshake(world)
         self.view = ReplicaSet.seeded(name, seeds)
         self._world = world
         self._selection_seconds = selection_seconds
@@ -140,12 +140,12 @@ class ReplicaSetShard:
         message = build_op_msg(self._last_request_id, 0, raw)
         retry = may_retry(command) or is_idempotent(command)
         reply = await self._request(message, command, retry=retry, internal=True)
-        return raise_for(bson_codec.decode(reply[BODY_AT:]))
+        return check_reply(bson_codec.decode(reply[BODY_AT:]))
 
     def pools(self) -> list[ConnectionPool]:
         return [member.pool for _address, member in sorted(self._members.items())]
 
-    def leads_to(self, host: str) -> bool:
+    def reaches_host(self, host: str) -> bool:
         """Return whether a connection string names a current or former member of this set.
 
         While no primary is known, the other members that it names are monitored as well.

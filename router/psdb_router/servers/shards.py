@@ -18,7 +18,7 @@ from psdb_server.node import Node
 from psdb_wire.channel import LocalChannel, run_command
 from psdb_wire.connection import Connection
 from psdb_wire.frames import Message
-from psdb_wire.handshake import as_server
+from psdb_wire.handshake import member_handshake
 from psdb_wire.pool import ConnectionPool
 from psdb_world.ports import World
 
@@ -43,7 +43,7 @@ class Shard(Protocol):
 
     def pools(self) -> list[ConnectionPool]: ...
 
-    def leads_to(self, host: str) -> bool:
+    def reaches_host(self, host: str) -> bool:
         """Return whether this channel serves a connection string with the same set name."""
         ...
 
@@ -61,7 +61,7 @@ class Shard(Protocol):
 class StandaloneServer:
     """The topology methods of `Shard` for a server that is not a replica set."""
 
-    def leads_to(self, _host: str) -> bool:
+    def reaches_host(self, _host: str) -> bool:
         """Return True, because the server is identified by its address alone."""
         return True
 
@@ -185,7 +185,7 @@ class LocalShard(StandaloneServer):
 
 def connect_over_network(world: World, host: str) -> Shard:
     """Open a channel to `host:port`, or to a replica set `name/host:port[,host:port...]`."""
-    greeting = as_server(world)
+    greeting = member_handshake(world)
     if host.startswith(client_login.PREFIX) and "@" in host:
         host, greeting = client_login.parse(host, world.secrets)
     set_name, _, addresses = host.rpartition("/")

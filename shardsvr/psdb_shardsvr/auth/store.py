@@ -108,7 +108,7 @@ class AccountStore:
     async def _collection(self, kind: str) -> Collection:
 
         if self._storage.engine.collection("admin", kind) is None:
-            await self._catalog.create_quietly("admin", kind, {})  # a name reserved from clients
+            await self._catalog.create_if_missing("admin", kind, {})  # a name reserved from clients
         return await self._catalog.for_write("admin", kind)
 
     @contextmanager

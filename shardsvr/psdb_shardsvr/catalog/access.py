@@ -142,7 +142,7 @@ class CollectionAccess:
                 self._catalog.check_new_name(db, name)
                 if isinstance(op.snapshot, Transaction):  # not a snapshot read with `$merge`
                     return private_collection(op, db, name)
-                await self._catalog.create_quietly(db, name, {})
+                await self._catalog.create_if_missing(db, name, {})
             elif collection.is_view:
                 raise not_on_view(collection)
             elif collection.busy is None:

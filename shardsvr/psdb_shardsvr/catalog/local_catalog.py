@@ -102,7 +102,7 @@ class LocalCatalog:
                         raise  # a concurrent drop, by contrast, does not fail the creation
         return made
 
-    async def create_quietly(self, db: str, name: str, options: Document) -> None:
+    async def create_if_missing(self, db: str, name: str, options: Document) -> None:
         """Create a collection unless it exists."""
         try:
             await self.change(self._storage.engine.create_collection(db, name, options))
@@ -146,7 +146,7 @@ class LocalCatalog:
             collection = self._storage.engine.collection(db, name)
             if collection is None:
                 self.check_new_name(db, name)
-                await self.create_quietly(db, name, {})
+                await self.create_if_missing(db, name, {})
             elif collection.is_view:
                 raise not_on_view(collection)
             elif collection.busy is None:

@@ -21,7 +21,7 @@ from psdb_shardsvr.change_streams import updates
 from psdb_shardsvr.sharding.documents import KEYS
 from psdb_store.log.entry import Effect, LogEntry
 from psdb_store.transactions.prepared import OUTCOME
-from psdb_world.hybrid_clock import number_of
+from psdb_world.hybrid_clock import timestamp_to_int
 
 _MOVES: Final = ("migration", "rangeDeletion")
 _INTERNAL: Final = ("admin", "config", "local")
@@ -77,7 +77,7 @@ class Change:
         uuid: bytes | None = None,
     ) -> None:
         self.kind = kind
-        self.time = number_of(entry.commit_time)
+        self.time = timestamp_to_int(entry.commit_time)
         self.db, _, self.collection = effect.ns.partition(".")
         self.effect = effect
         self.details: Document = details or {}

@@ -18,7 +18,7 @@ from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.change_streams.events import Change, changes_of
 from psdb_store.log.entry import LogEntry
 from psdb_store.transactions.prepared import KINDS
-from psdb_world.hybrid_clock import number_of
+from psdb_world.hybrid_clock import timestamp_to_int
 
 if TYPE_CHECKING:
     from psdb_store.engine import Engine
@@ -45,7 +45,7 @@ class ParsedEntry:
 
     def __init__(self, entry: LogEntry) -> None:
         self.index = entry.index
-        self.time = number_of(entry.time)
+        self.time = timestamp_to_int(entry.time)
         self.size = len(entry.line)
         self.is_mark = entry.kind in ("abort", "commit", "noop")
         self.transaction: Any = None
@@ -120,7 +120,7 @@ class Feed:
         oldest = engine.journal.first_index
         if 1 < oldest <= engine.commit_index:
             (first,) = await engine.log_reader.read(oldest - 1, 1)
-            if number_of(first.time) > time:
+            if timestamp_to_int(first.time) > time:
                 raise history_lost()
         index = await engine.log_reader.index_before(time)
         # A transaction prepared before this point and decided after it may commit at `time`.

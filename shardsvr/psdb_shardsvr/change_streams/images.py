@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
-from psdb_query.event_pipeline import with_document
+from psdb_query.event_pipeline import with_full_document
 from psdb_query.stages.change_stream import ChangeStreamOptions
 from psdb_shardsvr.change_streams.events import Change
 
@@ -19,7 +19,7 @@ def added(event: Document, change: Change, wanted: ChangeStreamOptions, since_ms
     if change.kind == "update" and wanted.full_document in ("required", "whenAvailable"):
         if after is None and wanted.full_document == "required":
             raise _missing(change, "post-image for all update events", "post-image")
-        event = with_document(event, after)
+        event = with_full_document(event, after)
     if wanted.before_change != "off":
         if before is None and wanted.before_change == "required":
             raise _missing(

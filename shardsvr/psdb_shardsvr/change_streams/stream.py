@@ -10,7 +10,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX
 from psdb_base.values import Document
 from psdb_query.context import Env
-from psdb_query.event_pipeline import EventPipeline, check_size, with_document
+from psdb_query.event_pipeline import EventPipeline, check_size, with_full_document
 from psdb_query.stages.change_stream import ChangeStreamOptions
 from psdb_query.stages.model import Run
 from psdb_server.dispatch.operations import Operation
@@ -236,7 +236,7 @@ class ChangeStreamSource:
         """Return an event with the full documents and images that the stream requests."""
         event = change.document(expanded=self._wanted.expanded)
         if change.kind == "update" and self._wanted.full_document == "updateLookup":
-            event = with_document(event, self._look_up(change))
+            event = with_full_document(event, self._look_up(change))
         if self._wanted.needs_images and change.key is not None and change.kind != "insert":
             event = images.added(event, change, self._wanted, self._images_since())
         return event

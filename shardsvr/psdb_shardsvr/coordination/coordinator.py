@@ -78,7 +78,7 @@ class Phase(Struct, frozen=True):
     attempts: int | None = None
 
 
-class GivenUpError(MongoError):
+class AttemptAbortedError(MongoError):
     """A participant abandoned this attempt, because it timed out or failed over."""
 
     def __init__(self) -> None:
@@ -400,7 +400,7 @@ def stepped_down_error() -> MongoError:
 
 
 def _is_retryable(error: MongoError) -> bool:
-    return isinstance(error, GivenUpError) or error.code in RETRYABLE_CODES
+    return isinstance(error, AttemptAbortedError) or error.code in RETRYABLE_CODES
 
 
 class PrimaryOnlyService:

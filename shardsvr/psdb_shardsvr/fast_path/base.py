@@ -16,7 +16,7 @@ from typing import ClassVar
 
 from msgspec import Struct
 
-from psdb_base.errors import MongoError, without_frames
+from psdb_base.errors import MongoError, without_traceback
 from psdb_base.shard_versions import Routed
 from psdb_server.dispatch.error_labels import labeled
 from psdb_server.dispatch.operations import Operation
@@ -126,7 +126,7 @@ class FastPathCommand:
         try:
             elements = self.execute(collection, template)
         except MongoError as error:
-            without_frames(error)
+            without_traceback(error)
             return self._failure(template, error) if self.writes and journal.failure else None
         finally:
             if self.writes:

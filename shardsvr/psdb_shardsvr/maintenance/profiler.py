@@ -147,7 +147,7 @@ class ProfileWriter:
     async def _write_first(self, db: str, entry: Document) -> None:
         """Create the profile collection, which `--profile` implies, and write its first entry."""
         try:
-            await self._catalog.create_quietly(db, PROFILE, {"capped": True, "size": SIZE_BYTES})
+            await self._catalog.create_if_missing(db, PROFILE, {"capped": True, "size": SIZE_BYTES})
         except MongoError:
             return  # the member stepped down or its disk failed
         self._write(db, entry)

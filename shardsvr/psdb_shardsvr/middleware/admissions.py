@@ -21,7 +21,7 @@ from psdb_shardsvr.replication.replica_set import ReplicaSet
 from psdb_shardsvr.sharding.critical_sections import CriticalSections
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
 from psdb_shardsvr.transactions.waiting import decided
-from psdb_world.hybrid_clock import HybridClock, number_of
+from psdb_world.hybrid_clock import HybridClock, timestamp_to_int
 
 _ON_ADMIN: Final = ("bulkWrite", "renameCollection")
 """Commands that run on `admin` but write to user databases."""
@@ -68,7 +68,7 @@ class Admissions:
             return None
         after = concern.get("afterClusterTime")
         if after is not None and request.generic.autocommit is not None:
-            if 0 < number_of(after) <= self._storage.engine.versions.committed_at:
+            if 0 < timestamp_to_int(after) <= self._storage.engine.versions.committed_at:
                 return None
         return self._wait_for_time(request)
 
@@ -90,7 +90,7 @@ class Admissions:
         elif committed and self._storage.engine.versions.committed_time < after:
             await self._storage.engine.committed(self._storage.engine.log_end)
         if request.generic.autocommit is None:  # a transaction waits at its snapshot's time
-            await decided(self._storage.engine, request, number_of(after))
+            await decided(self._storage.engine, request, timestamp_to_int(after))
 
     def has_read_time(self, template: RequestTemplate) -> bool:
         """Return whether `afterClusterTime` is committed and no transaction is prepared."""

@@ -23,7 +23,7 @@ from psdb_query.projection import Projection
 from psdb_query.stages.ports import Batch
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.replication.oplog.entries import documents_of
-from psdb_world.hybrid_clock import number_of
+from psdb_world.hybrid_clock import timestamp_to_int
 
 if TYPE_CHECKING:
     from psdb_store.engine import Engine
@@ -83,7 +83,7 @@ class LogScan:
             self._at += len(entries)
             self.done = self._ends and self._at >= end
         shown = [document for entry in entries for document in documents_of(entry)]
-        times = [number_of(document["ts"]) for document in shown]
+        times = [timestamp_to_int(document["ts"]) for document in shown]
         if times and (times[0] <= self._low if self._backwards else times[-1] >= self._high):
             self.done = True
         found = [
@@ -153,7 +153,7 @@ class OplogSource:
         return found
 
     def _shown(self, document: Document) -> bytes:
-        number = number_of(document["ts"])
+        number = timestamp_to_int(document["ts"])
         if self._projection is not None:
             document = self._projection.apply(document, self._env)
         if self._shows_number:
@@ -211,7 +211,7 @@ def _bounds(chosen: Any, low: int, high: int) -> tuple[int, int]:
     for name, value in wanted.items() if type(wanted) is dict else ():
         if type(value) is not Timestamp:
             continue
-        time = number_of(value)
+        time = timestamp_to_int(value)
         if name in ("$eq", "$gt", "$gte"):
             low = max(low, time + (name == "$gt"))
         if name in ("$eq", "$lt", "$lte"):

@@ -19,7 +19,7 @@ from psdb_base.errors import MongoError
 from psdb_base.values import Document
 from psdb_wire.client_connection import ClientConnection, open_connection
 from psdb_wire.frames import MORE_TO_COME, build_op_msg
-from psdb_wire.handshake import as_server
+from psdb_wire.handshake import member_handshake
 from psdb_wire.pool import ConnectionPool
 from psdb_world.ports import World
 
@@ -114,7 +114,7 @@ class Link:
                     self._connection = await open_connection(
                         self._world.network,
                         self.host,
-                        as_server(self._world),
+                        member_handshake(self._world),
                         self._lost,
                         silent_seconds=_SILENT_SECONDS_MAX,
                     )
@@ -212,7 +212,7 @@ class Peers:
                 self._world.network,
                 name,
                 port,
-                as_server(self._world),
+                member_handshake(self._world),
                 size_max=8,
                 connect_seconds=_CONNECT_SECONDS,
                 idle_seconds_max=60.0,

@@ -24,7 +24,7 @@ from psdb_shardsvr.replication.set_state import ReplicaSetState
 from psdb_wire.connection import Connection, Result
 from psdb_wire.frames import MORE_TO_COME, build_op_msg
 from psdb_wire.frames import Message as WireMessage
-from psdb_wire.handshake import as_server
+from psdb_wire.handshake import member_handshake
 from psdb_wire.states import PeerKind
 
 _RAFT_FIELD: Final = b"\x10_replSetRaft\0"
@@ -142,7 +142,7 @@ class Transport:
             )
             body = encode(self._envelope(message))
             found[split_address(host)] = build_op_msg(0, 0, body, flags=MORE_TO_COME)
-        liveness.send(found, as_server(self._set.world))
+        liveness.send(found, member_handshake(self._set.world))
 
     def _envelope(self, message: Message) -> Document:
         return {

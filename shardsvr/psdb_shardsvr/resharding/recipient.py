@@ -11,7 +11,7 @@ from typing import Final
 from bson.binary import Binary
 
 from psdb_base.values import Document
-from psdb_shardsvr.coordination.coordinator import GivenUpError
+from psdb_shardsvr.coordination.coordinator import AttemptAbortedError
 from psdb_shardsvr.migration.context import Migrations, ReshardingTarget
 from psdb_shardsvr.migration.copies import Copies
 from psdb_shardsvr.migration.recipient import make_collection
@@ -44,7 +44,7 @@ async def begin(migrations: Migrations, args: Document) -> None:
             reply["outcome"] is not None
             or bytes(identifier) in migrations.storage.engine.catalog.by_uuid
         ):
-            raise GivenUpError
+            raise AttemptAbortedError
         made = await make_collection(
             migrations.storage, migrations.catalog, ns, identifier, args["options"], args["indexes"]
         )
@@ -54,7 +54,7 @@ async def begin(migrations: Migrations, args: Document) -> None:
 def _successor(migrations: Migrations, args: Document) -> ReshardingTarget:
     found = migrations.successors.get(bytes(args["id"]))
     if found is None:
-        raise GivenUpError
+        raise AttemptAbortedError
     return found
 
 

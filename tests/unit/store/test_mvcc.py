@@ -17,7 +17,7 @@ from psdb_store.engine import Engine
 from psdb_store.records.collection import Collection
 from psdb_store.records.read_view import ReadView
 from psdb_store.records.states import Committed
-from psdb_world.hybrid_clock import number_of
+from psdb_world.hybrid_clock import timestamp_to_int
 from psdb_world.ports import World
 from support.simdisk import SimDisk
 from support.slices import sample, size
@@ -126,7 +126,7 @@ def test_a_view_in_the_past_needs_retained_versions() -> None:
         await put(engine, c, {"_id": 1})
         old = engine.state.last_time
         with engine.view() as open_view:
-            assert open_view.at == number_of(old)
+            assert open_view.at == timestamp_to_int(old)
             await put(engine, c, {"_id": 2})
             with engine.view(old) as view:
                 assert len(seen(view, c)) == 1

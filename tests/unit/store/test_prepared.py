@@ -21,7 +21,7 @@ from psdb_store.records.sessions import unpack_runs
 from psdb_store.transactions.prepared import PreparedTransaction
 from psdb_store.transactions.transaction import Transaction
 from psdb_store.transactions.write_intents import IntentConflictError
-from psdb_world.hybrid_clock import number_of
+from psdb_world.hybrid_clock import timestamp_to_int
 from psdb_world.ports import World
 from support.simdisk import SimDisk
 from support.store_kit import by_id, check_consistent, open_engine, put, run
@@ -146,9 +146,9 @@ def test_a_transaction_is_visible_at_its_commit_time_despite_later_entries() -> 
         index = engine.transactions.commit_prepared(found, time, "commitTransaction")
         # It has no effect until it is committed, or a view at an intermediate time would lose it.
         assert by_id(c, 5) is None
-        assert engine.state.prepared.undecided("db.c", number_of(between)) is found
+        assert engine.state.prepared.undecided("db.c", timestamp_to_int(between)) is found
         await engine.committed(index)
-        assert engine.state.prepared.undecided("db.c", number_of(between)) is None
+        assert engine.state.prepared.undecided("db.c", timestamp_to_int(between)) is None
         seen = {}
         for name, at in (("before", before), ("at", time), ("between", between)):
             with engine.view(at) as view:
@@ -174,7 +174,7 @@ def test_a_commit_entry_is_later_than_its_commit_time() -> None:
         assert engine.state.last_time > ahead
         record = c.by_id(key(1))
         assert record is not None
-        assert record.at == number_of(ahead)
+        assert record.at == timestamp_to_int(ahead)
         await engine.close()
 
     run(scenario, SimDisk())

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from psdb_base.bson_codec import decode, encode
 from psdb_base.errors import MongoError
 from psdb_wire.frames import build_op_msg, parse
-from psdb_wire.handshake import NONCE_BYTES, as_server, check_proofs, client_handshake
+from psdb_wire.handshake import NONCE_BYTES, check_proofs, client_handshake, member_handshake
 
 OLD, NEW = b"the old key", b"the new key"
 
@@ -71,7 +71,7 @@ def test_which_peers_are_accepted(
     world: Any, own: tuple[bytes, ...], theirs: tuple[bytes, ...], passes: bool
 ) -> None:
     acceptor = Acceptor(world, theirs)
-    greeting = as_server(replace(world, cluster_keys=own))
+    greeting = member_handshake(replace(world, cluster_keys=own))
     if passes:
         assert greet(greeting, acceptor)["name"] == "acceptor"
     else:
@@ -95,14 +95,14 @@ def test_a_server_without_the_key_cannot_pretend_to_have_it(world: Any) -> None:
             return acceptor.answer(raw)
 
     with pytest.raises(MongoError) as refused:
-        greet(as_server(replace(world, cluster_keys=(OLD,))), Mirror(world, ()))
+        greet(member_handshake(replace(world, cluster_keys=(OLD,))), Mirror(world, ()))
     assert refused.value.code == 18
 
 
 def test_no_two_greetings_are_the_same(world: Any) -> None:
     acceptor = Acceptor(world, (OLD,))
     for _ in range(2):
-        greet(as_server(replace(world, cluster_keys=(OLD,))), acceptor)
+        greet(member_handshake(replace(world, cluster_keys=(OLD,))), acceptor)
     first, second = acceptor.heard[::2], acceptor.heard[1::2]
     assert first[0]["clusterNonce"] != first[1]["clusterNonce"]
     assert second[0]["proofs"] != second[1]["proofs"]
@@ -110,7 +110,7 @@ def test_no_two_greetings_are_the_same(world: Any) -> None:
 
 def test_members_of_an_earlier_release_are_greeted_without_a_key(world: Any) -> None:
     released = Acceptor(world, (), released=True)
-    assert greet(as_server(world), released)["name"] == "acceptor"
+    assert greet(member_handshake(world), released)["name"] == "acceptor"
 
 
 def test_a_client_sends_no_member_credentials(world: Any) -> None:

@@ -8,10 +8,10 @@ from typing import Any, Final
 from bson.timestamp import Timestamp
 
 from psdb_base import bson_codec, resume_tokens
-from psdb_base.errors import Code, MongoError, without_frames
+from psdb_base.errors import Code, MongoError, without_traceback
 from psdb_base.values import Document
 from psdb_query.event_pipeline import EventPipeline
-from psdb_query.stages.change_stream import NAME, refuse_level
+from psdb_query.stages.change_stream import NAME, check_stream_read_concern
 from psdb_router.change_streams.merged import MergedEvents, find_move, shards_changed_error
 from psdb_router.change_streams.shard_stream import ShardStream, token_of
 from psdb_router.foreign.change_streams import moved_error, truncate_batch
@@ -24,7 +24,7 @@ from psdb_server.dispatch.error_labels import with_stream_label
 from psdb_server.dispatch.replies import close_body, cursor_elements, document_elements
 from psdb_server.sessions.cursors import Cursor, batch_size_of
 from psdb_wire.frames import build_op_msg, parse
-from psdb_world.hybrid_clock import HybridClock, number_of
+from psdb_world.hybrid_clock import HybridClock, timestamp_to_int
 
 _AWAIT_MS_DEFAULT: Final = 1000
 _STARTS: Final = ("resumeAfter", "startAfter", "startAtOperationTime")
@@ -48,7 +48,7 @@ async def open_stream(request: Request[Router]) -> Any:
         reply = await router.forwarder.forward(request, shards[0][1], None, opens_cursor=True)
         router.owners.mark_change_stream(reply, latest_moves)
         return reply
-    refuse_level(request.generic.read_concern.get("level"))
+    check_stream_read_concern(request.generic.read_concern.get("level"))
     if "cursor" not in body:
         raise MongoError(
             Code.FAILED_TO_PARSE,
@@ -101,7 +101,9 @@ def _requested_start(body: Document) -> str | None:
     if type(given) is dict and type(given.get("_data")) is str:
         return str(given["_data"].upper())
     time = spec.get("startAtOperationTime")
-    return resume_tokens.high_water_mark(number_of(time)) if type(time) is Timestamp else None
+    return (
+        resume_tokens.high_water_mark(timestamp_to_int(time)) if type(time) is Timestamp else None
+    )
 
 
 def _start(router: Router, pipeline: EventPipeline) -> Document:
@@ -114,7 +116,7 @@ def _start(router: Router, pipeline: EventPipeline) -> Document:
         return {"token": data, "stage": {"startAfter": resume_tokens.document(data)}}
     time = wanted.start
     if time is None:
-        time = number_of(router.clock.now) + 1
+        time = timestamp_to_int(router.clock.now) + 1
     moment = Timestamp(time >> 32, time & 0xFFFFFFFF)
     return {"token": resume_tokens.high_water_mark(time), "stage": {"startAtOperationTime": moment}}
 
@@ -155,7 +157,7 @@ async def _open_on_all(
                 raise reply
             streams.append(ShardStream(passthrough, channel, db, collection, reply, source.notify))
         except (MongoError, asyncio.CancelledError) as error:
-            failure = without_frames(error)
+            failure = without_traceback(error)
     source.open([name for name, _ in shards], streams)
     if failure is not None:
         raise failure

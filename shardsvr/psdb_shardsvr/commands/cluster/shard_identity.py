@@ -13,7 +13,7 @@ from psdb_shardsvr.core.shard_identity import SHARD_IDENTITY, VERSION_COLLECTION
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.resharding.recipient import PREFIX
 from psdb_shardsvr.sharding import documents
-from psdb_world.hybrid_clock import number_of
+from psdb_world.hybrid_clock import timestamp_to_int
 
 
 async def set_identity(request: Request[Member]) -> Reply:
@@ -90,7 +90,7 @@ async def last_event(request: Request[Member]) -> Reply:
             return {"token": max(found)}
         at, time = after, entries[0].time
         await request.op.checkpoint(READ_ENTRIES)
-    return {"token": resume_tokens.high_water_mark(number_of(time)) if first > 1 else ""}
+    return {"token": resume_tokens.high_water_mark(timestamp_to_int(time)) if first > 1 else ""}
 
 
 COMMANDS = (

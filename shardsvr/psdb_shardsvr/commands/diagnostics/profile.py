@@ -32,7 +32,7 @@ async def profile(request: Request[Member]) -> Reply:
     if level > 0 and missing and member.is_primary:
         options: Document = {"capped": True, "size": SIZE_BYTES}
         async with member.fsync_lock.passage(request.op):
-            await member.catalog.create_quietly(request.db, PROFILE, options)
+            await member.catalog.create_if_missing(request.db, PROFILE, options)
     if "slowms" in args:
         member.slow_ms = args["slowms"]
     if rate is not None:

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from psdb_base.errors import Code, MongoError
 from psdb_query.event_pipeline import EventPipeline
-from psdb_query.stages.change_stream import refuse_level
+from psdb_query.stages.change_stream import check_stream_read_concern
 from psdb_server.dispatch.command import RawReply, Request
 from psdb_server.dispatch.error_labels import with_stream_label
 from psdb_server.dispatch.replies import cursor_elements
@@ -30,7 +30,7 @@ async def open_stream(request: Request[Member], name: str | None, size: int) -> 
     """
     member = request.node
     op, args = request.op, request.args
-    refuse_level(request.generic.read_concern.get("level"))
+    check_stream_read_concern(request.generic.read_concern.get("level"))
     _check_place(member, request, name)
     context = member.contexts.context(
         args.get("collation"), args.get("let"), api_strict=request.generic.api_strict, scripts=True

@@ -19,7 +19,7 @@ from psdb_server.auth.client_login import LOGINS
 from psdb_shardsvr.catalog.settings import OPLOG_NOTE
 from psdb_store.log.entry import Effect, LogEntry
 from psdb_store.transactions.prepared import OUTCOME
-from psdb_world.hybrid_clock import int_to_timestamp, number_of
+from psdb_world.hybrid_clock import int_to_timestamp, timestamp_to_int
 
 _MOVES: Final = ("migration", "rangeDeletion")
 """The writers whose effects only move documents between shards, shown as `fromMigrate`."""
@@ -34,7 +34,7 @@ _NOTES: Final = {
 def documents_of(entry: LogEntry) -> list[Document]:
     """Return the oplog documents for a log entry, in `ts` order."""
     operations = _operations(entry)
-    first = number_of(entry.time)
+    first = timestamp_to_int(entry.time)
     written = {"t": Int64(entry.term), "v": Int64(2), "wall": DatetimeMS(entry.wall)}
     return [
         {**shown, "ts": int_to_timestamp(first + at), **written}
