@@ -18,7 +18,7 @@ RULES = {
     "events_keep_their_order": (MEMBER + "events.py", "if not staged:", "if True:"),
     "an_idle_shard": (ROUTER + "merged.py", "stream.advance_time(time)", "pass"),
     "the_addition_of_a_shard": (ROUTER_COMMAND, "routing.shards()) > 1", "routing.shards()) < 0"),
-    "of_a_removed_shard": (ROUTER_COMMAND, "if begin < lost:", "if False:"),
+    "of_a_removed_shard": (ROUTER_COMMAND, "and start < lost:", "and False:"),
     "each_version_within": (MEMBER + "events.py", "diff.apply(before, delta)", "before"),
     "from_before_the_upgrade": (MEMBER + "feed.py", "entry.format == 1", "False"),
 }
