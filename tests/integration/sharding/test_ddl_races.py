@@ -61,7 +61,7 @@ def test_race(race: str, db: Any) -> None:
         db.client.drop_database(db.name)
 
 
-def test_an_index_that_was_promised_outlives_those_who_fail(db: Any) -> None:
+def test_failed_builds_keep_an_acknowledged_index(db: Any) -> None:
     for _ in range(ROUNDS):
         shard(db)
         db.c.insert_many([{"_id": n, "a": n, "bad": [1], "worse": [1]} for n in range(5)])

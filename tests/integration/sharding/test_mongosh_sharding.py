@@ -119,10 +119,9 @@ def test_all_other_sh_helpers(sharded: Any, db: Any) -> None:
         "balancer": [1, "full", 1, "off"],
         "zone": [1, 1, 1, 1],
         "config": {"enabled": False},
-        # Resharding is not there yet; what comes before it is done.
         "distributed": 0,
         "spread": [3],
-        # Of the last four MongoDB 8.0 has none either, but for a shard that is there.
+        # The last four also fail on MongoDB 8.0, unless the added shard exists.
         "refused": [
             0,
             NONE_UNDER_WAY,
