@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_router.pins import Pins
 from psdb_router.transactions.sessions import (
@@ -15,6 +16,8 @@ from psdb_router.transactions.sessions import (
 from psdb_server.dispatch.command import Command, Request
 from psdb_server.dispatch.middleware import Run
 from psdb_server.sessions.transactions import ENDING
+from psdb_wire.channel import error_of
+from psdb_wire.frames import BODY_AT
 
 
 def is_router_command(command: Command) -> bool:
@@ -46,12 +49,33 @@ def run_in_transaction(transactions: RoutedTransactions, pins: Pins, run: Run) -
         try:
             reply = await _run_with_snapshot_retry(request, transaction, run)
         except MongoError as error:
-            transaction.abort_cause = error
-            await transactions.abort(transaction)
+            await _abort(transactions, transaction, error)
             raise
+        # A shard aborts its own part after an error, but the other participants do not know that.
+        if len(transaction.participants) > 1 and (failure := _failure_in(reply)) is not None:
+            await _abort(transactions, transaction, failure)
         return with_recovery_token(reply, transaction)
 
     return part
+
+
+async def _abort(
+    transactions: RoutedTransactions, transaction: RoutedTransaction, cause: MongoError
+) -> None:
+    if not transaction.ended:  # otherwise a commit may have succeeded
+        transaction.abort_cause = cause
+        await transactions.abort(transaction)
+
+
+def _failure_in(reply: Any) -> MongoError | None:
+    """Return the error or the first write error of a reply, if it has one."""
+    if code_of(reply):
+        return error_of(bson_codec.decode(reply[BODY_AT:]))
+    if type(reply) is bytes and b"\x04writeErrors\x00" in reply:
+        reply = bson_codec.decode(reply[BODY_AT:])
+    if type(reply) is dict and reply.get("writeErrors"):
+        return error_of({**reply["writeErrors"][0], "ok": 0.0})
+    return None
 
 
 async def _run_with_snapshot_retry(

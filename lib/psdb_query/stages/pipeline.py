@@ -8,7 +8,6 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_query.stages.model import Run, Stage, StageContext, close
 from psdb_query.stages.ports import Batch
@@ -78,16 +77,6 @@ class Pipeline(Struct, frozen=True):
     def leading(self) -> LeadingStages:
         """Return the leading stages that the query planner can execute."""
         return _leading(self.stages)
-
-    def check_transaction(self) -> None:
-        """Raise OperationNotSupportedInTransaction (263) if a stage is not allowed in one."""
-        for stage in self.stages:
-            if STAGES[stage.name].in_transaction:
-                continue
-            refusal = f"Stage not supported inside of a multi-document transaction: {stage.name}"
-            if stage.name in ("$merge", "$out"):
-                refusal = f"{stage.name} cannot be used in a transaction"
-            raise MongoError(Code.OPERATION_NOT_SUPPORTED_IN_TRANSACTION, refusal)
 
 
 class LeadingStages(Struct, frozen=True):

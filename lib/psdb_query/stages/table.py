@@ -168,7 +168,7 @@ STAGES: Final[dict[str, StageDefinition]] = {
     "$skip": StageDefinition("slicing"),
     "$sort": StageDefinition("sort"),
     "$sortByCount": _grouping("group"),
-    "$unionWith": StageDefinition("union_with", on_shard=False, foreign=True),
+    "$unionWith": StageDefinition("union_with", on_shard=False, foreign=True, in_transaction=False),
     "$unset": StageDefinition("projection", in_update=True),
     "$unwind": StageDefinition("unwind"),
     "$vectorSearch": _absent(SEARCH_MISSING),

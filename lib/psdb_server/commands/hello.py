@@ -99,7 +99,14 @@ async def _stream(
     request: Request, client_version: tuple[ObjectId, int], seconds: float
 ) -> AsyncIterator[Document]:
     while not request.connection.closed:
-        await _wait_for_change(request.node, client_version, seconds)
+        # The command's own operation has ended, but `$currentOp` must list each wait.
+        operations = request.node.operations
+        op = operations.show(request.connection, request.command.name, request.db)
+        op.ns, op.command = f"{request.db}.$cmd", request.body
+        try:
+            await _wait_for_change(request.node, client_version, seconds)
+        finally:
+            operations.end(op, micros=0)
         document = _describe(request)
         yield document
         version = document["topologyVersion"]

@@ -116,9 +116,9 @@ def _check_namespace(name: str, body: Document) -> None:
         raise not_supported("Cannot run command against the config database in a transaction.")
     if db == "local":
         raise not_supported("Cannot run command against the 'local' database in a transaction.")
-    if target == "system.profile":
+    if target == "system.profile" or (target == "system.views" and name not in _WRITES):
         raise not_supported(
-            f"Cannot run command against the '{db}.system.profile' collection in a transaction."
+            f"Cannot run command against the '{db}.{target}' collection in a transaction."
         )
     if name in _WRITES and type(target) is str and target.startswith("system."):
         raise MongoError(

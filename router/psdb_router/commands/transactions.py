@@ -21,6 +21,8 @@ from psdb_router.transactions.sessions import (
     RoutedTransaction,
     abort_participants,
     aborted,
+    already_committed,
+    code_of,
     unknown,
 )
 from psdb_server.arguments.fields import Field
@@ -44,10 +46,8 @@ async def abort(request: Request[Router]) -> Any:
     transaction = _find(request)
     if transaction is None:
         await _recover(request)
-        raise MongoError(
-            Code.TRANSACTION_COMMITTED,
-            f"Transaction with {{ txnNumber: {request.generic.txn_number} }} has been committed.",
-        )
+    if transaction is None or transaction.committed:
+        raise already_committed(request.generic.txn_number)
     transaction.ended = True
     if len(transaction.participants) == 1:
         return await request.node.forwarder.forward(request, next(iter(transaction.participants)))
@@ -61,6 +61,13 @@ async def commit(request: Request[Router]) -> Any:
     if transaction is None:
         return await _recover(request)
     transaction.ended = True
+    reply = await _commit_participants(request, transaction)
+    if reply is not None and not code_of(reply):
+        transaction.committed = True
+    return reply
+
+
+async def _commit_participants(request: Request[Router], transaction: RoutedTransaction) -> Any:
     router, participants, writers = request.node, transaction.participants, transaction.writers
     if not participants:
         return {}

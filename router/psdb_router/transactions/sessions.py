@@ -62,6 +62,7 @@ class RoutedTransaction:
         participants: The participants by channel, in the order in which they were contacted.
         foreign: The channel to the only participant, if that is a shard of another engine.
         ended: Whether a commit or abort has been started.
+        committed: Whether a commit through this router has succeeded.
         reads_confirmed: Whether the read-only participants have confirmed that their reads cannot
             be rolled back.
         abort_cause: The error for which the router aborted the transaction, if it did.
@@ -88,7 +89,7 @@ class RoutedTransaction:
         self.participants: dict[Shard, Participant] = {}
         self.foreign: ForeignTransaction | None = None
         self._native_databases: set[str] = set()
-        self.ended = self.reads_confirmed = False
+        self.ended = self.committed = self.reads_confirmed = False
         self.abort_cause: MongoError | None = None
         if self._chooses_time:
             self._choose_time()
@@ -282,6 +283,8 @@ class RoutedTransactions:
             raise unknown(request)
         if current.abort_cause is not None:
             raise aborted(current)
+        if current.committed:
+            raise already_committed(current.number)
         return current
 
     def find(self, request: Request) -> RoutedTransaction | None:
@@ -329,6 +332,14 @@ def aborted(transaction: RoutedTransaction) -> MongoError:
     """Return the error for a transaction that this router has aborted."""
     return MongoError(
         Code.NO_SUCH_TRANSACTION, f"Transaction {transaction.number} has been aborted."
+    )
+
+
+def already_committed(number: int | None) -> MongoError:
+    """Return the error for a statement or an abort that follows a commit."""
+    return MongoError(
+        Code.TRANSACTION_COMMITTED,
+        f"Transaction with {{ txnNumber: {number} }} has been committed.",
     )
 
 

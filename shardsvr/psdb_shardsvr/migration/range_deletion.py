@@ -31,6 +31,7 @@ _NON_READERS: Final = frozenset(
         "cleanupOrphaned",
         "hello",
         "isMaster",
+        "ismaster",
         "moveChunk",
         "moveCollection",
         "movePrimary",

@@ -11,6 +11,9 @@ import pytest
 from pymongo import MongoClient
 from pymongo.errors import ExecutionTimeout, OperationFailure
 
+from support.servers import Server
+from support.waiting import wait_until
+
 
 def test_db_hash_is_md5_over_documents_by_id(member_db: Any) -> None:
     documents: list[dict[str, Any]] = [{"_id": n, "a": "x" * n} for n in (3, 1, 2)]
@@ -164,8 +167,24 @@ def test_current_op_filters_and_truncates(member_client: Any) -> None:
     assert admin.command({"currentOp": 1, "secs_running": {"$gt": 1000}})["inprog"] == []
     stage = {"$currentOp": {"truncateOps": True}}
     filler = {"$match": {"filler": {"$ne": "x" * 2000}}}
-    (row,) = [row for row in admin.aggregate([stage, filler]) if row.get("active")]
+    rows = [row for row in admin.aggregate([stage, filler]) if row.get("active")]
+    (row,) = [row for row in rows if "maxAwaitTimeMS" not in row["command"]]  # not the monitors
     assert list(row["command"]) == ["$truncated"]
     with pytest.raises(OperationFailure) as caught:
         list(member_client.test.aggregate([{"$currentOp": {}}]))
     assert caught.value.code == 73
+
+
+def test_current_op_lists_each_waiting_hello(server: Server, client: Any) -> None:
+    def monitors() -> int:
+        match = {"appName": "monitored", "command.hello": 1, "command.maxAwaitTimeMS": 10_000}
+        pipeline = [{"$currentOp": {"allUsers": True}}, {"$match": {**match, "active": True}}]
+        return len(list(client.admin.aggregate(pipeline)))
+
+    options = {"appname": "monitored", "serverMonitoringMode": "stream"}
+    with MongoClient(server.uri, **options) as first:
+        first.admin.command("ping")
+        with MongoClient(server.uri, **options) as second:
+            second.admin.command("ping")
+            wait_until(lambda: monitors() == 2, strict=True)
+        wait_until(lambda: monitors() == 1, strict=True)

@@ -2,7 +2,7 @@
 
 Each section of a file in `query_answers` runs in a new session on an empty database `t`. A row is a
 command, preceded by its database if that is not `t`, and the `summary` of MongoDB's reply.
-`sharded.txt` runs on a router with two shards, and the other files run on a single server.
+The `sharded*` files run on a router with two shards, and the others run on a single server.
 """
 
 from __future__ import annotations

@@ -18,6 +18,7 @@ from psdb_query.stages.model import Run
 from psdb_query.stages.output import MergeStatement, MergeTarget
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.split_event import SplitLargeEventStage
+from psdb_query.stages.transactions import check_in_transaction
 from support.agg_kit import (
     Case,
     Fails,
@@ -553,9 +554,9 @@ def test_stage_placement() -> None:
 
 
 def test_transactions() -> None:
-    compiled({"$match": {}}, {"$group": {"_id": 1}}).check_transaction()
+    check_in_transaction([{"$match": {}}, {"$group": {"_id": 1}}])
     with pytest.raises(MongoError) as caught:
-        compiled({"$out": "x"}).check_transaction()
+        check_in_transaction([{"$out": "x"}])
     assert caught.value.code == 263
 
 

@@ -21,6 +21,10 @@ async def aggregate(request: Request[Router]) -> Any:
     pipeline = body.get("pipeline")
     if type(pipeline) is not list or not pipeline or type(pipeline[-1]) is not dict:
         return NotImplemented
+    if request.generic.autocommit is not None:
+        from psdb_query.stages.transactions import check_in_transaction
+
+        check_in_transaction(pipeline)
     if is_change_stream(pipeline):
         from psdb_router.commands.routed.change_streams import open_stream
 

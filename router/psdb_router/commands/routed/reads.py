@@ -21,6 +21,7 @@ from psdb_router.reads.merged_cursors import MergedSource, open_shard_cursors
 from psdb_router.server import Router
 from psdb_server.arguments.numbers import count_limit, sum_of, with_whole
 from psdb_server.dispatch.command import Request
+from psdb_server.sessions.transactions import not_supported
 
 
 async def find(request: Request[Router], chunk_map: ChunkMap) -> Any:
@@ -113,6 +114,11 @@ async def _on_each(
 async def distinct(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Return the union of the shards' distinct values."""
     router, body = request.node, request.body
+    if request.generic.autocommit is not None:
+        raise not_supported(
+            "Cannot run 'distinct' on a sharded collection in a multi-document transaction. Please "
+            "see http://dochub.mongodb.org/core/transaction-distinct for a recommended alternative."
+        )
     shards = shards_for(router.contexts, chunk_map, body.get("query", {}), body)
     if len(shards) == 1:
         return await router.forwarder.forward_to(request, shards[0], chunk_map)

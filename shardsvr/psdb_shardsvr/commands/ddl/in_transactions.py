@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
+from psdb_query.describe import text_of
 from psdb_server.dispatch.command import Request
 from psdb_server.sessions.transactions import not_supported
 from psdb_shardsvr.catalog.collections import private_collection
@@ -18,6 +19,7 @@ _KINDS = {"timeseries": "time-series collection", "viewOn": "view"}
 
 def create(request: Request[Member], options: Document) -> Document:
     """Create a collection that becomes visible when the transaction commits."""
+    _check_read_concern(request)
     for name, kind in _KINDS.items():
         if name in options:
             raise not_supported(f"Cannot create a {kind} in a multi-document transaction.")
@@ -33,6 +35,7 @@ def create(request: Request[Member], options: Document) -> Document:
 
 def create_indexes(request: Request[Member], specs: list[Document]) -> Document:
     """Create indexes on an empty collection that the transaction itself created."""
+    _check_read_concern(request)
     transaction: Transaction | None = request.op.snapshot
     assert transaction is not None
     collection = find_collection(request)
@@ -53,6 +56,18 @@ def create_indexes(request: Request[Member], specs: list[Document]) -> Document:
         "createdCollectionAutomatically": is_new,
     }
     return reply if missing else {**reply, "note": "all indexes already exist"}
+
+
+def _check_read_concern(request: Request[Member]) -> None:
+    """Raise InvalidOptions (72) unless the transaction's read concern level is `local`."""
+    assert request.generic.lsid is not None
+    read_concern = request.node.transactions.latest[request.generic.lsid].read_concern
+    if read_concern.get("level", "local") != "local":
+        raise MongoError(
+            Code.INVALID_OPTIONS,
+            f"Command {request.command.name} does not support this transaction's "
+            f"{text_of({'readConcern': read_concern})} :: caused by :: read concern not supported",
+        )
 
 
 def _has(collection: Collection, spec: Document) -> bool:

@@ -41,6 +41,10 @@ async def aggregate(request: Request[Member]) -> Reply:
     name = _collection_name(request)
     request.op.ns = ns = f"{request.db}.{name if name is not None else '$cmd.aggregate'}"
     if is_change_stream(args["pipeline"]):
+        if request.generic.autocommit is not None:
+            from psdb_query.stages.transactions import check_in_transaction
+
+            check_in_transaction(args["pipeline"])
         from psdb_shardsvr.commands.queries.change_stream import open_stream
 
         return await open_stream(request, name, size)

@@ -14,6 +14,7 @@ from psdb_query.stages.namespaces import foreign_names
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.table import STAGES
+from psdb_query.stages.transactions import check_in_transaction
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
 from psdb_server.sessions.cursors import BatchSource
@@ -94,7 +95,7 @@ class Aggregation:
             place="internal" if args.get("fromRouter") else "top",
         )
         if request.generic.autocommit is not None:
-            self.pipeline.check_transaction()
+            check_in_transaction(spec)
         check_read_concern(spec, request.generic.read_concern.get("level"))
         if not args.get("fromRouter"):
             _check_score(self.pipeline)
