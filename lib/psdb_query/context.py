@@ -89,6 +89,8 @@ class CompileContext(Struct, frozen=True):
         api_strict: Whether to reject operators outside the Stable API (`apiStrict: true`).
         fold: Whether to fold constants. Disabling it must not change the results.
         current_rebound: Whether `$$CURRENT` may differ from `$$ROOT`, which is then in the `Env`.
+        table_scans: Whether the planner may scan a whole collection to evaluate a filter.
+        skip_scans: Whether the planner may use an index whose first field is unconstrained.
     """
 
     collation: Collation | None = None
@@ -100,6 +102,8 @@ class CompileContext(Struct, frozen=True):
     api_strict: bool = False
     fold: bool = True
     current_rebound: bool = False
+    table_scans: bool = True
+    skip_scans: bool = False
 
     def binding(self, *names: str) -> CompileContext:
         """Return a copy of this context with additional variables in scope."""

@@ -67,6 +67,7 @@ PARAMETERS: Final[dict[str, Parameter]] = {
     "diagnosticDataCollectionPeriodMillis": Parameter(1000, "int", least=100, idle=_NO_FTDC),
     "disableJavaScriptJIT": Parameter(True, "bool", idle="the JavaScript engine has no JIT"),
     "enableFlowControl": Parameter(True, "bool", idle=_NO_LAG),
+    "enableIndexSkipScans": Parameter(False, "bool"),
     "enableLocalhostAuthBypass": Parameter(True, "bool", at_runtime=False),
     "enableTestCommands": Parameter(False, "bool", at_runtime=False),
     "featureCompatibilityVersion": Parameter(
@@ -86,6 +87,7 @@ PARAMETERS: Final[dict[str, Parameter]] = {
     "maxTimeMSForHedgedReads": Parameter(150, "int", least=0, idle=_ONE_COPY),
     "maxTransactionLockRequestTimeoutMillis": Parameter(5, "int"),
     "minSnapshotHistoryWindowInSeconds": Parameter(300, "int", least=0),
+    "notablescan": Parameter(False, "bool"),
     "periodicNoopIntervalSecs": Parameter(10, "int", at_runtime=False, least=1),
     "quiet": Parameter(False, "bool"),
     "readHedgingMode": Parameter("on", "hedging", idle=_ONE_COPY),

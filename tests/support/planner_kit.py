@@ -8,7 +8,7 @@ from bson.datetime_ms import DatetimeMS
 
 from psdb_base import bson_codec, order
 from psdb_base.values import MISSING, Document
-from psdb_query.context import DEFAULT_CONTEXT, CompileContext, Env, make_env
+from psdb_query.context import CompileContext, Env, make_env
 from psdb_query.filters import compile_filter
 from psdb_query.projection import compile_projection
 from psdb_query.sorting import compile_sort
@@ -19,6 +19,8 @@ from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
 
 ENV: Env = make_env(DatetimeMS(1_700_000_000_000))
+SKIP_SCANS = CompileContext(skip_scans=True)
+"""The default context of the planner tests, so that they cover every kind of plan."""
 
 
 class Kit:
@@ -84,7 +86,7 @@ class Kit:
         sort: Document | None = None,
         projection: Document | None = None,
         env: Env = ENV,
-        context: CompileContext = DEFAULT_CONTEXT,
+        context: CompileContext = SKIP_SCANS,
         **options: Any,
     ) -> Plan:
         chosen = compile_filter(query, context)

@@ -120,6 +120,11 @@ class Filter:
         return Filter(self.spec, _replaced(self.tree, _INDEX_ONLY_NODES, _always), self._ctx)
 
     @property
+    def context(self) -> CompileContext:
+        """The context in which it was compiled."""
+        return self._ctx
+
+    @property
     def scripts(self) -> Any:
         """The script engine with which it was compiled."""
         return self._ctx.javascript

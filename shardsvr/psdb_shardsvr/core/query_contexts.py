@@ -12,6 +12,7 @@ from psdb_base.values import Document
 from psdb_query.context import CompileContext, Env, make_env
 from psdb_server.auth.grants import user_roles
 from psdb_server.dispatch.operations import Operation
+from psdb_server.parameters import Parameters
 from psdb_world.ports import Random
 
 if TYPE_CHECKING:
@@ -33,7 +34,9 @@ class QueryContexts:
         random: Random,
         scripts: Callable[[], Scripts | None],
         moment: Callable[[Operation | None], tuple[DatetimeMS, Timestamp]],
+        parameters: Parameters,
     ) -> None:
+        self._parameters = parameters
         self._random = random
         self._scripts = scripts
         self._moment = moment
@@ -57,6 +60,8 @@ class QueryContexts:
             clock=lambda: self._moment(None)[0],
             api_strict=api_strict,
             javascript=self._scripts() if scripts else None,
+            table_scans=not self._parameters["notablescan"],
+            skip_scans=self._parameters["enableIndexSkipScans"],
         )
 
     def env(self, let: Document | None = None, op: Operation | None = None) -> Env:

@@ -5,8 +5,10 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
+from psdb_base.errors import Code, MongoError
 from psdb_query.bounds.index import Predicates
 from psdb_query.filters import tree
+from psdb_query.filters.normalization import fold_constants
 from psdb_shardsvr.planning import nodes
 from psdb_shardsvr.planning.access_paths import (
     clustered,
@@ -116,6 +118,8 @@ def _candidates(query: Query, predicates: Predicates) -> tuple[list[Candidate], 
     """Return the primary candidates, and whether skip scans are worth considering as well."""
     forced = required_index.candidates(query, predicates) or hints.candidates(query, predicates)
     if forced is not None:
+        if isinstance(forced[0].node, nodes.CollectionScan) and _forbids_table_scan(query):
+            raise _table_scan_error()
         return forced, False
     if any(isinstance(node, tree.Always) and not node.value for node in predicates.conjuncts):
         return [Candidate(nodes.Eof(), sorted=True)], False
@@ -127,6 +131,10 @@ def _candidates(query: Query, predicates: Predicates) -> tuple[list[Candidate], 
     for candidate in found:
         if candidate.access is not None and candidate.access.is_unique_lookup:
             return [candidate], False
+    if not found and _forbids_table_scan(query):
+        found = enumeration.whole_index_candidates(query, predicates)
+        if not found:
+            raise _table_scan_error()
     if not found:
         # As in MongoDB, a collection scan competes only with skip scans.
         return [
@@ -134,6 +142,24 @@ def _candidates(query: Query, predicates: Predicates) -> tuple[list[Candidate], 
             scan_candidate(predicates),
         ], False
     return found, enumeration.may_skip(query, predicates)
+
+
+def _forbids_table_scan(query: Query) -> bool:
+    """Return whether `notablescan` applies. It exempts empty filters and internal namespaces."""
+    if query.filter.context.table_scans or query.filter.spec.keys() <= {"$comment"}:
+        return False
+    if fold_constants(query.filter.tree) == tree.Always(value=False):
+        return False
+    collection = query.collection
+    # MongoDB stores a time series in a system collection.
+    is_system = collection.is_timeseries or collection.name.startswith("system.")
+    return not is_system and collection.db not in ("admin", "config", "local")
+
+
+def _table_scan_error() -> MongoError:
+    return MongoError(
+        Code.NO_QUERY_EXECUTION_PLANS, "No indexed plans available, and running with 'notablescan'"
+    )
 
 
 def scan_candidate(predicates: Predicates) -> Candidate:

@@ -280,3 +280,18 @@ def test_the_order_of_fields_is_no_part_of_a_shape(member_db: Any) -> None:
     member_db.c.insert_one({})
     plans = [member_db.c.find(spec).explain() for spec in ({"a": 1, "b": 1}, {"b": 1, "a": 1})]
     assert len({plan["queryPlanner"]["planCacheShapeHash"] for plan in plans}) == 1
+
+
+def test_skip_scans_are_off_unless_enabled(member_db: Any) -> None:
+    member_db.c.insert_many([{"s": n % 3, "t": n} for n in range(1000)])
+    member_db.c.create_index([("s", 1), ("t", 1)])
+
+    def examined() -> int:
+        return member_db.c.find({"t": 500}).explain()["executionStats"]["totalDocsExamined"]
+
+    assert examined() == 1000
+    member_db.client.admin.command({"setParameter": 1, "enableIndexSkipScans": True})
+    try:
+        assert examined() == 1
+    finally:
+        member_db.client.admin.command({"setParameter": 1, "enableIndexSkipScans": False})

@@ -118,10 +118,24 @@ def with_fetch(access: Access, scan: Node, predicates: Predicates) -> Node:
     return nodes.Fetch(scan, residual, (access.index,))
 
 
+def whole_index_candidates(query: Query, predicates: Predicates) -> list[Candidate]:
+    """Return scans of indexes whose first field has a predicate without bounds, such as `$exists`.
+
+    They are slower than a collection scan, but MongoDB considers such a query to be indexed.
+    """
+    return [
+        _candidate(access, access.scan(), predicates, is_sorted=False)
+        for index in usable_indexes(query)
+        if index.kind == "btree"
+        and predicates.has_positive(layout_of(index).leading)
+        and (access := access_of(query, index, predicates)) is not None
+    ]
+
+
 def may_skip(query: Query, predicates: Predicates) -> bool:
     """Return whether a skip scan is possible: only non-leading fields of an index have bounds."""
     by_path = predicates.by_path
-    return any(
+    return query.filter.context.skip_scans and any(
         index.kind in SCANNABLE_KINDS
         and layout_of(index).leading not in by_path
         and any(path in by_path for path in index.key_pattern)
@@ -131,6 +145,8 @@ def may_skip(query: Query, predicates: Predicates) -> bool:
 
 def skip_scan_candidates(query: Query, predicates: Predicates) -> list[Candidate]:
     """Return skip scans over the indexes that have bounds on non-leading fields only."""
+    if not query.filter.context.skip_scans:
+        return []
     found = []
     for index in usable_indexes(query):
         if not any(path in predicates.by_path for path in index.key_pattern):
