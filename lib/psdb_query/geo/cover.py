@@ -17,7 +17,8 @@ from typing import Any, Final, TypeAlias
 
 from psdb_query.geo import sphere
 from psdb_query.geo.cells import CELL_RADII, ROOTS, Cell, center_of, children_of
-from psdb_query.geo.loops import Arc, Polygon
+from psdb_query.geo.edge_index import Arc
+from psdb_query.geo.loops import Polygon
 from psdb_query.geo.regions import Cap
 from psdb_query.geo.shapes import Geometry
 from psdb_query.geo.sphere import Vector
@@ -125,15 +126,26 @@ def cover_geometry(geometry: Geometry, cells_max: int = CELLS_MAX) -> list[Cell]
 def _clip_primitives(primitives: _Primitives, center: Vector, reach: float) -> ClippedShape:
     near = _Primitives()
     for polygon, arcs in primitives.polygons:
-        edges = [arc for arc in arcs if sphere.distance_to_arc(center, *arc) <= reach]
+        edges = _arcs_within(arcs, center, reach)
         if edges:
             near.polygons.append((polygon, edges))
         elif polygon.contains_point(center):
             return INSIDE
-    distance = sphere.distance_to_arc
     near.points = [point for point in primitives.points if sphere.angle(center, point) <= reach]
-    near.arcs = [arc for arc in primitives.arcs if distance(center, *arc) <= reach]
+    near.arcs = _arcs_within(primitives.arcs, center, reach)
     return near if near.points or near.arcs or near.polygons else None
+
+
+def _arcs_within(arcs: list[Arc], center: Vector, reach: float) -> list[Arc]:
+    """Return the arcs within an angle of a point. The chord to one endpoint decides most cases."""
+    chord = 2 * math.sin(reach / 2)
+    dist = math.dist
+    return [
+        arc
+        for arc in arcs
+        if (gap := dist(center, arc[0]) - chord) < -_SLACK
+        or (gap <= dist(*arc) + _SLACK and sphere.distance_to_arc(center, *arc) <= reach)
+    ]
 
 
 def _bounding_cap(geometry: Geometry) -> tuple[Vector, float] | None:

@@ -18,6 +18,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_query.describe import text_of
 from psdb_query.geo import sphere
+from psdb_query.geo.boxes import BoxTree
 from psdb_query.geo.loops import Loop, Polygon, self_crossing
 from psdb_query.geo.shapes import Geometry
 from psdb_query.geo.sphere import Vector
@@ -100,13 +101,13 @@ def _line(value: Any) -> tuple[Vector, ...]:
 
 def _check_antipodes(points: list[Vector], prefix: str, value: Any) -> None:
     for index, (a, b) in enumerate(pairwise(points)):
-        if sphere.length(sphere.linear_combination(a, 1, b, 1)) < sphere.TOUCH:
+        if math.hypot(a[0] + b[0], a[1] + b[1], a[2] + b[2]) < sphere.TOUCH:
             message = f"{prefix}: vertices {index} and {index + 1} are antipodal {text_of(value)}"
             raise bad(message)
 
 
-def _ring(value: Any) -> list[Vector]:
-    """Parse a closed ring into its distinct vertices."""
+def _ring(value: Any, *, normalize: bool = True) -> Loop:
+    """Parse and validate a closed ring."""
     points = _coordinates(value)
     if not points:
         raise bad(f"Loop has no vertices: {text_of(value)}")
@@ -120,11 +121,12 @@ def _ring(value: Any) -> list[Vector]:
         raise bad(f"Loop must have at least 3 different vertices: {text_of(value)}")
     if len(set(points)) != len(points):
         raise bad(f"Loop is not valid: {text_of(value)} Duplicate vertices")
-    crossing = self_crossing(points)
+    loop = Loop(points, normalize=normalize)
+    crossing = None if loop.is_simple() else self_crossing(points)
     if crossing is not None:
         first, second = crossing
         raise bad(f"Loop is not valid: {text_of(value)} Edges {first} and {second} cross.")
-    return points
+    return loop
 
 
 def _antimeridian_sliver(ring: list[Any]) -> list[Vector]:
@@ -147,7 +149,7 @@ def _polygon(value: Any) -> Polygon:
         raise bad("Polygon has no loops.")
     loops: list[Loop] = []
     for ring in value:
-        loop = Loop(_ring(ring))
+        loop = _ring(ring)
         if loops and not Polygon(loops[0]).contains_polygon(Polygon(loop)):
             raise bad(
                 "Secondary loops not contained by first exterior loop - secondary loops must be "
@@ -159,10 +161,14 @@ def _polygon(value: Any) -> Polygon:
 
 
 def _check_holes(loops: list[Loop], value: Any) -> None:
+    tree = BoxTree([loop.bounds for loop in loops])
     for index, hole in enumerate(loops[1:], 1):
-        for other in range(1, index):
-            polygon = Polygon(loops[other])
-            if any(sphere.crossing(*a, *b) for a in hole.edges for b in loops[other].edges):
+        for other in tree.search(hole.bounds):
+            if not 0 < other < index:
+                continue
+            polygon, edges = Polygon(loops[other]), loops[other].edges
+            pairs = hole.index.pairs(loops[other].index)
+            if any(sphere.crossing(*hole.edges[i], *edges[j]) for i, j in pairs):
                 raise bad(f"Polygon isn't valid: Loops {other} and {index} cross {text_of(value)}")
             if polygon.contains_point(hole.inside) or hole.contains(loops[other].inside):
                 raise bad(f"Polygon interior loops cannot be nested: {text_of(value)}")
@@ -183,23 +189,25 @@ def check_holes(shape: Any) -> None:
 
 
 def _check_holes_disjoint(polygon: Polygon, value: Any) -> None:
-    exterior_edges = [frozenset(edge) for edge in polygon.outer.edges]
+    exterior = polygon.outer
+    exterior_edges = {frozenset(edge): at for at, edge in enumerate(exterior.edges)}
+    exterior_vertices = set(exterior.vertices)
     for number, hole in enumerate(polygon.holes, 1):
         for at, edge in enumerate(hole.edges):
             if frozenset(edge) in exterior_edges:
                 raise bad(
                     f"Polygon isn't valid: Duplicate edge: loop {number}, edge {at} and loop 0, "
-                    f"edge {exterior_edges.index(frozenset(edge))} {text_of(value)}"
+                    f"edge {exterior_edges[frozenset(edge)]} {text_of(value)}"
                 )
             if any(
-                max(sphere.distance_to_arc(p, *outer) for p in edge) <= sphere.TOUCH
-                for outer in polygon.outer.edges
+                max(sphere.distance_to_arc(p, *exterior.edges[near]) for p in edge) <= sphere.TOUCH
+                for near in exterior.index.near(edge[0], edge[0])
             ):
                 raise bad(
                     "Secondary loops not contained by first exterior loop - secondary loops must "
                     f"be holes: {text_of(value[number])} first loop: {text_of(value[0])}"
                 )
-        if len(set(hole.vertices) & set(polygon.outer.vertices)) > 1:
+        if len(exterior_vertices.intersection(hole.vertices)) > 1:
             raise bad(
                 f"Loop {number} shares more than one vertex with its parent loop 0: "
                 f"{text_of(value)}"
@@ -211,7 +219,7 @@ def _strict_polygon(value: Any) -> Polygon:
         raise bad("Coordinates of polygon must be an array")
     if len(value) != 1:
         raise bad(f"Only one simple loop is allowed in a big polygon: {text_of(value)}")
-    return Polygon(Loop(_ring(value[0]), normalize=False))
+    return Polygon(_ring(value[0], normalize=False))
 
 
 def _is_strict(shape: Document, *, allowed: bool = False) -> bool:

@@ -2,43 +2,41 @@
 
 A loop is closed by its last edge, and its interior is on the left. Points on an edge count as
 inside. The point-in-polygon test counts how many edges the arc from a known interior point crosses.
+Edges are found through an `EdgeIndex`, and holes through a `BoxTree`.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
-from itertools import pairwise
+from collections.abc import Iterable, Iterator
+from functools import cached_property
+from itertools import chain, pairwise
 from typing import Final
 
-from psdb_query.geo import sphere
+from psdb_query.geo import boxes, sphere
+from psdb_query.geo.boxes import Bounds, BoxTree
+from psdb_query.geo.edge_index import Arc, EdgeIndex
 from psdb_query.geo.sphere import TOUCH, Vector
-
-Arc = tuple[Vector, Vector]
 
 _REFERENCE_OFFSET: Final = 0.01
 _PARALLEL: Final = 1e-9
+_VOLUME_ERROR: Final = 4e-15
+"""Bounds the rounding error of a triple product of unit vectors."""
 
 
 class Loop:
-    """A simple closed polyline.
+    """A closed polyline. Its predicates require that `is_simple` is true.
 
     Args:
         vertices: At least three distinct points, without repeating the first.
         normalize: Whether to reverse the loop if its interior exceeds a hemisphere.
     """
 
-    __slots__ = ("_anchors", "_bound", "edges", "outside", "vertices")
-
     def __init__(self, vertices: list[Vector], *, normalize: bool = True) -> None:
         turned = normalize and turning(vertices) < 0
         self.vertices = vertices[::-1] if turned else vertices
-        self.edges: list[Arc] = [
-            (self.vertices[i - 1], here) for i, here in enumerate(self.vertices)
-        ]
-        self._anchors = self._find_anchors()
-        self.outside = self._beside_edge(0, -1)
-        """A point outside the loop."""
+        self.index = EdgeIndex([self.vertices[-1], *self.vertices])
+        self.edges = self.index.edges
         self._bound = self._find_bound() if normalize else None
 
     @property
@@ -46,21 +44,41 @@ class Loop:
         """A point strictly inside the loop."""
         return self._anchors[0]
 
+    @cached_property
+    def outside(self) -> Vector:
+        """A point outside the loop."""
+        return self._beside_edge(0, -1)
+
+    @cached_property
+    def bounds(self) -> Bounds:
+        """A box that contains the edges and the interior."""
+        if self._bound is None:
+            return boxes.EVERYWHERE
+        # The interior bulges beyond the vertices by no more than the height of the bounding cap.
+        return boxes.padded(self.index.bounds, 1 - self._bound[1])
+
+    @cached_property
+    def _anchors(self) -> list[Vector]:
+        """Interior reference points next to the longest edges."""
+        # Angles are computed only for the longest chords, allowing for rounding errors.
+        chords = self.index.chords
+        shortest = sorted(chords)[-3] - TOUCH
+        longest = [index for index, chord in enumerate(chords) if chord >= shortest]
+        longest.sort(key=lambda index: -sphere.angle(*self.edges[index]))
+        return [self._beside_edge(index, 1) for index in longest[:3]]
+
     def _beside_edge(self, index: int, side: int) -> Vector:
         """Return a point near the midpoint of an edge, on its left (1) or right (-1)."""
         a, b = self.edges[index]
         at = sphere.middle(a, b)
-        others = (edge for i, edge in enumerate(self.edges) if i != index)
-        room = min(sphere.distance_to_arc(at, c, d) for c, d in others)
+        room = sphere.distance_to_arc(at, *self.edges[index - 1])
+        for other in self.index.near(at, at, room):
+            if other != index:
+                room = min(room, sphere.distance_to_arc(at, *self.edges[other]))
         offset = side * min(_REFERENCE_OFFSET, room / 4)
         return sphere.unit(
             sphere.linear_combination(at, 1, sphere.unit(sphere.cross(a, b)), offset)
         )
-
-    def _find_anchors(self) -> list[Vector]:
-        """Return interior reference points next to the longest edges."""
-        longest = sorted(range(len(self.edges)), key=lambda i: -sphere.angle(*self.edges[i]))
-        return [self._beside_edge(index, 1) for index in longest[:3]]
 
     def _find_bound(self) -> tuple[Vector, float] | None:
         """Return the center and cosine of a bounding cap smaller than a hemisphere, or None."""
@@ -75,17 +93,19 @@ class Loop:
 
     def contains(self, p: Vector) -> bool:
         """Return whether a point is inside or on an edge."""
-        bound = self._bound
-        if bound is not None and sphere.dot(bound[0], p) < bound[1]:
-            return False
-        return self.on_edge(p) or self._encloses(p)
+        return self._may_contain(p) and (on_line(p, self.index) or self._encloses(p))
 
     def strictly_contains(self, p: Vector) -> bool:
         """Return whether a point is inside and not on an edge."""
-        return not self.on_edge(p) and self._encloses(p)
+        return self._may_contain(p) and not on_line(p, self.index) and self._encloses(p)
 
-    def on_edge(self, p: Vector) -> bool:
-        return any(sphere.distance_to_arc(p, a, b) <= TOUCH for a, b in self.edges)
+    def is_simple(self) -> bool:
+        """Return whether the edges meet only at the vertices that join them."""
+        pairs = chain(pairwise(range(len(self.edges))), self.index.own_pairs())
+        return not any(_edges_conflict(self.edges, first, second) for first, second in pairs)
+
+    def _may_contain(self, p: Vector) -> bool:
+        return self._bound is None or sphere.dot(self._bound[0], p) >= self._bound[1]
 
     def _encloses(self, p: Vector) -> bool:
         for anchor in self._anchors:
@@ -98,9 +118,9 @@ class Loop:
         """Count the edges that an arc crosses. A vertex on the arc counts as being on one side."""
         count = 0
         dot, cross = sphere.dot, sphere.cross
-        sides = [dot(plane, vertex) for vertex in self.vertices]
-        for index, (a, b) in enumerate(self.edges):
-            left, right = sides[index - 1], sides[index]
+        for index in self.index.near(start, end):
+            a, b = self.edges[index]
+            left, right = dot(plane, a), dot(plane, b)
             if (left >= 0) == (right >= 0):
                 continue
             at = sphere.linear_combination(a, abs(right), b, abs(left))
@@ -111,6 +131,11 @@ class Loop:
     def distance(self, p: Vector) -> float:
         """Return the angle from a point to the nearest edge."""
         return sphere.distance_to_line(p, self.edges)
+
+
+def on_line(p: Vector, line: EdgeIndex) -> bool:
+    """Return whether a point touches a polyline."""
+    return any(sphere.distance_to_arc(p, *line.edges[at]) <= TOUCH for at in line.near(p, p))
 
 
 def turning(vertices: list[Vector]) -> float:
@@ -126,42 +151,57 @@ def turning(vertices: list[Vector]) -> float:
 
 
 def self_crossing(vertices: list[Vector]) -> tuple[int, int] | None:
-    """Return the indexes of two edges at which a loop intersects itself, or None."""
-    edges = list(zip(vertices, [*vertices[1:], vertices[0]], strict=True))
-    count = len(edges)
-    spans = [sphere.arc_heights(a, b) for a, b in edges]
-    by_height = sorted(range(count), key=lambda i: spans[i][0])
-    for position, first in enumerate(by_height):
-        for second in by_height[position + 1 :]:
-            if spans[second][0] > spans[first][1] + TOUCH:
-                break
-            gap = (second - first) % count
-            if gap == 1:
-                bad = _turns_back(edges[first], edges[second])
-            elif gap == count - 1:
-                bad = _turns_back(edges[second], edges[first])
-            else:
-                bad = sphere.arcs_touch(*edges[first], *edges[second])
-            if bad:
+    """Return the indexes of two edges at which a loop intersects itself, or None.
+
+    Of several such pairs, the result is the first that a sweep from south to north reaches.
+    """
+    index = EdgeIndex([*vertices, vertices[0]])
+    edges = index.edges
+    order = sorted(range(len(edges)), key=lambda at: sphere.arc_heights(*edges[at])[0])
+    rank = {at: position for position, at in enumerate(order)}
+    for first in order:
+        for second in sorted(index.near(*edges[first]), key=rank.__getitem__):
+            if rank[second] > rank[first] and _edges_conflict(edges, first, second):
                 return min(first, second), max(first, second)
     return None
+
+
+def _edges_conflict(edges: list[Arc], first: int, second: int) -> bool:
+    """Return whether two edges of a loop touch anywhere but at the vertex that joins them."""
+    gap = (second - first) % len(edges)
+    if gap == 1:
+        return _turns_back(edges[first], edges[second])
+    if gap == len(edges) - 1:
+        return _turns_back(edges[second], edges[first])
+    return sphere.arcs_touch(*edges[first], *edges[second])
 
 
 def _turns_back(edge: Arc, following: Arc) -> bool:
     """Return whether an edge doubles back over the preceding one."""
     a, b = edge
     _, c = following
+    volume = abs(sphere.dot(sphere.cross(a, b), c))
+    if volume > boxes.MARGIN * (math.dist(a, b) + math.dist(b, c)) + _VOLUME_ERROR:
+        return False  # each far endpoint is clear of the other edge's great circle
     return sphere.distance_to_arc(a, b, c) <= TOUCH or sphere.distance_to_arc(c, a, b) <= TOUCH
 
 
 class Polygon:
     """An exterior loop with holes."""
 
-    __slots__ = ("holes", "outer")
-
     def __init__(self, outer: Loop, holes: tuple[Loop, ...] = ()) -> None:
         self.outer = outer
         self.holes = holes
+
+    @cached_property
+    def _hole_tree(self) -> BoxTree:
+        return BoxTree([hole.bounds for hole in self.holes])
+
+    def _holes_near(self, box: Bounds) -> list[Loop]:
+        return [self.holes[at] for at in self._hole_tree.search(box)]
+
+    def _holes_at(self, p: Vector) -> Iterable[Loop]:
+        return self._holes_near((*p, *p)) if self.holes else ()
 
     def loops(self) -> Iterator[Loop]:
         """Yield the exterior loop, then the holes."""
@@ -174,63 +214,58 @@ class Polygon:
 
     def contains_point(self, p: Vector) -> bool:
         """Return whether a point is inside or on an edge, including the edge of a hole."""
-        return self.outer.contains(p) and not any(hole.strictly_contains(p) for hole in self.holes)
-
-    def contains_arc(self, a: Vector, b: Vector) -> bool:
-        """Return whether an arc is inside, by testing each segment between edge crossings."""
-        if not (self.contains_point(a) and self.contains_point(b)):
+        if not self.outer.contains(p):
             return False
-        return all(map(self.contains_point, self._pieces(a, b)))
+        return not any(hole.strictly_contains(p) for hole in self._holes_at(p))
 
-    def contains_line(self, points: Sequence[Vector]) -> bool:
-        pairs = pairwise(points)
-        return all(self.contains_arc(a, b) for a, b in pairs)
+    def contains_line(self, line: EdgeIndex) -> bool:
+        return all(map(self.contains_point, _samples(line, self._edges_near(line))))
 
     def contains_polygon(self, other: Polygon) -> bool:
-        if not all(self.contains_arc(a, b) for a, b in other.edges()):
+        if not all(self.contains_line(loop.index) for loop in other.loops()):
             return False
         # Each excluded area of this polygon is now entirely inside or outside the other one.
         if other.contains_point(self.outer.outside):
             return False
-        return not any(other.contains_point(hole.inside) for hole in self.holes)
+        holes = self._holes_near(other.outer.bounds)
+        return not any(other.contains_point(hole.inside) for hole in holes)
 
-    def touches_line(self, points: Sequence[Vector]) -> bool:
+    def touches_line(self, line: EdgeIndex) -> bool:
         """Return whether a line enters the interior or shares an edge in the same direction."""
-        edges = set(self.edges())
-        return any((a, b) in edges or self._is_entered(a, b) for a, b in pairwise(points))
+        near = self._edges_near(line)
+        if any(line.edges[at] in edges for at, edges in near.items()):
+            return True
+        return any(map(self._has_inside, _samples(line, near)))
 
     def touches_polygon(self, other: Polygon) -> bool:
         """Return whether the interiors of the polygons overlap."""
         return (
             self._has_inside(other.outer.inside)
             or other._has_inside(self.outer.inside)
-            or any(self._is_entered(a, b) for a, b in other.edges())
-            or any(other._is_entered(a, b) for a, b in self.edges())
+            or self._is_entered(other)
+            or other._is_entered(self)
         )
 
     def _has_inside(self, p: Vector) -> bool:
         """Return whether a point is strictly inside."""
-        return self.outer.strictly_contains(p) and not any(hole.contains(p) for hole in self.holes)
+        if not self.outer.strictly_contains(p):
+            return False
+        return not any(hole.contains(p) for hole in self._holes_at(p))
 
-    def _is_entered(self, a: Vector, b: Vector) -> bool:
-        """Return whether any part of an arc is strictly inside."""
-        return any(self._has_inside(p) for p in (a, b)) or any(
-            self._has_inside(middle) for middle in self._pieces(a, b)
+    def _is_entered(self, other: Polygon) -> bool:
+        """Return whether any part of another polygon's boundary is strictly inside."""
+        lines = [loop.index for loop in (other.outer, *other._holes_near(self.outer.bounds))]
+        return any(
+            self._has_inside(p) for line in lines for p in _samples(line, self._edges_near(line))
         )
 
-    def _pieces(self, a: Vector, b: Vector) -> Iterator[Vector]:
-        """Yield the midpoints of the segments into which the edges divide an arc."""
-        cuts = [a, b]
-        for c, d in self.edges():
-            at = sphere.crossing(a, b, c, d)
-            if at is not None:
-                cuts.append(at)
-            if sphere.distance_to_arc(c, a, b) <= TOUCH:
-                cuts.append(c)
-        if len(cuts) > 2:
-            cuts.sort(key=lambda point: sphere.angle(a, point))
-        for first, second in pairwise(cuts):
-            yield sphere.middle(first, second)
+    def _edges_near(self, line: EdgeIndex) -> dict[int, list[Arc]]:
+        """Return the edges of this polygon that may touch a line, by the line's edge number."""
+        near: dict[int, list[Arc]] = {}
+        for loop in (self.outer, *self._holes_near(line.bounds)):
+            for at, edge in sorted(line.pairs(loop.index)):
+                near.setdefault(at, []).append(loop.edges[edge])
+        return near
 
     def distance(self, p: Vector) -> float:
         """Return the angle from a point to the polygon, which is 0 for a point inside it."""
@@ -241,3 +276,37 @@ class Polygon:
     def farthest(self, p: Vector) -> float:
         """Return the angle from a point to the polygon's farthest point."""
         return math.pi - self.distance(sphere.opposite(p))
+
+
+def _samples(line: EdgeIndex, near: dict[int, list[Arc]]) -> Iterator[Vector]:
+    """Yield a point of each part into which a polygon's edges divide a line.
+
+    `near` holds the polygon's edges that may touch each edge of the line. A run of edges that
+    touch none is entirely inside or outside, so one of its endpoints stands for all of it.
+    An edge that the polygon shares is skipped, since it is neither strictly inside nor outside.
+    """
+    yield line.points[0]
+    for at, edges in near.items():
+        a, b = line.edges[at]
+        if (a, b) in edges or (b, a) in edges:
+            continue
+        if at - 1 not in near:
+            yield a
+        yield b
+        yield from _midpoints(a, b, edges)
+
+
+def _midpoints(a: Vector, b: Vector, edges: list[Arc]) -> Iterator[Vector]:
+    """Yield the midpoints of the segments into which edges divide an arc."""
+    cuts = [a, b]
+    for c, d in edges:
+        at = sphere.crossing(a, b, c, d)
+        if at is not None:
+            cuts.append(at)
+        if sphere.distance_to_arc(c, a, b) <= TOUCH:
+            cuts.append(c)
+    if len(cuts) > 2:
+        cuts.sort(key=lambda point: sphere.angle(a, point))
+    for first, second in pairwise(cuts):
+        if first != second or first not in (a, b):
+            yield sphere.middle(first, second)

@@ -3,16 +3,22 @@
 from __future__ import annotations
 
 import math
+from functools import cached_property
 from itertools import pairwise
+from typing import TypeAlias
 
 from msgspec import Struct
 
-from psdb_query.geo import sphere
-from psdb_query.geo.loops import Polygon
+from psdb_query.geo import boxes, sphere
+from psdb_query.geo.boxes import Bounds, BoxTree
+from psdb_query.geo.edge_index import EdgeIndex
+from psdb_query.geo.loops import Polygon, on_line
 from psdb_query.geo.sphere import TOUCH, Vector
 
+_Primitive: TypeAlias = Vector | EdgeIndex | Polygon
 
-class Geometry(Struct, frozen=True):
+
+class Geometry(Struct, frozen=True, dict=True):
     """A stored or query shape, decomposed into primitives on the sphere.
 
     Attributes:
@@ -27,40 +33,34 @@ class Geometry(Struct, frozen=True):
     flat: tuple[float, float] | None = None
     strict: bool = False
 
+    @cached_property
+    def _indexed(self) -> tuple[list[_Primitive], BoxTree]:
+        primitives = self._primitives()
+        return primitives, BoxTree([_bounds_of(primitive) for primitive in primitives])
+
+    def _primitives(self) -> list[_Primitive]:
+        return [*self.points, *map(EdgeIndex, self.lines), *self.polygons]
+
+    def _near(self, other: _Primitive) -> list[_Primitive]:
+        """Return the primitives of this geometry that may touch `other`."""
+        primitives, tree = self._indexed
+        if len(primitives) == 1 and type(other) is tuple:
+            return primitives  # the common case, in which the test costs less than the search
+        return [primitives[at] for at in tree.search(_bounds_of(other))]
+
     def contains(self, other: Geometry) -> bool:
         """Return whether each primitive of `other` lies within one polygon of this geometry."""
-        return (
-            all(any(p.contains_point(x) for p in self.polygons) for x in other.points)
-            and all(any(p.contains_line(x) for p in self.polygons) for x in other.lines)
-            and all(any(p.contains_polygon(x) for p in self.polygons) for x in other.polygons)
-        )
+        for inner in other._primitives():
+            for outer in self._near(inner):
+                if isinstance(outer, Polygon) and _contains(outer, inner):
+                    break
+            else:
+                return False
+        return True
 
     def intersects(self, other: Geometry) -> bool:
-        return (
-            any(self._touches_point(point) for point in other.points)
-            or any(self._touches_line(line) for line in other.lines)
-            or any(self._touches_polygon(polygon) for polygon in other.polygons)
-        )
-
-    def _touches_point(self, point: Vector) -> bool:
-        return (
-            any(sphere.angle(point, candidate) <= TOUCH for candidate in self.points)
-            or any(_on_line(point, line) for line in self.lines)
-            or any(polygon.contains_point(point) for polygon in self.polygons)
-        )
-
-    def _touches_line(self, line: tuple[Vector, ...]) -> bool:
-        return (
-            any(_on_line(point, line) for point in self.points)
-            or any(_lines_touch(line, candidate) for candidate in self.lines)
-            or any(polygon.touches_line(line) for polygon in self.polygons)
-        )
-
-    def _touches_polygon(self, polygon: Polygon) -> bool:
-        return (
-            any(polygon.contains_point(point) for point in self.points)
-            or any(polygon.touches_line(line) for line in self.lines)
-            or any(polygon.touches_polygon(candidate) for candidate in self.polygons)
+        return any(
+            _touch(first, second) for second in other._primitives() for first in self._near(second)
         )
 
     def distance(self, p: Vector) -> float:
@@ -79,16 +79,37 @@ class Geometry(Struct, frozen=True):
         return math.pi - self.distance(sphere.opposite(p))
 
 
-def _line_distance(p: Vector, line: tuple[Vector, ...]) -> float:
-    pairs = pairwise(line)
-    return min(sphere.distance_to_arc(p, a, b) for a, b in pairs)
+def _bounds_of(primitive: _Primitive) -> Bounds:
+    if isinstance(primitive, tuple):
+        return boxes.padded((*primitive, *primitive), boxes.MARGIN)
+    return primitive.outer.bounds if isinstance(primitive, Polygon) else primitive.bounds
 
 
-def _on_line(p: Vector, line: tuple[Vector, ...]) -> bool:
-    return _line_distance(p, line) <= TOUCH
+def _contains(polygon: Polygon, inner: _Primitive) -> bool:
+    if isinstance(inner, tuple):
+        return polygon.contains_point(inner)
+    if isinstance(inner, EdgeIndex):
+        return polygon.contains_line(inner)
+    return polygon.contains_polygon(inner)
 
 
-def _lines_touch(first: tuple[Vector, ...], second: tuple[Vector, ...]) -> bool:
-    return any(
-        sphere.arcs_touch(a, b, c, d) for a, b in pairwise(first) for c, d in pairwise(second)
-    )
+def _touch(first: _Primitive, second: _Primitive) -> bool:
+    if isinstance(second, Polygon):
+        return _touches_polygon(first, second)
+    if isinstance(first, Polygon):
+        return _touches_polygon(second, first)
+    if isinstance(first, tuple):
+        if isinstance(second, tuple):
+            return sphere.angle(second, first) <= TOUCH
+        return on_line(first, second)
+    if isinstance(second, tuple):
+        return on_line(second, first)
+    return any(sphere.arcs_touch(*second.edges[i], *first.edges[j]) for i, j in second.pairs(first))
+
+
+def _touches_polygon(primitive: _Primitive, polygon: Polygon) -> bool:
+    if isinstance(primitive, tuple):
+        return polygon.contains_point(primitive)
+    if isinstance(primitive, EdgeIndex):
+        return polygon.touches_line(primitive)
+    return polygon.touches_polygon(primitive)
