@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
+from psdb_base import order
 from psdb_base.errors import Code, MongoError
 from psdb_base.exact_codec import regex_options
 from psdb_base.values import MISSING, Symbol
@@ -20,6 +21,8 @@ from psdb_query.filters.traverse import Test, match_path
 Match: TypeAlias = Callable[[Any, Env], bool]
 
 _NO_ENV: Final[Env] = {}
+_EQUALITY_SET_MIN: Final = 16
+"""This many equalities on one path, as `$all` produces, are matched as a set in a single pass."""
 
 
 def compile_match(node: tree.Node, ctx: CompileContext) -> Match:
@@ -224,8 +227,52 @@ def _match_leaf(node: Any, ctx: CompileContext) -> Match:
     return match_field
 
 
+def _match_every_value(path: str, values: list[Any], ctx: CompileContext) -> Match:
+    """Compile the conjunction of `path == value` for all `values`, none of which is null."""
+    parts, collation = tuple(path.split(".")), ctx.collation
+    keys = frozenset(order.key(value, collation) for value in values)
+
+    def match_every_value(document: Any, _env: Env) -> bool:
+        found: set[bytes] = set()
+
+        def completes(value: Any) -> bool:
+            if value is not MISSING and (key := order.key(value, collation)) in keys:
+                found.add(key)
+            return len(found) == len(keys)
+
+        return match_path(parts, completes)(document)
+
+    return match_every_value
+
+
+def _conjuncts(children: tuple[tree.Node, ...], ctx: CompileContext) -> list[Match]:
+    """Compile the children of an `And`, merging numerous equalities on one path into a set."""
+    if len(children) < _EQUALITY_SET_MIN:
+        return [compile_match(child, ctx) for child in children]
+    by_path: dict[str | None, list[Any]] = {}
+    for child in children:
+        by_path.setdefault(_equality_path(child), []).append(child)
+    matches: list[Match] = []
+    for child in children:
+        path = _equality_path(child)
+        group = by_path[path]
+        if path is None or len(group) < _EQUALITY_SET_MIN:
+            matches.append(compile_match(child, ctx))
+        elif child is group[0]:
+            # The first equality rejects most documents without computing any key.
+            matches.append(compile_match(child, ctx))
+            matches.append(_match_every_value(path, [equal.value for equal in group], ctx))
+    return matches
+
+
+def _equality_path(node: tree.Node) -> str | None:
+    if isinstance(node, tree.Compare) and node.op == "$eq" and node.value is not None:
+        return node.path
+    return None
+
+
 def _match_and(node: tree.And, ctx: CompileContext) -> Match:
-    matches = [compile_match(child, ctx) for child in node.children]
+    matches = _conjuncts(node.children, ctx)
     if not matches:
         return lambda _document, _env: True
     if len(matches) == 2:

@@ -1,0 +1,53 @@
+"""A long `$all` is matched as a set, with the results of its separate equalities."""
+
+from __future__ import annotations
+
+import math
+import random
+from typing import Any
+
+import pytest
+from bson.decimal128 import Decimal128
+from bson.int64 import Int64
+from bson.max_key import MaxKey
+from bson.min_key import MinKey
+
+from psdb_base.values import Symbol
+from psdb_query.filters import compile_filter
+from support.filter_kit import CTX
+from support.work import calls_of
+
+VALUES: list[Any] = [
+    *(1, 1.0, Int64(1), Decimal128("1.0"), True, 0, -0.0, math.nan, Decimal128("NaN")),
+    *("a", Symbol("a"), None, MinKey(), MaxKey(), [], [1], [[1]], {"b": 1}, {"b": [1.0, "a"]}),
+]
+
+
+def matches(condition: Any, document: Any) -> bool:
+    return bool(compile_filter(condition, CTX).matches(document, {}))
+
+
+@pytest.mark.parametrize("path", ["a", "a.b", "a.0"])
+def test_long_all_equals_its_equalities(path: str) -> None:
+    rng = random.Random(1)
+    results = set()
+    for _ in range(150):
+        values = rng.choices(rng.sample(VALUES, 2), k=40)
+        elements = rng.sample(VALUES, 9)
+        document = rng.choice(
+            [{"a": elements}, {"a": [{"b": item} for item in elements]}, {"a": values[0]}, {}]
+        )
+        distinct = {id(value): value for value in values}.values()
+        expected = all(matches({path: {"$eq": value}}, document) for value in distinct)
+        assert matches({path: {"$all": values}}, document) == expected, (values, document)
+        results.add(expected)
+    assert results == {False, True}
+
+
+def test_work_is_linear_in_the_values_and_elements() -> None:
+    def work(count: int) -> None:
+        values = list(range(count))
+        assert matches({"a": {"$all": values}}, {"a": values})
+        assert not matches({"a": {"$all": values}}, {"a": values[:-1]})
+
+    assert calls_of(lambda: work(1000)) <= 11 * calls_of(lambda: work(100))
