@@ -86,7 +86,7 @@ def test_a_router_locks_all_its_shards(db: Any) -> None:
     try:
         with pytest.raises(ExecutionTimeout):
             db.command("insert", "c", documents=[{"_id": 2}], maxTimeMS=700)
-        # Where a collection lives may be asked meanwhile; its database must not be made.
+        # A routing lookup during the lock must not create the database.
         assert db.other.find_one({}, max_time_ms=5000) is None
         assert db.client.no_such_database.c.find_one({}, max_time_ms=5000) is None
         for writing in (
