@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, TypeAlias
 
-from psdb.dashboard import browse
-from psdb.dashboard.sessions import BadRequestError, Session
+from psdb.dashboard import browse, charting, collection_info, editing, schema
+from psdb.dashboard.errors import BadRequestError
+from psdb.dashboard.sessions import Session
 from psdb_base.values import Document
 
 LONG_POLL_SECONDS: Final = 10.0
@@ -17,7 +18,11 @@ Call: TypeAlias = Callable[[Session, Document], Document]
 def poll_state(session: Session, request: Document) -> Document:
     """Wait for a cluster state newer than the tick in `after`, and return it."""
     state = session.monitor.wait_for_update(int(request.get("after") or 0), LONG_POLL_SECONDS)
-    return {**state, "mayWrite": session.may_write, "user": session.user}
+    return state | describe_session(session, request)
+
+
+def describe_session(session: Session, _request: Document) -> Document:
+    return {"mayWrite": session.may_write, "mayEdit": session.may_edit, "user": session.user}
 
 
 def stop_operation(session: Session, request: Document) -> Document:
@@ -32,11 +37,25 @@ def stop_operation(session: Session, request: Document) -> Document:
 
 
 CALLS: Final[dict[str, Call]] = {
-    "chart": browse.chart_data,
+    "chart": charting.chart,
+    "collection": collection_info.describe,
+    "count": browse.count,
     "databases": browse.databases,
+    "document": editing.load,
     "documents": browse.documents,
     "explain": browse.explain,
-    "fields": browse.fields,
+    "fields": charting.fields,
+    "indexes": collection_info.indexes,
     "news": poll_state,
+    "schema": schema.infer,
+    "session": describe_session,
     "stop": stop_operation,
 }
+EDIT_CALLS: Final[dict[str, Call]] = {
+    "createIndex": collection_info.create_index,
+    "delete": editing.delete,
+    "dropIndex": collection_info.drop_index,
+    "insert": editing.insert,
+    "replace": editing.replace,
+}
+"""The calls that need a login or the edit token, as `/api/import` does."""

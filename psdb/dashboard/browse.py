@@ -1,155 +1,114 @@
-"""API calls of the data browser: databases, documents, query plans and charts.
+"""API calls that read data: databases, documents, match counts and query plans.
 
 Documents are returned as canonical Extended JSON, so that the page can show exact BSON types.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import Any, Final
+from typing import Final
 
 from bson import json_util
-from bson.codec_options import CodecOptions, DatetimeConversion
-from pymongo.collection import Collection
 
-from psdb.dashboard.charting import chart, fields_of
-from psdb.dashboard.sessions import BadRequestError, Session
-from psdb.tools.notation import NotationError, parse
+from psdb.dashboard.editing import document_key
+from psdb.dashboard.index_advice import suggest_indexes
+from psdb.dashboard.queries import QUERY_MS, Query, query_of
+from psdb.dashboard.sessions import Session
+from psdb.tools.transfer.json_writer import to_json
+from psdb_base import bson_codec
 from psdb_base.values import Document
 
 PAGE_DOCUMENTS: Final = 25
+PAGE_DOCUMENTS_MAX: Final = 100
 PAGE_BYTES: Final = 2_000_000
 DOCUMENT_BYTES: Final = 200_000
-QUERY_MS: Final = 10_000
-SAMPLE: Final = 200
-_CODEC: Final[CodecOptions[Document]] = CodecOptions(
-    document_class=dict, datetime_conversion=DatetimeConversion.DATETIME_MS
-)
-_CANONICAL: Final = json_util.CANONICAL_JSON_OPTIONS.with_options(
-    datetime_conversion=DatetimeConversion.DATETIME_MS
-)
-WRITING_STAGES: Final = frozenset({"$merge", "$out"})
 
 
 def databases(session: Session, _request: Document) -> Document:
-    """List databases and their collections."""
+    """List the databases and collections that the user may access."""
     results = []
     for row in session.monitor.client.list_databases():
-        names = session.monitor.client[row["name"]].list_collections(
-            filter={"name": {"$not": {"$regex": r"^system\."}}}, nameOnly=True
+        entries = session.monitor.client[row["name"]].list_collections(
+            filter={"name": {"$not": {"$regex": r"^system\."}}},
+            nameOnly=True,
+            authorizedCollections=True,
         )
+        kinds = {entry["name"]: entry["type"] for entry in entries}
+        names = sorted(kinds, key=str.lower)
         results.append(
             {
                 "name": row["name"],
                 "bytes": int(row.get("sizeOnDisk", 0)),
-                "collections": sorted((entry["name"] for entry in names), key=str.lower),
+                "collections": names,
+                "kinds": [kinds[name] for name in names],
             }
         )
     return {"databases": results}
 
 
-def collection_of(session: Session, request: Document) -> Collection[Document]:
-    return session.monitor.client[str(request["db"])].get_collection(
-        str(request["collection"]), codec_options=_CODEC
-    )
-
-
-def parse_field(request: Document, name: str, kind: type, empty: Any) -> Any:
-    """Parse a form field in shell notation and check its type. Returns `empty` if it is blank."""
-    text = str(request.get(name) or "").strip()
-    if not text:
-        return empty
-    try:
-        value = parse(text)
-    except NotationError as error:
-        raise BadRequestError(f"{name}: {error}") from None
-    if not isinstance(value, kind):
-        expected = "a list of stages, [ … ]" if kind is list else "a document, { … }"
-        raise BadRequestError(f"{name}: expected {expected}")
-    return value
-
-
-def pipeline_of(request: Document, *, writes: bool) -> list[Document]:
-    """Parse the pipeline field. `$out` and `$merge` are rejected unless `writes` is set."""
-    stages: list[Document] = parse_field(request, "pipeline", list, [])
-    if not all(isinstance(stage, dict) for stage in stages):
-        raise BadRequestError("pipeline: each stage must be a document, { … }")
-    if not writes and any(WRITING_STAGES & stage.keys() for stage in stages):
-        raise BadRequestError("$out and $merge are not allowed: this dashboard is read-only")
-    return stages
-
-
 def documents(session: Session, request: Document) -> Document:
-    """Return one page of the results of a filter or pipeline."""
-    collection = collection_of(session, request)
+    """Return one page of results, with `count` if the total is known without another scan.
+
+    The page sets `readOnly` unless the user pressed Run, so that opening a link never writes.
+    """
+    query = query_of(session, request, writes=not request.get("readOnly"))
     skip = max(0, int(request.get("skip") or 0))
-    if str(request.get("pipeline") or "").strip():
-        stages = pipeline_of(request, writes=session.may_write)
-        if not any(WRITING_STAGES & stage.keys() for stage in stages):
-            stages = [*stages, {"$skip": skip}, {"$limit": PAGE_DOCUMENTS + 1}]
-        rows: Iterator[Document] = collection.aggregate(stages, maxTimeMS=QUERY_MS)
-        return _page(rows, skip)
-    cursor = collection.find(
-        parse_field(request, "filter", dict, {}),
-        parse_field(request, "projection", dict, None),
-        max_time_ms=QUERY_MS,
-    )
-    sort = parse_field(request, "sort", dict, {})
-    if sort:
-        cursor = cursor.sort(list(sort.items()))
-    page = _page(iter(cursor.skip(skip).limit(PAGE_DOCUMENTS + 1)), skip)
-    if not parse_field(request, "filter", dict, {}):
-        page["count"] = collection.estimated_document_count()
+    size = min(max(1, int(request.get("limit") or PAGE_DOCUMENTS)), PAGE_DOCUMENTS_MAX)
+    texts: list[str] = []
+    keys: list[str | None] = []
+    total, more = 0, False
+    for raw in query.results(skip, size + 1):
+        if len(texts) == size or total > PAGE_BYTES:
+            more = True
+            break
+        document = bson_codec.decode(raw)
+        texts.append(_display_text(document))
+        keys.append(document_key(document) if _preserves_id(query) else None)
+        total += len(texts[-1])
+    page = {"documents": texts, "keys": keys, "skip": skip, "more": more, "wrote": query.writes}
+    if not more and (texts or not skip):
+        page["count"] = skip + len(texts)
+    elif query.pipeline is None and not query.filter:
+        page["count"] = query.collection.estimated_document_count()
     return page
 
 
-def _page(rows: Iterator[Document], skip: int) -> Document:
-    """Serialize one page of documents, and report whether more follow."""
-    results: list[str] = []
-    total, more = 0, False
-    for row in rows:
-        if len(results) == PAGE_DOCUMENTS or total > PAGE_BYTES:
-            more = True
-            break
-        text = json_util.dumps(row, json_options=_CANONICAL)
-        if len(text) > DOCUMENT_BYTES:
-            size = f"{len(text) / 1e6:.1f} MB, too large to display; use a projection"
-            text = json_util.dumps({"_id": row.get("_id"), "…": size}, json_options=_CANONICAL)
-        total += len(text)
-        results.append(text)
-    return {"documents": results, "skip": skip, "more": more}
+def _display_text(document: Document) -> str:
+    text = to_json(document, canonical=True)
+    if len(text) <= DOCUMENT_BYTES:
+        return text
+    size = f"{len(text) / 1e6:.1f} MB, too large to display; use a projection"
+    return to_json({"_id": document.get("_id"), "…": size}, canonical=True)
 
 
-def fields(session: Session, request: Document) -> Document:
-    """Return the fields that can be charted, sampled from the first documents."""
-    rows = collection_of(session, request).find({}, max_time_ms=QUERY_MS).limit(SAMPLE)
-    return {"fields": fields_of(rows)}
-
-
-def chart_data(session: Session, request: Document) -> Document:
-    """Return the bars of a chart."""
-    return chart(
-        collection_of(session, request), request, parse_field(request, "filter", dict, {}), QUERY_MS
+def _preserves_id(query: Query) -> bool:
+    """Return whether a result's `_id` is that of a stored document."""
+    return query.pipeline is None and all(
+        name == "_id" and value == 1
+        for name, value in query.projection.items()
+        if name.partition(".")[0] == "_id"
     )
+
+
+def count(session: Session, request: Document) -> Document:
+    """Count the results. This is a separate call because it may be much slower than one page."""
+    return {"count": query_of(session, request).count()}
 
 
 def explain(session: Session, request: Document) -> Document:
-    """Return the query plan and execution statistics of a filter or pipeline."""
-    collection = collection_of(session, request)
-    if str(request.get("pipeline") or "").strip():
-        command: Document = {
-            "aggregate": collection.name,
-            "pipeline": pipeline_of(request, writes=False),
-            "cursor": {},
-        }
+    """Return the plan and execution statistics, and the indexes that would avoid a scan."""
+    query = query_of(session, request)
+    name = query.collection.name
+    if query.pipeline is not None:
+        command: Document = {"aggregate": name, "pipeline": query.pipeline, "cursor": {}}
     else:
-        command = {"find": collection.name, "filter": parse_field(request, "filter", dict, {})}
-        for name in ("sort", "projection"):
-            if parse_field(request, name, dict, None):
-                command[name] = parse_field(request, name, dict, None)
-    reply = collection.database.command(
+        parts = {"filter": query.filter, "sort": query.sort, "projection": query.projection}
+        command = {"find": name} | {part: value for part, value in parts.items() if value}
+    reply = query.collection.database.command(
         {"explain": command, "verbosity": "executionStats", "maxTimeMS": QUERY_MS}
     )
-    for name in ("$clusterTime", "operationTime", "ok", "serverParameters", "serverInfo"):
-        reply.pop(name, None)
-    return {"plan": json_util.dumps(reply, json_options=json_util.RELAXED_JSON_OPTIONS)}
+    for field in ("$clusterTime", "operationTime", "ok", "serverParameters", "serverInfo"):
+        reply.pop(field, None)
+    return {
+        "plan": json_util.dumps(reply, json_options=json_util.RELAXED_JSON_OPTIONS),
+        "suggestedIndexes": suggest_indexes(command),
+    }

@@ -5,9 +5,11 @@ from __future__ import annotations
 from typing import Any, Final
 
 from bson import json_util
+from bson.datetime_ms import DatetimeMS
 from pymongo import DESCENDING, MongoClient
 from pymongo.database import Database
 
+from psdb.dashboard.timeline import event
 from psdb.tools import topology
 from psdb_base.values import Document
 
@@ -15,6 +17,8 @@ COLLECTIONS_MAX: Final = 50
 CHUNKS_MAX: Final = 2000
 """The limit per collection. The page cannot draw more chunks distinguishably."""
 _ROUTER_SECONDS: Final = 60
+_MOVES_MAX: Final = 50
+_MOVES: Final = {"moveChunk.commit": "moved", "moveChunk.error": "failed to move"}
 _RELAXED: Final = json_util.RELAXED_JSON_OPTIONS
 
 
@@ -26,6 +30,7 @@ class Catalog:
         config: The config servers' addresses.
         routers: The routers that pinged the config servers recently.
         chunks: The sharded collections, with their chunks in shard key order.
+        moves: The latest chunk moves, as timeline events.
         error: The error of the last refresh, or "" if it succeeded.
     """
 
@@ -34,6 +39,7 @@ class Catalog:
         self.config: list[str] = []
         self.routers: list[str] = []
         self.chunks: list[Document] = []
+        self.moves: list[Document] = []
         self.error = ""
         self._chunk_cache: dict[Any, tuple[Any, Document]] = {}
 
@@ -79,6 +85,19 @@ class Catalog:
             cache[row["uuid"]] = cached
         self._chunk_cache = cache
         self.chunks = [chunks for _version, chunks in cache.values()]
+        changes = config["changelog"].find({"what": {"$in": list(_MOVES)}})
+        self.moves = [_move(row) for row in changes.sort("$natural", DESCENDING).limit(_MOVES_MAX)]
+
+
+def _move(change: Document) -> Document:
+    details = change["details"]
+    text = (
+        f"{change['ns']}: the chunk from {_bound(details['min'])} up to {_bound(details['max'])} "
+        f"{_MOVES[change['what']]} from {details['from']} to {details['to']}"
+    )
+    if "errmsg" in details:
+        text += f": {details['errmsg']}"
+    return event(int(DatetimeMS(change["time"])), "migration", text)
 
 
 def _chunks(config: Database[Document], row: Document) -> Document:

@@ -13,13 +13,9 @@ from pymongo.errors import PyMongoError
 
 from psdb.cli.messages import error_summary
 from psdb.dashboard.catalog import Catalog
-from psdb.dashboard.server_monitor import (
-    APP_NAME,
-    KINDS,
-    POLL_SECONDS,
-    OwnReadCounter,
-    ServerMonitor,
-)
+from psdb.dashboard.operation_rows import APP_NAME, without_router_copies
+from psdb.dashboard.server_monitor import KINDS, POLL_SECONDS, OwnReadCounter, ServerMonitor
+from psdb.dashboard.timeline import EVENTS_KEPT
 from psdb.tools import topology
 from psdb_base.values import Document
 
@@ -173,9 +169,11 @@ class ClusterMonitor:
     def _build_state(self) -> Document:
         servers = self._servers.values()
         slow = sorted(
-            (row for server in servers for row in tuple(server.slow)),
+            without_router_copies(row for server in servers for row in tuple(server.slow)),
             key=lambda row: str(row["at"]),
         )
+        events = [row for server in servers for row in tuple(server.history.events)]
+        events = sorted([*events, *self._catalog.moves], key=lambda row: -row["at"])
         return {
             "sets": self._sets(),
             "routers": [
@@ -187,6 +185,7 @@ class ClusterMonitor:
             "shards": [row["name"] for row in self._catalog.shards],
             "catalogError": self._catalog.error,
             "unprotected": [server.address for server in servers if server.unprotected],
+            "events": events[:EVENTS_KEPT],
             "slow": slow[-100:][::-1],
             "operations": sorted(
                 (row for server in servers for row in server.operations or ()),

@@ -9,6 +9,7 @@ import threading
 from typing import Final
 
 from psdb.cli.exit_codes import EXIT_BAD_OPTIONS, EXIT_CANNOT_LISTEN
+from psdb.cli.failures import describe_listen_error
 from psdb.cli.messages import print_error, print_line
 from psdb.dashboard.sessions import Sessions
 from psdb.dashboard.web import WebServer
@@ -37,7 +38,7 @@ def run(options: argparse.Namespace) -> int:
         return EXIT_CANNOT_LISTEN
     threading.Thread(target=server.serve_forever, name="web", daemon=True).start()
     url = f"http://{options.bind_ip}:{server.server_port}/"
-    asyncio.run(_until_stopped(url, supervised=options.supervised))
+    asyncio.run(_until_stopped(url, sessions.edit_token, supervised=options.supervised))
     server.shutdown()
     sessions.stop()
     return 0
@@ -55,15 +56,18 @@ def _listen(options: argparse.Namespace, sessions: Sessions) -> WebServer | None
             return WebServer((options.bind_ip, port), sessions, options.allowHost)
         except OSError as error:
             failed = error
-    print_error(f"cannot listen on port {ports[0]}: {failed}", "psdb dashboard")
+    assert failed is not None
+    print_error(describe_listen_error(failed, "--port", ports[0]), "psdb dashboard")
     return None
 
 
-async def _until_stopped(url: str, *, supervised: bool) -> None:
+async def _until_stopped(url: str, edit_token: str, *, supervised: bool) -> None:
     stopped = asyncio.Event()
     for number in stop_signals():
         asyncio.get_running_loop().add_signal_handler(number, stopped.set)
     if supervised:
         lifeline.watch(sys.stdin.fileno(), stopped.set)
-    print_line(f"Dashboard: {url}")  # only now does a signal cause a clean exit
+    # Only now does a signal cause a clean exit. Browsers do not send a URL's fragment, so the token
+    # stays out of proxy logs.
+    print_line(f"Dashboard: {url}\nDashboard with editing: {url}#token={edit_token}")
     await stopped.wait()

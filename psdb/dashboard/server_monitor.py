@@ -10,8 +10,10 @@ import json
 import threading
 import time
 from collections import Counter, deque
-from typing import Any, Final
+from itertools import takewhile
+from typing import Final
 
+from bson.errors import BSONError
 from pymongo import MongoClient
 from pymongo.errors import OperationFailure, PyMongoError
 from pymongo.monitoring import (
@@ -21,12 +23,20 @@ from pymongo.monitoring import (
     CommandSucceededEvent,
 )
 
-from psdb.cli.messages import error_summary
+from psdb.cli.messages import error_summary, print_error
+from psdb.dashboard.operation_rows import (
+    APP_NAME,
+    MONITORING_COMMANDS,
+    is_user_command,
+    is_user_operation,
+    operation_row,
+    slow_row,
+)
+from psdb.dashboard.timeline import ServerHistory
 from psdb.tools import topology
 from psdb_base.errors import Code
 from psdb_base.values import Document
 
-APP_NAME: Final = "psdb dashboard"
 POLL_SECONDS: Final = 1.0
 SLOW_KEPT: Final = 200
 _CONNECT_MS: Final = 1500
@@ -35,29 +45,7 @@ _ACCESS_CHECK_EVERY: Final = 10
 _LOG_EVERY: Final = 5
 """Reading the log is the most expensive step, so an idle server's is read every fifth poll."""
 KINDS: Final = ("insert", "query", "update", "delete", "getmore")
-_MONITORING: Final = frozenset(
-    {
-        "buildInfo",
-        "connectionStatus",
-        "currentOp",
-        "endSessions",
-        "getCmdLineOpts",
-        "getLog",
-        "getShardMap",
-        "hello",
-        "isMaster",
-        "ismaster",
-        "ping",
-        "replSetGetStatus",
-        "replSetHeartbeat",
-        "replSetUpdatePosition",
-        "saslContinue",
-        "saslStart",
-        "serverStatus",
-        "usersInfo",
-    }
-)
-_COUNTED: Final = _MONITORING | {
+_COUNTED: Final = MONITORING_COMMANDS | {
     "aggregate",
     "bulkWrite",
     "delete",
@@ -108,6 +96,7 @@ class ServerMonitor:
         name: The host name that the server reports, which may differ from `address`.
         rates: Per-second rates of the counters that `counts_of` returns.
         slow: Recent slow operations, oldest first.
+        history: Its starts, outages and elections.
         operations: Running operations, or None if they are not being collected.
         requires_login: Whether the server denied access to the last poll.
         unprotected: Whether the server has users but does not require authentication.
@@ -122,6 +111,7 @@ class ServerMonitor:
         self.name = address
         self.rates: dict[str, float] = {}
         self.slow: deque[Document] = deque(maxlen=SLOW_KEPT)
+        self.history = ServerHistory(address)
         self.operations: list[Document] | None = None
         self.requires_login = False
         self.unprotected = False
@@ -131,6 +121,7 @@ class ServerMonitor:
         self._own_reads = own_reads
         self._previous: tuple[float, dict[str, float]] | None = None
         self._uptime = 0
+        self._log_name = "slowQueries"
         self._last_line = ""
         self._polls = 0
         self._stopping = threading.Event()
@@ -149,6 +140,7 @@ class ServerMonitor:
             socketTimeoutMS=_STATUS_MS,
             heartbeatFrequencyMS=_STATUS_MS,
             maxPoolSize=2,
+            datetime_conversion="DATETIME_AUTO",  # a running command may contain any date
             serverMonitoringMode="poll",
             **self._login,
         )
@@ -159,6 +151,9 @@ class ServerMonitor:
                     self._poll(client)
                 except PyMongoError as error:
                     self._failed(error)
+                except (BSONError, LookupError, TypeError, ValueError) as error:
+                    # One unexpected reply must not end the monitoring of this server.
+                    print_error(f"{self.address}: cannot read a reply: {error!r}", APP_NAME)
                 self.polled.set()
                 self._stopping.wait(max(0.1, POLL_SECONDS - (time.monotonic() - started)))
 
@@ -168,6 +163,7 @@ class ServerMonitor:
             self.last_response = time.monotonic()
             self.state = {**self.state, "role": role_of(self.hello)}
             return
+        self.history.failed(self.last_response)
         reason = error_summary(error)
         self.state = {"address": self.address, "role": "DOWN", "reason": reason}
         self.rates, self._previous, self.operations = {}, None, self.operations and []
@@ -179,6 +175,9 @@ class ServerMonitor:
         now = time.monotonic()
         self.requires_login = False
         self.name = status["host"]
+        self.history.responded(hello, status, now)
+        if self.history.is_newly_elected(hello):
+            self.history.elected(hello, client.admin.command("replSetGetStatus"))
         self.state = {
             "address": self.address,
             "role": role_of(hello),
@@ -211,13 +210,15 @@ class ServerMonitor:
         self.last_response = now
 
     def _read_log(self, client: MongoClient[Document]) -> None:
-        lines = client.admin.command("getLog", "global")["log"]
-        slow_lines = []
-        for line in reversed(lines):
-            if line == self._last_line:
-                break
-            if _SLOW_QUERY_ID in line:
-                slow_lines.append(line)
+        try:
+            lines = client.admin.command("getLog", self._log_name)["log"]
+        except OperationFailure as error:
+            if error.code in _NOT_ALLOWED or self._log_name == "global":
+                raise
+            self._log_name = "global"  # MongoDB, or an earlier version of PSDB
+            return
+        new_lines = takewhile(lambda line: line != self._last_line, reversed(lines))
+        slow_lines = [line for line in new_lines if _SLOW_QUERY_ID in line]
         if lines:
             self._last_line = lines[-1]
         rows = [slow_row(json.loads(line), self.address) for line in reversed(slow_lines)]
@@ -260,55 +261,3 @@ def counts_of(status: Document) -> dict[str, float]:
 def rates_of(before: dict[str, float], after: dict[str, float], seconds: float) -> dict[str, float]:
     """Return the increase of each counter per second."""
     return {name: max(0.0, count - before[name]) / seconds for name, count in after.items()}
-
-
-def slow_row(line: Document, address: str) -> Document:
-    """Convert a "Slow query" log entry to a table row."""
-    attr: dict[str, Any] = line["attr"]
-    command = attr.get("command", "")
-    return {
-        "at": line["t"]["$date"],
-        "server": address,
-        "ns": attr.get("ns", ""),
-        "command": command if isinstance(command, str) else next(iter(command), ""),
-        "plan": attr.get("planSummary", ""),
-        "keys": attr.get("keysExamined"),
-        "docs": attr.get("docsExamined"),
-        "returned": attr.get("nreturned"),
-        "ms": attr.get("durationMillis", 0),
-        "error": attr.get("errName", ""),
-    }
-
-
-def is_user_operation(row: Document) -> bool:
-    """Return whether a `currentOp` entry is an active operation of an application."""
-    command = row.get("command") or {}
-    name = next(iter(command), "")
-    if not name or not row.get("active") or row.get("appName") == APP_NAME:
-        return False
-    return is_user_command(name) and not (name == "aggregate" and command[name] == 1)
-
-
-def is_user_command(command: str) -> bool:
-    """Return whether a command is neither internal nor used for monitoring."""
-    return command not in _MONITORING and not command.startswith("_")
-
-
-def operation_row(row: Document, address: str) -> Document:
-    """Convert a `currentOp` entry to a table row."""
-    command = {
-        name: value
-        for name, value in row["command"].items()
-        if not name.startswith("$") and name not in ("lsid", "txnNumber")
-    }
-    return {
-        "server": address,
-        "opid": row["opid"],
-        "ns": row.get("ns", ""),
-        "command": command,
-        "client": row.get("client") or row.get("client_s") or "",
-        "app": row.get("appName", ""),
-        "plan": row.get("planSummary", ""),
-        "ms": int(row.get("microsecs_running", 0)) // 1000,
-        "killed": bool(row.get("killPending")),
-    }

@@ -1,7 +1,8 @@
 """Login sessions of the dashboard.
 
 Each session queries the cluster with its user's credentials, so the cluster enforces that user's
-roles. If the cluster requires no authentication, all browsers share one anonymous session.
+roles. If the cluster requires no authentication, all browsers share one anonymous session,
+which may edit data only in requests that carry the edit token.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ import hmac
 import threading
 import time
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from pymongo import MongoClient
@@ -18,7 +19,8 @@ from pymongo.errors import OperationFailure, PyMongoError
 
 from psdb.cli.messages import error_summary
 from psdb.dashboard.cluster_monitor import ClusterMonitor
-from psdb.dashboard.server_monitor import APP_NAME
+from psdb.dashboard.errors import BadRequestError, LoginRequiredError
+from psdb.dashboard.operation_rows import APP_NAME
 from psdb_base.errors import Code
 from psdb_base.values import Document
 
@@ -30,21 +32,20 @@ _CHECK_SECONDS: Final = 10.0
 _LOGIN_TIMEOUT_MS: Final = 5000
 
 
-class BadRequestError(Exception):
-    """An API call is invalid or not permitted. The message is shown to the user."""
-
-
-class LoginRequiredError(Exception):
-    """The cluster requires authentication, and the browser has no valid session."""
-
-
 @dataclass(frozen=True, slots=True)
 class Session:
-    """One user's view of the cluster. `user` is empty for the anonymous session."""
+    """One user's view of the cluster.
+
+    Attributes:
+        may_write: Whether it may kill operations and run `$out` and `$merge`.
+        user: The user's name, or "" for the anonymous session.
+        may_edit: Whether it may change documents and indexes, and import files.
+    """
 
     monitor: ClusterMonitor
     may_write: bool
     user: str = ""
+    may_edit: bool = False
 
 
 @dataclass(slots=True)
@@ -67,6 +68,9 @@ class Sessions:
         secrets: Returns the given number of cryptographically secure random bytes.
         may_write: Whether the anonymous session may write.
         clock: Returns monotonic seconds.
+
+    Attributes:
+        edit_token: The secret in the URL that is printed at startup.
     """
 
     def __init__(
@@ -80,6 +84,7 @@ class Sessions:
     ) -> None:
         self._seeds = seeds
         self._secrets = secrets
+        self.edit_token = secrets(24).hex()
         self._tls_options = tls_options
         self._clock = clock
         self._anonymous = Session(ClusterMonitor(seeds, tls_options), may_write)
@@ -88,7 +93,7 @@ class Sessions:
         self._stopping = threading.Event()
         threading.Thread(target=self._run, name="sessions", daemon=True).start()
 
-    def find(self, token: str) -> Session:
+    def find(self, token: str, edit_token: str = "") -> Session:
         """Return the token's session, else the anonymous one, else raise LoginRequiredError."""
         now = self._clock()
         with self._lock:
@@ -100,7 +105,8 @@ class Sessions:
                     return login.session
         if self._anonymous.monitor.requires_login:
             raise LoginRequiredError
-        return self._anonymous
+        may_edit = hmac.compare_digest(self.edit_token.encode(), edit_token.encode())
+        return replace(self._anonymous, may_edit=may_edit)
 
     def log_in(self, request: Document) -> str:
         """Open a session and return its token. Raises BadRequestError if authentication fails."""
@@ -118,7 +124,7 @@ class Sessions:
             raise BadRequestError(error_summary(error)) from None
         token, now = self._secrets(32).hex(), self._clock()
         monitor = ClusterMonitor(self._seeds, options)
-        session = Session(monitor, may_write=True, user=options["username"])
+        session = Session(monitor, may_write=True, user=options["username"], may_edit=True)
         with self._lock:
             self._logins[token] = _Login(session, options, now, now)
             oldest = next(iter(self._logins)) if len(self._logins) > SESSIONS_MAX else None

@@ -1,24 +1,34 @@
-"""The dashboard's HTTP server: static files for GET, and a JSON API for POST."""
+"""The dashboard's HTTP server: static files for GET, and the API for POST."""
 
 from __future__ import annotations
 
 import json
 import sys
+from collections.abc import Callable
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from io import SEEK_END
 from pathlib import Path
+from tempfile import TemporaryFile
 from typing import Any, Final
+from urllib.parse import parse_qsl, urlsplit
 
 from bson.errors import BSONError
 from pymongo.errors import ConnectionFailure, PyMongoError
 
 from psdb.cli.messages import error_summary
-from psdb.dashboard.api import CALLS
+from psdb.dashboard import files
+from psdb.dashboard.api import CALLS, EDIT_CALLS
+from psdb.dashboard.errors import BadRequestError, LoginRequiredError, ReadOnlyError
 from psdb.dashboard.origins import OriginPolicy
-from psdb.dashboard.sessions import BadRequestError, LoginRequiredError, Sessions
+from psdb.dashboard.sessions import Session, Sessions
+from psdb.tools.transfer.errors import TransferError
+from psdb_base.errors import MongoError
 from psdb_base.values import Document
 
 BODY_BYTES_MAX: Final = 1_000_000
+_BLOCK_BYTES: Final = 2**16
+_READ_ONLY: Final = "this dashboard is read-only: open the editing URL that PSDB printed at startup"
 _ALLOW_HOST_HINT: Final = "use psdb dashboard --allowHost to add it"
 _PAGE: Final = Path(__file__).parent / "page"
 _CONTENT_TYPES: Final = {
@@ -91,28 +101,31 @@ class _Handler(BaseHTTPRequestHandler):
         self.do_GET()
 
     def do_POST(self) -> None:
+        url = urlsplit(self.path)
+        name = url.path.removeprefix("/api/")
         size = self.headers.get("Content-Length", "")
-        if not size.isdecimal() or float(size) > BODY_BYTES_MAX:
+        limit = files.UPLOAD_BYTES_MAX if name == "import" else BODY_BYTES_MAX
+        if not size.isdecimal() or float(size) > limit:
             self.close_connection = True
-            self._send_error(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, "the request is too large")
+            message = f"the request is too large; the limit is {limit:,} bytes"
+            self._send_error(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, message)
+            return
+        if name == "import":
+            # A rejected upload is not read, so the connection cannot carry another request.
+            self.close_connection = True
+            if self._check_host() and self._check_origin():
+                self._respond(lambda: self._import(dict(parse_qsl(url.query)), int(float(size))))
             return
         body = self.rfile.read(int(float(size)))
-        if not self._check_host():
-            return
-        origin = self.headers.get("Origin", "")
-        if not self.server.origins.allows_origin(self.headers["Host"], origin):
-            self._send_error(
-                HTTPStatus.FORBIDDEN, f"this origin is not allowed; {_ALLOW_HOST_HINT}"
-            )
-            return
-        try:
-            request = json.loads(body or b"{}")
-        except (RecursionError, ValueError):
-            request = None
-        if not isinstance(request, dict):
-            self._send_error(HTTPStatus.BAD_REQUEST, "the request body must be a JSON object")
-            return
-        self._call(self.path.removeprefix("/api/"), request)
+        if self._check_host() and self._check_origin():
+            self._respond(lambda: self._call(name, _parse_body(body)))
+
+    def _check_origin(self) -> bool:
+        """Return whether the Origin header is allowed. If it is not, send an error."""
+        if self.server.origins.allows_origin(self.headers["Host"], self.headers.get("Origin", "")):
+            return True
+        self._send_error(HTTPStatus.FORBIDDEN, f"this origin is not allowed; {_ALLOW_HOST_HINT}")
+        return False
 
     def _check_host(self) -> bool:
         """Return whether the Host header is allowed. If it is not, send an error."""
@@ -123,19 +136,61 @@ class _Handler(BaseHTTPRequestHandler):
 
     def _call(self, name: str, request: Document) -> None:
         sessions = self.server.sessions
+        if name == "login":
+            self._send_json({}, token=sessions.log_in(request))
+        elif name == "logout":
+            sessions.log_out(self._token())
+            self._send_json({}, token="")
+        elif name == "download":
+            self._download(request)
+        elif name in CALLS:
+            self._send_json(CALLS[name](self._session(), request))
+        elif name in EDIT_CALLS:
+            self._send_json(EDIT_CALLS[name](self._editing_session(), request))
+        else:
+            self._send_error(HTTPStatus.NOT_FOUND, "unknown API call")
+
+    def _download(self, request: Document) -> None:
+        """Send a query's results. They are spooled, so that a failure cannot truncate the file."""
+        session = self._session()
+        with TemporaryFile() as file:
+            files.download(session, request, file)
+            self._send_head(HTTPStatus.OK, "application/octet-stream", file.seek(0, SEEK_END))
+            file.seek(0)
+            while block := file.read(_BLOCK_BYTES):
+                self.wfile.write(block)
+
+    def _import(self, request: Document, size: int) -> None:
+        session = self._editing_session()
+        with TemporaryFile() as file:
+            while file.tell() < size:
+                block = self.rfile.read(min(_BLOCK_BYTES, size - file.tell()))
+                if not block:
+                    raise BadRequestError("the upload is incomplete; nothing was imported")
+                file.write(block)
+            file.seek(0)
+            self._send_json(files.import_file(session, request, file))
+
+    def _session(self) -> Session:
+        return self.server.sessions.find(self._token(), self.headers.get("X-Edit-Token", ""))
+
+    def _editing_session(self) -> Session:
+        session = self._session()
+        if not session.may_edit:
+            raise ReadOnlyError
+        return session
+
+    def _respond(self, handle: Callable[[], None]) -> None:
+        """Run a handler, and send its failure as an error response."""
         try:
-            if name == "login":
-                self._send_json({}, token=sessions.log_in(request))
-            elif name == "logout":
-                sessions.log_out(self._token())
-                self._send_json({}, token="")
-            elif name in CALLS:
-                self._send_json(CALLS[name](sessions.find(self._token()), request))
-            else:
-                self._send_error(HTTPStatus.NOT_FOUND, "unknown API call")
+            handle()
+        except ReadOnlyError:
+            self._send_error(HTTPStatus.FORBIDDEN, _READ_ONLY)
+        except MongoError as error:
+            self._send_error(HTTPStatus.BAD_REQUEST, error.message)
         except LoginRequiredError:
             self._send_error(HTTPStatus.UNAUTHORIZED, "log in first")
-        except BadRequestError as error:
+        except (BadRequestError, TransferError) as error:
             self._send_error(HTTPStatus.BAD_REQUEST, str(error))
         except ConnectionFailure as error:
             self._send_error(HTTPStatus.BAD_GATEWAY, error_summary(error))
@@ -173,10 +228,31 @@ class _Handler(BaseHTTPRequestHandler):
         body: bytes,
         headers: dict[str, str] | None = None,
     ) -> None:
+        self._send_head(status, content_type, len(body), headers)
+        if self.command != "HEAD":
+            self.wfile.write(body)
+
+    def _send_head(
+        self,
+        status: HTTPStatus,
+        content_type: str,
+        size: int,
+        headers: dict[str, str] | None = None,
+    ) -> None:
         self.send_response(status)
         for name, value in {**_HEADERS, **(headers or {}), "Content-Type": content_type}.items():
             self.send_header(name, value)
-        self.send_header("Content-Length", str(len(body)))
+        if self.close_connection:
+            self.send_header("Connection", "close")
+        self.send_header("Content-Length", str(size))
         self.end_headers()
-        if self.command != "HEAD":
-            self.wfile.write(body)
+
+
+def _parse_body(body: bytes) -> Document:
+    try:
+        request = json.loads(body or b"{}")
+    except (RecursionError, ValueError):
+        request = None
+    if not isinstance(request, dict):
+        raise BadRequestError("the request body must be a JSON object")
+    return request

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 from collections import deque
+from datetime import UTC, datetime
 from typing import Any, Final
 
 from psdb_base import bson_codec, extjson
@@ -42,9 +43,12 @@ class SlowQueries:
         """Return the entries as JSON lines, oldest first. The query is in `attr.query`."""
         lines = []
         for now_ms, attr, raw in self._entries:
-            line = {"t": {"$date": {"$numberLong": str(now_ms)}}, "msg": "Slow query"}
+            time = datetime.fromtimestamp(now_ms / 1000, UTC).isoformat(timespec="milliseconds")
+            line = {"t": {"$date": time}, "id": 51803, "msg": "Slow query"}
             query = json.loads(extjson.document_line(raw, bson_codec.decode(raw)))
-            lines.append(json.dumps({**line, "attr": {**attr, "query": query}}))
+            lines.append(
+                json.dumps({**line, "attr": {**attr, "query": query}}, separators=(",", ":"))
+            )
         return lines
 
 

@@ -1,7 +1,10 @@
-// The cluster view: load, members, chunks, and running and slow operations. Redrawn on every update.
+// The cluster view: load, members, chunks, events, and running and slow operations.
 
-import {TimeChart} from "./charts.js";
-import {callApi, duration, h} from "./dom.js";
+import {h, replace} from "./dom.js";
+import {duration} from "./format.js";
+import {runningOperations, slowOperations} from "./operations.js";
+import {TimeChart} from "./time_chart.js";
+import {timeline} from "./timeline.js";
 
 const KEPT = 300;
 const GOOD = new Set(["PRIMARY", "SECONDARY", "ROUTER", "STANDALONE"]);
@@ -25,21 +28,34 @@ export class ClusterView {
     this.chunks = h("section", {class: "card", "aria-label": "Chunks"});
     this.operations = h("section", {class: "card", "aria-label": "Running operations"});
     this.slow = h("section", {class: "card", "aria-label": "Slow operations"});
+    this.events = h("section", {class: "card", "aria-label": "Events"});
+    this.drawn = new Map();
     this.node = h("div", {class: "cluster"},
       h("div", {class: "pair"}, this.load.node, this.latency.node),
-      this.sets, this.chunks, this.operations, this.slow);
+      this.sets, this.chunks, this.events, this.operations, this.slow);
   }
 
   update(state) {
     this.points = [...this.points, ...state.points].slice(-KEPT);
     this.state = state;
-    if (!this.node.isConnected) return;
+    if (!this.node.isConnected || !state.sets) return;
     this.load.draw(this.points);
     this.latency.draw(this.points);
     this.drawSets(state);
     this.drawChunks(state);
-    this.drawOperations(state);
-    this.drawSlow(state);
+    this.drawIfChanged(this.events, timeline, state.events);
+    this.drawIfChanged(this.operations, runningOperations, state.operations, state.mayWrite);
+    this.drawIfChanged(this.slow, slowOperations, state.slow);
+  }
+
+  /** Redraws a section only if its data has changed, and keeps its scroll position. */
+  drawIfChanged(section, render, ...data) {
+    const text = JSON.stringify(data);
+    if (this.drawn.get(section) === text) return;
+    this.drawn.set(section, text);
+    const {scrollLeft = 0, scrollTop = 0} = section.querySelector(".scroll") || {};
+    replace(section, render(...data));
+    section.querySelector(".scroll")?.scrollTo(scrollLeft, scrollTop);
   }
 
   drawSets(state) {
@@ -75,36 +91,6 @@ export class ClusterView {
     this.chunks.replaceChildren(h("h2", {}, "Chunks", h("small", {}, "in shard key order")),
       state.catalogError ? h("p", {class: "error"}, state.catalogError) : "", ...pictures);
   }
-
-  drawOperations(state) {
-    const rows = state.operations.map((row) => h("tr", {},
-      h("td", {class: "n"}, `${(row.ms / 1000).toFixed(1)} s`), h("td", {}, row.ns),
-      h("td", {class: "code"}, h("code", {title: JSON.stringify(row.command)}, JSON.stringify(row.command))),
-      h("td", {class: "wide"}, row.app || row.client),
-      h("td", {}, h("button", {
-        disabled: !state.mayWrite || row.killed,
-        title: state.mayWrite ? "" : "This dashboard is read-only: start it with --allowWrites (psdb up: --dashboardWrites)",
-        onclick: (event) => stop(event.target, row),
-      }, row.killed ? "Stopping" : "Stop"))));
-    this.operations.replaceChildren(h("h2", {}, "Running operations"),
-      table(["Duration", "Collection", "Command", "Client", ""], rows, "No operations are running."));
-  }
-
-  drawSlow(state) {
-    const rows = state.slow.map((row) => h("tr", {},
-      h("td", {class: "n"}, `${row.ms} ms`), h("td", {}, row.ns), h("td", {}, row.command),
-      h("td", {class: /COLLSCAN/.test(row.plan) ? "plan scan" : "plan"}, row.plan || "–"),
-      h("td", {class: "n wide"}, examined(row)), h("td", {class: "wide"}, row.server),
-      h("td", {class: "n"}, new Date(row.at).toLocaleTimeString())));
-    this.slow.replaceChildren(h("h2", {}, "Slow operations", h("small", {}, "latest first")),
-      table(["Duration", "Collection", "Command", "Plan", "Examined → returned", "Server", "Time"], rows,
-        "No slow operations."));
-  }
-}
-
-function examined(row) {
-  if (row.docs === null) return "";
-  return `${row.docs}${row.returned === null ? "" : ` → ${row.returned}`}`;
 }
 
 function card(name, role, members, draining) {
@@ -123,20 +109,4 @@ function details(item) {
   if (item.connections) parts.push(`${item.connections} conn.`);
   if (item.uptimeSeconds !== undefined) parts.push(`up ${duration(item.uptimeSeconds)}`);
   return parts.join(" · ");
-}
-
-function table(names, rows, empty) {
-  if (!rows.length) return h("p", {class: "empty"}, empty);
-  const head = h("tr", {}, names.map((name, at) => h("th", {scope: "col", class: rows[0].children[at].className.replace("scan", "")}, name)));
-  return h("div", {class: "scroll"}, h("table", {}, h("thead", {}, head), h("tbody", {}, rows)));
-}
-
-async function stop(button, row) {
-  button.disabled = true;
-  try {
-    await callApi("stop", {server: row.server, opid: row.opid});
-  } catch (error) {
-    button.title = error.message;
-    button.textContent = "Failed";
-  }
 }

@@ -1,4 +1,4 @@
-// DOM and API helpers. User data only ever becomes text nodes and attribute values, never markup.
+// DOM helpers. User data only ever becomes text nodes and attribute values, never markup.
 
 const SVG = "http://www.w3.org/2000/svg";
 
@@ -23,33 +23,33 @@ export function svg(name, attributes, ...children) {
   return fill(document.createElementNS(SVG, name), attributes, children);
 }
 
-export class LoginRequired extends Error {}
-
-/** Calls the JSON API. An error response is thrown with its message. */
-export async function callApi(call, body = {}, signal = undefined) {
-  const response = await fetch(`/api/${call}`, {
-    method: "POST", headers: {"Content-Type": "application/json"}, body: JSON.stringify(body), signal,
-  });
-  const reply = await response.json();
-  if (response.status === 401) throw new LoginRequired(reply.error);
-  if (!response.ok) throw new Error(reply.error);
-  return reply;
+/** Replaces the children of a node. Accepts the same nested lists and gaps as `h`. */
+export function replace(node, ...children) {
+  node.replaceChildren();
+  fill(node, {}, children);
 }
 
-/** Formats a number compactly, such as 12.3k. */
-export function short(number) {
-  if (number === null || number === undefined) return "–";
-  const size = Math.abs(number);
-  if (size >= 1e9) return `${(number / 1e9).toFixed(1)}G`;
-  if (size >= 1e6) return `${(number / 1e6).toFixed(1)}M`;
-  if (size >= 1e4) return `${(number / 1e3).toFixed(1)}k`;
-  if (size >= 100 || Number.isInteger(number)) return number.toFixed(0);
-  return number.toFixed(size >= 10 ? 1 : 2);
+/** Creates a labeled text input. */
+export function input(label, name, attributes = {}) {
+  return h("label", {class: name}, h("span", {}, label),
+    h("input", {name, autocomplete: "off", spellcheck: "false", autocapitalize: "off", ...attributes}));
 }
 
-export function duration(seconds) {
-  if (seconds < 120) return `${seconds} s`;
-  if (seconds < 7200) return `${Math.floor(seconds / 60)} min`;
-  if (seconds < 172800) return `${Math.floor(seconds / 3600)} h`;
-  return `${Math.floor(seconds / 86400)} days`;
+export function checkbox(label, name) {
+  return h("label", {class: "check"}, h("input", {type: "checkbox", name}), label);
 }
+
+/** Creates a drop-down list from `[value, text]` pairs. */
+export function select(options, selected, attributes) {
+  return h("select", attributes, options.map(([value, text]) => h("option", {value, selected: value === selected}, text)));
+}
+
+/** Creates a scrollable table. Each heading takes the class of the first cell below it. */
+export function table(headings, rows, emptyText) {
+  if (!rows.length) return empty(emptyText);
+  const head = headings.map((name, at) => h("th", {scope: "col", class: rows[0].children[at].className}, name));
+  return h("div", {class: "scroll"}, h("table", {}, h("thead", {}, h("tr", {}, head)), h("tbody", {}, rows)));
+}
+
+export const empty = (...text) => h("p", {class: "empty"}, text);
+export const errorText = (text) => h("p", {class: "error", role: "alert"}, text);

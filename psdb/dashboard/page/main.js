@@ -1,28 +1,57 @@
 // Entry point of the page: routing, polling of the cluster state, and the login form.
 
+import {callApi, LoginRequired, session, storeEditToken} from "./api.js";
 import {ClusterView} from "./cluster.js";
 import {DataView} from "./data.js";
-import {callApi, h, LoginRequired} from "./dom.js";
+import {h} from "./dom.js";
+import {currentRoute} from "./routes.js";
 
 const main = document.getElementById("main");
 const health = document.getElementById("health");
 const warning = document.getElementById("warning");
 const logout = document.getElementById("logout");
+const readOnly = document.getElementById("read-only");
 const pause = (ms) => new Promise((done) => { setTimeout(done, ms); });
 
 let cluster = new ClusterView();
 let data = new DataView(failed);
 let loggedIn = () => {};
 
+/** Handles the initial URL and every later one. The edit token is removed from the address bar. */
+async function navigate() {
+  const token = location.hash.match(/^#token=(\w+)$/)?.[1];
+  if (token) {
+    storeEditToken(token);
+    history.replaceState(null, "", "#/");
+  }
+  if (token || session.user === undefined) {
+    try {
+      updateSession(await callApi("session"));
+    } catch (error) {
+      failed(error);
+    }
+  }
+  if (!document.getElementById("login")) route();
+}
+
+function updateSession({mayEdit, user}) {
+  const changed = mayEdit !== session.mayEdit;
+  Object.assign(session, {mayEdit, user});
+  logout.hidden = !user;
+  readOnly.hidden = mayEdit;
+  if (changed) data = new DataView(failed);
+  return changed;
+}
+
 function route() {
-  const [view, ...parts] = location.hash.replace(/^#\//, "").split("/");
+  const {view, ...place} = currentRoute();
   for (const item of document.querySelectorAll("[data-view]")) {
     if (item.dataset.view === (view || "cluster")) item.setAttribute("aria-current", "page");
     else item.removeAttribute("aria-current");
   }
   if (view === "data") {
-    main.replaceChildren(data.node);
-    data.open(parts);
+    if (!data.node.isConnected) main.replaceChildren(data.node);
+    data.open(place);
   } else {
     main.replaceChildren(cluster.node);
     if (cluster.state) cluster.update({...cluster.state, points: []});
@@ -35,6 +64,7 @@ function failed(error) {
 
 function showLogin() {
   logout.hidden = true;
+  readOnly.hidden = true;
   setHealth("", "");
   const message = h("p", {class: "error", role: "alert"});
   const input = (label, name, type, value) => h("label", {}, h("span", {}, label),
@@ -44,6 +74,7 @@ function showLogin() {
     message.textContent = "";
     try {
       await callApi("login", Object.fromEntries(new FormData(form)));
+      updateSession(await callApi("session"));
       cluster = new ClusterView();
       data = new DataView(failed);
       route();
@@ -85,7 +116,8 @@ async function poll() {
     try {
       const state = await callApi("news", {after});
       after = state.tick;
-      logout.hidden = !state.user;
+      // A poll that began before the token was stored still reports a read-only session.
+      if (state.mayEdit !== session.mayEdit && updateSession(await callApi("session"))) route();
       cluster.update(state);
       if (state.sets) updateHealth(state);
       showWarning(state.unprotected || []);
@@ -106,6 +138,6 @@ logout.addEventListener("click", async () => {
   await callApi("logout");
   location.reload();
 });
-window.addEventListener("hashchange", route);
-route();
+window.addEventListener("hashchange", navigate);
+await navigate();
 poll();

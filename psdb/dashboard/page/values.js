@@ -1,85 +1,89 @@
-// Rendering of documents. The input is canonical Extended JSON, which preserves every BSON type.
+// Rendering of parsed documents: as a tree, as a table, and as JSON.
 
 import {h} from "./dom.js";
+import {Scalar, typeOf} from "./extended_json.js";
 
-const PLAIN = {
-  $numberInt: "number", $numberLong: "number", $numberDouble: "number", $numberDecimal: "number",
-  $oid: "id", $symbol: "text",
-};
 const OPEN_FIELDS = 12;
-const COLUMNS_MAX = 14;
+const CELL_CHARACTERS = 500;
 
-function date(inner) {
-  const time = new Date(typeof inner === "string" ? inner : Number(inner.$numberLong));
-  return Number.isNaN(time.getTime()) ? JSON.stringify(inner) : time.toISOString().replace("T", " ").replace(".000Z", "Z");
+const sizeOf = (value) => value.size ?? value.length;
+const brackets = (value) => (Array.isArray(value) ? "[]" : "{}");
+const scalar = (value, text) => h("span", {class: `v ${value.style}`, title: value.type}, text);
+
+export const fieldName = (name) => (/^[$A-Za-z_][\w$]*$/.test(name) ? name : JSON.stringify(name));
+
+/** Returns a value in mongosh notation, on one line. */
+function inline(value) {
+  if (value instanceof Scalar) return value.text;
+  const items = Array.isArray(value) ? value.map(inline) : Array.from(value, ([name, item]) => `${fieldName(name)}: ${inline(item)}`);
+  const [start, end] = brackets(value);
+  return items.length ? `${start} ${items.join(", ")} ${end}` : start + end;
 }
 
-/** Returns the CSS class and text of a scalar, or null for a nonempty array or document. */
-function plain(value) {
-  if (value === null) return ["nothing", "null"];
-  if (typeof value === "string") return ["text", value];
-  if (typeof value === "boolean") return ["word", String(value)];
-  if (typeof value !== "object") return ["number", String(value)];
-  if (Array.isArray(value)) return value.length ? null : ["nothing", "[ ]"];
-  const names = Object.keys(value);
-  if (!names.length) return ["nothing", "{ }"];
-  const [name] = names;
-  if (names.length > 2 || !name.startsWith("$")) return null;
-  if (name in PLAIN) return [PLAIN[name], String(value[name])];
-  if (name === "$date") return ["date", date(value.$date)];
-  if (name === "$timestamp") return ["date", `Timestamp(${value.$timestamp.t}, ${value.$timestamp.i})`];
-  if (name === "$binary") {
-    const {base64, subType} = value.$binary;
-    return ["id", subType === "04" ? uuid(base64) : `Binary(${subType}, ${base64})`];
-  }
-  if (name === "$regularExpression") {
-    return ["id", `/${value.$regularExpression.pattern}/${value.$regularExpression.options}`];
-  }
-  return ["id", JSON.stringify(value)];
-}
-
-function uuid(base64) {
-  const hex = Array.from(atob(base64), (item) => item.charCodeAt(0).toString(16).padStart(2, "0")).join("");
-  return hex.replace(/^(.{8})(.{4})(.{4})(.{4})(.{12})$/, "$1-$2-$3-$4-$5");
-}
-
-function row(name, value, open) {
-  const scalar = plain(value);
-  const label = h("span", {class: "field"}, name);
-  if (scalar) return h("div", {class: "row"}, label, h("span", {class: `v ${scalar[0]}`}, scalar[1]));
-  const list = Array.isArray(value);
-  const size = list ? `[ ${value.length} ]` : `{ ${Object.keys(value).length} }`;
+function treeRow(name, value, open) {
+  const label = h("span", {class: "field"}, String(name));
+  if (value instanceof Scalar) return h("div", {class: "row"}, label, scalar(value, value.text));
+  if (!sizeOf(value)) return h("div", {class: "row"}, label, h("span", {class: "v nothing"}, brackets(value)));
   const inner = h("div", {class: "inner"});
+  const size = `${Array.isArray(value) ? "Array" : "Object"} (${sizeOf(value)})`;
   const node = h("details", {open}, h("summary", {}, label, h("span", {class: "v nothing"}, size)), inner);
   const fill = () => {
-    if (node.open && !inner.childNodes.length) inner.append(...fields(value, false));
+    if (node.open && !inner.childNodes.length) inner.append(...treeRows(value, false));
   };
   node.addEventListener("toggle", fill);
   fill();
   return node;
 }
 
-function fields(value, open) {
-  return Object.entries(value).map(([name, item]) => row(name, item, open && !Array.isArray(item)));
+function treeRows(value, open) {
+  return Array.from(value.entries(), ([name, item]) => treeRow(name, item, open && sizeOf(item) <= OPEN_FIELDS));
 }
 
-/** Renders a document. Subdocuments start expanded if it has few fields. */
-export function renderDocument(document) {
-  return h("article", {class: "document"}, fields(document, Object.keys(document).length <= OPEN_FIELDS));
+/** Renders a document as a tree. Small nested values start expanded if it has few fields. */
+export function tree(document, actions) {
+  return h("article", {class: "document"}, actions, treeRows(document, document.size <= OPEN_FIELDS));
 }
 
-/** Renders any JSON value as a tree. */
-export function tree(value) {
-  return h("article", {class: "document"}, fields(value, true));
+function appendJson(node, value, indent) {
+  if (value instanceof Scalar) {
+    node.append(scalar(value, value.json));
+    return;
+  }
+  const [start, end] = brackets(value);
+  let separator = "";
+  node.append(start);
+  for (const [name, item] of value.entries()) {
+    node.append(`${separator}\n${indent}  ${Array.isArray(value) ? "" : `${JSON.stringify(name)}: `}`);
+    appendJson(node, item, `${indent}  `);
+    separator = ",";
+  }
+  node.append(separator ? `\n${indent}${end}` : end);
 }
 
-/** Renders flat documents as a table. Returns null if any is nested or there are too many fields. */
-export function table(documents) {
-  const names = [...new Set(documents.flatMap((item) => Object.keys(item)))];
-  if (names.length > COLUMNS_MAX || documents.length < 2) return null;
-  const rows = documents.map((item) => names.map((name) => (name in item ? plain(item[name]) : ["nothing", ""])));
-  if (rows.some((row) => row.includes(null))) return null;
-  return h("div", {class: "card scroll documents"}, h("table", {},
-    h("thead", {}, h("tr", {}, names.map((name) => h("th", {scope: "col"}, name)))),
-    h("tbody", {}, rows.map((row) => h("tr", {}, row.map(([kind, text]) => h("td", {}, h("span", {class: `v ${kind}`, title: text.length > 40 && text}, text))))))));
+/** Renders a document as Extended JSON that preserves the type of each number. */
+export function json(document, actions) {
+  const text = h("pre");
+  appendJson(text, document, "");
+  return h("article", {class: "document"}, actions, text);
+}
+
+export const isFlat = (document) => [...document.values()].every((value) => value instanceof Scalar);
+
+function cell(value) {
+  if (value === undefined) return h("td", {class: "missing", title: "no such field"});
+  const text = inline(value).slice(0, CELL_CHARACTERS);
+  return h("td", {}, h("span", {class: `v ${value.style || "nested"}`, title: `${typeOf(value)}: ${text}`}, text));
+}
+
+/**
+ * Renders documents as a table with the types under each field name. `heading(name)` renders a field
+ * name, and `actions(index)` the buttons of a row.
+ */
+export function documentTable(documents, heading = (name) => name, actions = null) {
+  const names = [...new Set(documents.flatMap((item) => [...item.keys()]))];
+  const types = (name) => [...new Set(documents.filter((item) => item.has(name)).map((item) => typeOf(item.get(name))))];
+  const head = names.map((name) => h("th", {scope: "col"}, heading(name), h("small", {class: "type"}, types(name).join(", "))));
+  const rows = documents.map((item, at) => h("tr", {}, names.map((name) => cell(item.get(name))), actions && h("td", {class: "pinned"}, actions(at))));
+  return h("div", {class: "card scroll documents", tabindex: 0, role: "region", "aria-label": "Documents"}, h("table", {},
+    h("thead", {}, h("tr", {}, head, actions && h("th", {class: "pinned", "aria-label": "Actions"}))), h("tbody", {}, rows)));
 }

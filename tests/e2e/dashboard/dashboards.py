@@ -24,6 +24,8 @@ class Dashboard:
         assert self._process.stdout is not None
         self.pid = self._process.pid
         self.url = self._process.stdout.readline().removeprefix("Dashboard: ").strip()
+        self.edit_url = self._process.stdout.readline().split()[-1]
+        self.token = self.edit_url.removeprefix(f"{self.url}#token=")
         self.port = int(self.url.rpartition(":")[2].strip("/"))
         self.headers = {"Origin": self.url.rstrip("/"), "Content-Type": "application/json"}
         return self
@@ -53,6 +55,13 @@ class Dashboard:
 
     def ask(self, call: str, **body: Any) -> Any:
         """Call the API as the page does. An error is returned as its message."""
-        status, _, text = self.send("POST", f"/api/{call}", json.dumps(body).encode())
+        return self._call(call, body, {})
+
+    def edit(self, call: str, **body: Any) -> Any:
+        """Call the API with the edit token."""
+        return self._call(call, body, {"X-Edit-Token": self.token})
+
+    def _call(self, call: str, body: dict[str, Any], headers: dict[str, str]) -> Any:
+        status, _, text = self.send("POST", f"/api/{call}", json.dumps(body).encode(), **headers)
         reply = json.loads(text)
         return reply if status == 200 else reply["error"]

@@ -23,13 +23,6 @@ OVERFLOW = "return page.evaluate(() => document.documentElement.scrollWidth - in
 
 
 @pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
-    with Browser() as running:
-        yield running
-        assert running.does("return errors") == []
-
-
-@pytest.fixture(scope="module")
 def data(server: Server) -> Iterator[str]:
     """Provide a database whose names and values contain HTML."""
     with MongoClient(server.uri) as client:
@@ -39,12 +32,6 @@ def data(server: Server) -> Iterator[str]:
         client.page[EVIL].insert_one({"a": {"b": [1, EVIL]}})
         yield "page"
         client.drop_database("page")
-
-
-@pytest.fixture(scope="module")
-def dashboard(server: Server) -> Iterator[Dashboard]:
-    with Dashboard(server.uri) as running:
-        yield running
 
 
 def test_cluster_changes_appear_within_two_seconds(
@@ -64,8 +51,13 @@ def test_cluster_changes_appear_within_two_seconds(
         browser.waits_for("#health:has-text('8 servers, all healthy')")
         chunk = f".strip i[title^='{other}: 0']"
         browser.does("await page.locator('.strip i').first().waitFor()")
+        client.admin.command("profile", 0, slowms=0)
         client.admin.command("moveChunk", "shop.orders", find={"n": 1}, to=other)
         _shows(browser, chunk)
+        client.admin.command("profile", 0, slowms=100)
+        moved = f"shop.orders: the chunk from 0 up to ∞ moved from {home} to {other}"
+        _shows(browser, f".timeline .migration:has-text('{moved}')")
+        browser.waits_for(".slow tr:has-text('moveChunk') td:text-is('shop.orders')")
         client.shop.orders.insert_many({"n": n} for n in range(300))
         slow = {"$where": "for (let i = 0; i < 30000; i++) {} return true"}
         list(client.shop.orders.find(slow).limit(50))
@@ -79,6 +71,12 @@ def test_cluster_changes_appear_within_two_seconds(
             "await page.locator(value[0]).waitFor({state: 'detached', timeout: value[1]})",
             [row, SHOWN_MS],
         )
+        browser.waits_for(f".timeline .restart:has-text('{primary} restarted')")
+        # The set's first election is listed too, although it preceded the dashboard.
+        elections = ".timeline .election:has-text('elected primary of shard0')"
+        browser.waits_for(f"{elections} >> nth=1")
+        latest = cluster.primary(cluster.addresses("shard0"))
+        assert f"{latest} was elected" in browser.text(elections)
 
 
 def _shows(browser: Browser, selector: str) -> None:
@@ -155,6 +153,10 @@ def test_it_fits_every_screen(browser: Browser, dashboard: Dashboard, data: str)
         ("", ".set"),
         (f"data/{data}/things", "table"),
         (f"data/{data}/things/chart", ".bars"),
+        (f"data/{data}/things/chart?by=n", ".standing"),
+        (f"data/{data}/things/schema", ".schema"),
+        (f"data/{data}/things/indexes", ".indexes"),
+        (f"data/{data}/things/documents?view=json", "pre"),
     ):
         browser.does("await page.goto(value)", f"{dashboard.url}#/{place}")
         browser.waits_for(part)

@@ -109,6 +109,7 @@ BANNED_IMPORTS = {
     "socket": REAL_WORLD | PROCESS | TESTS,
     "subprocess": PROCESS | TESTS | {"lib/psdb_world/javascript.py"},
     "tempfile": TESTS
+    | {"psdb/dashboard/web.py"}
     | {f"psdb/tools/transfer/{name}.py" for name in ("output_file", "spool", "workbook_writer")},
     "threading": (REAL_WORLD | SCRIPTS | TESTS | DASHBOARD | SYNC | {"psdb/container/initdb.py"}),
     "time": REAL_WORLD | CLIENTS | SCRIPTS,

@@ -1,13 +1,11 @@
-// Time series and bar charts. The graphics scale with the page, but their labels do not.
+// Time series charts of the last five minutes. The graphics scale with the page, but their labels do not.
 
-import {h, short, svg} from "./dom.js";
+import {h, svg} from "./dom.js";
+import {short} from "./format.js";
+import {axis, linearScale} from "./scales.js";
 
 const SPAN = 300;
-
-function niceTop(value) {
-  const power = 10 ** Math.floor(Math.log10(Math.max(value, 1e-9)));
-  return [1, 2, 5, 10].map((item) => item * power).find((item) => item >= value) || 1;
-}
+const MINUTES = {ticks: [5, 4, 3, 2, 1, 0].map((ago) => ({at: ago, text: ago ? `−${ago} min` : "now"})), position: (ago) => 100 - 20 * ago};
 
 /** A time series chart. `draw(points)` displays the latest points. */
 export class TimeChart {
@@ -18,18 +16,18 @@ export class TimeChart {
     this.points = [];
     this.at = null;
     this.picture = svg("svg", {viewBox: `0 0 ${SPAN} 100`, preserveAspectRatio: "none", "aria-hidden": true});
-    this.top = h("span", {class: "top"});
-    this.when = h("span", {class: "when"}, "now");
+    this.scale = h("div");
+    this.when = h("span", {class: "when"});
     this.values = series.map(() => h("b"));
     const legend = series.map((item, at) => h("span", {class: `key s${at}`}, item.name, this.values[at]));
     const plot = h("div", {
       class: "plot",
       onpointermove: (event) => this.look(event),
       onpointerleave: () => { this.at = null; this.label(); },
-    }, this.picture, this.top);
+    }, this.picture);
     this.node = h("section", {class: "card chart", "aria-label": title},
-      h("h2", {}, title, h("small", {}, unit)), plot,
-      h("div", {class: "axis"}, h("span", {}, "5 min ago"), this.when), h("div", {class: "legend"}, legend));
+      h("h2", {}, title, h("small", {}, unit)),
+      h("div", {class: "frame"}, this.scale, plot, axis("x", MINUTES)), h("div", {class: "legend"}, legend, this.when));
   }
 
   look(event) {
@@ -43,15 +41,17 @@ export class TimeChart {
     this.points = points;
     const lines = this.series.map((item) => points.map(item.value));
     const highest = Math.max(this.least, ...lines.flat().filter((item) => item !== null));
-    const top = niceTop(highest);
+    const scale = linearScale(0, highest, 4);
     const start = SPAN - points.length;
-    const shapes = [25, 50, 75].map((y) => svg("line", {class: "grid", x1: 0, x2: SPAN, y1: y, y2: y}));
+    const shapes = scale.ticks.map((tick) => 100 - scale.position(tick.at))
+      .map((y) => svg("line", {class: "grid", x1: 0, x2: SPAN, y1: y, y2: y}));
     lines.forEach((line, at) => {
       let path = "";
       let pen = "M";
       line.forEach((value, x) => {
         if (value === null) { pen = "M"; return; }
-        path += `${pen}${start + x},${(98 - (96 * value) / top).toFixed(1)}`;
+        path += `${pen}${start + x},${(100 - scale.position(value)).toFixed(1)}`;
+        if (pen === "M") path += "h0"; // makes an isolated point visible
         pen = "L";
       });
       if (!path) return;
@@ -61,7 +61,7 @@ export class TimeChart {
       shapes.push(svg("path", {class: `line s${at}`, d: path}));
     });
     this.picture.replaceChildren(...shapes);
-    this.top.textContent = short(top);
+    this.scale.replaceChildren(axis("y", scale));
     this.label();
   }
 
@@ -71,22 +71,6 @@ export class TimeChart {
     this.series.forEach((item, at) => {
       this.values[at].textContent = point ? short(item.value(point)) : "–";
     });
-    this.when.textContent = back ? `${back} s ago` : "now";
+    this.when.textContent = back ? `${back} s ago` : "";
   }
-}
-
-/** Renders labeled bars: horizontal for categories, vertical for ordered values. */
-export function bars(rows, order) {
-  const top = Math.max(...rows.map((row) => Math.abs(row.value || 0)), 1e-9);
-  const part = (row) => `${(100 * Math.abs(row.value || 0)) / top}%`;
-  if (order === "height") {
-    return h("ol", {class: "bars lying"}, rows.map((row) => h("li", {},
-      h("span", {class: "name", title: row.label}, row.label),
-      h("span", {class: "track"}, h("i", {style: {width: part(row)}})),
-      h("b", {}, short(row.value)))));
-  }
-  const every = Math.ceil(rows.length / 8);
-  return h("ol", {class: "bars standing"}, rows.map((row, at) => h("li", {title: `${row.label}: ${row.value}`},
-    h("span", {class: "track"}, h("i", {style: {height: part(row)}})),
-    h("span", {class: "name"}, at % every ? "" : row.label))));
 }

@@ -1,0 +1,101 @@
+"""Conversion between BSON and the mongosh notation that users read and edit."""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+from typing import Any, Final
+
+from bson.datetime_ms import DatetimeMS
+from bson.decimal128 import Decimal128
+from bson.int64 import Int64
+from bson.objectid import ObjectId
+from bson.regex import Regex
+
+from psdb.dashboard.errors import BadRequestError
+from psdb.tools.transfer.json_values import JsonSyntaxError, parse_document
+from psdb.tools.transfer.json_writer import to_json
+from psdb_base import bson_codec
+
+_IDENTIFIER: Final = re.compile(r"[$A-Za-z_][\w$]*", re.ASCII)
+_CONSTRUCTORS: Final = {Decimal128: "Decimal128", ObjectId: "ObjectId"}
+_ARRAY_PREFIX: Final = '{"":'
+_LINE_COLUMNS: Final = 72
+
+
+def format_value(value: Any, indent: str | None = None) -> str:
+    """Format a value on one line or, given the current indentation, on several."""
+    if type(value) not in (dict, list):
+        return _scalar(value)
+    inner = None if indent is None else f"{indent}  "
+    if type(value) is dict:
+        items = [f"{format_name(name)}: {format_value(v, inner)}" for name, v in value.items()]
+    else:
+        items = [format_value(item, inner) for item in value]
+    start, end = "{}" if type(value) is dict else "[]"
+    line = f"{start} {', '.join(items)} {end}" if items else start + end
+    if indent is None or not items or (indent and len(line) <= _LINE_COLUMNS):
+        return line
+    return f"{start}\n{inner}" + f",\n{inner}".join(items) + f"\n{indent}{end}"
+
+
+def format_name(name: str) -> str:
+    return name if _IDENTIFIER.fullmatch(name) else to_json(name)
+
+
+def _scalar(value: Any) -> str:
+    kind = type(value)
+    if kind is Int64:
+        return f'Long("{int(value)}")'
+    if kind in _CONSTRUCTORS:
+        return f'{_CONSTRUCTORS[kind]}("{value}")'
+    if kind is float and not math.isfinite(value):
+        return json.dumps(value)
+    text = to_json(value)
+    if kind is DatetimeMS and isinstance(date := json.loads(text)["$date"], str):
+        return f'ISODate("{date}")'
+    if kind is Regex:
+        parts = json.loads(text)["$regularExpression"]
+        return f"RegExp({to_json(parts['pattern'])}, {to_json(parts['options'])})"
+    return text
+
+
+def editable_text(raw: bytes) -> str:
+    """Return text that parses back to exactly `raw`, so that saving changes only the edits."""
+    document = bson_codec.decode(raw)
+    for text in (format_value(document, ""), to_json(document, canonical=True, pretty=True)):
+        try:
+            if parse_documents(text) == [raw]:
+                return text
+        except BadRequestError:
+            continue
+    raise BadRequestError("this document has no exact text form; change it with an update command")
+
+
+def parse_documents(text: str) -> list[bytes]:
+    """Parse a document or an array of documents, in Extended JSON or mongosh notation."""
+    if not text.lstrip().startswith("["):
+        return [_parse(text, "", "")]
+    documents = bson_codec.decode(_parse(text, _ARRAY_PREFIX, "\n}"))[""]
+    if not documents or not all(type(document) is dict for document in documents):
+        raise BadRequestError("expected a document, or an array of documents")
+    return [bson_codec.encode(document) for document in documents]
+
+
+def _parse(text: str, prefix: str, suffix: str) -> bytes:
+    whole = prefix + text + suffix
+    start = len(whole) - len(whole.lstrip())
+    try:
+        try:
+            raw, end = parse_document(whole, start, legacy=False)
+        except JsonSyntaxError:
+            raw, end = parse_document(whole, start, legacy=True)
+        if whole[end:].strip():
+            raise JsonSyntaxError("unexpected text after the document", end)
+    except JsonSyntaxError as error:
+        lines = text[: error.position - len(prefix)].split("\n")
+        raise BadRequestError(f"{error} (line {len(lines)}, column {len(lines[-1]) + 1})") from None
+    except ValueError as error:
+        raise BadRequestError(f"invalid document: {error}") from None
+    return raw

@@ -1,0 +1,13 @@
+"""Errors of API calls, which `web` maps to HTTP statuses."""
+
+
+class BadRequestError(Exception):
+    """An API call is invalid or not permitted. The message is shown to the user."""
+
+
+class LoginRequiredError(Exception):
+    """The cluster requires authentication, and the browser has no valid session."""
+
+
+class ReadOnlyError(Exception):
+    """An API call edits data, and the browser has neither a login nor the edit token."""

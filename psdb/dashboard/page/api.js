@@ -1,0 +1,34 @@
+// The client of the dashboard's API.
+
+const TOKEN_KEY = "psdb-edit-token";
+
+export class LoginRequired extends Error {}
+
+/** The current user, and whether they may edit data. */
+export const session = {mayEdit: false, user: undefined};
+
+// Unlike a cookie, local storage is not shared with other ports of the same host.
+export const storeEditToken = (token) => localStorage.setItem(TOKEN_KEY, token);
+
+async function post(path, body, contentType, signal) {
+  const headers = {"Content-Type": contentType, "X-Edit-Token": localStorage.getItem(TOKEN_KEY) || ""};
+  const response = await fetch(`/api/${path}`, {method: "POST", headers, body, signal});
+  if (response.ok) return response;
+  const {error} = await response.json().catch(() => ({error: `HTTP ${response.status} ${response.statusText}`}));
+  throw response.status === 401 ? new LoginRequired(error) : new Error(error);
+}
+
+/** Calls the JSON API. An error response is thrown with its message. */
+export async function callApi(call, body = {}, signal = undefined) {
+  return (await post(call, JSON.stringify(body), "application/json", signal)).json();
+}
+
+/** Returns all results of a query as a Blob. */
+export async function fetchFile(body) {
+  return (await post("download", JSON.stringify(body), "application/json")).blob();
+}
+
+export async function uploadFile(file, parameters, signal = undefined) {
+  const query = new URLSearchParams({...parameters, name: file.name});
+  return (await post(`import?${query}`, file, "application/octet-stream", signal)).json();
+}

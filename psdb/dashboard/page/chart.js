@@ -1,0 +1,45 @@
+// The Chart tab: a choice of field and measure, and the resulting bars.
+
+import {callApi} from "./api.js";
+import {barChart} from "./bar_chart.js";
+import {empty, h, select, table} from "./dom.js";
+import {full, plural} from "./format.js";
+
+const MEASURES = {sum: "Sum", avg: "Mean", min: "Minimum", max: "Maximum"};
+
+export async function chartTab(view, signal) {
+  const query = view.query();
+  const {fields} = await callApi("fields", query, signal);
+  if (!fields.length) return empty("No matching documents have fields that can be charted.");
+  const measures = [{id: "count", title: "Number of documents"}, ...fields
+    .filter((item) => item.kind === "number" && item.name !== "_id" && !item.list)
+    .flatMap((item) => Object.entries(MEASURES).map(([measure, word]) => (
+      {id: `${measure} ${item.name}`, title: `${word} of ${item.name}`, measure, ofPath: item.path})))];
+  const field = fields.find((item) => item.name === view.parameters.by) || best(fields);
+  const {id, title, measure, ofPath} = measures.find((item) => item.id === view.parameters.measure) || measures[0];
+  const chart = await callApi("chart", {...query, path: field.path, kind: field.kind, measure, ofPath}, signal);
+  const choice = (name, label, options, selected) => select(options, selected,
+    {name, "aria-label": label, onchange: (event) => view.change({[name]: event.target.value})});
+  const picker = h("div", {class: "picker"},
+    h("label", {}, choice("measure", "Measure", measures.map((item) => [item.id, item.title]), id)),
+    h("label", {}, h("span", {}, "by"), choice("by", "Field", fields.map((item) => [item.name, item.name]), field.name)));
+  if (!chart.bars.length) return [picker, empty("No matching data.")];
+  const rows = chart.bars.map((bar) => h("tr", {}, h("td", {}, bar.label), h("td", {class: "n"}, String(bar.value ?? "–"))));
+  return [
+    picker, barChart(chart, field.name, title),
+    chart.more && empty(`Showing the ${chart.scale === "category" ? "top" : "first"} ${full(chart.bars.length)}.`),
+    chart.skipped > 0 && empty(`Not shown: ${plural(chart.skipped, "document")} in which ${field.name} is missing or has another type.`),
+    h("details", {class: "chart-values"}, h("summary", {}, "Values"), h("div", {class: "card"}, table([field.name, title], rows))),
+  ];
+}
+
+/** Picks the most informative field: a few repeated values, otherwise dates, then numbers. */
+function best(fields) {
+  const score = (item) => {
+    if (item.distinct < 2) return 0;
+    if (item.name === "_id") return 0.5;
+    if (item.kind === "text") return item.distinct <= 24 && item.distinct < item.seen ? 4 : 1;
+    return item.kind === "number" ? 2 : 3;
+  };
+  return [...fields].sort((a, b) => score(b) - score(a))[0];
+}

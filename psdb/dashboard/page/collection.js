@@ -1,0 +1,139 @@
+// The page of one collection: its summary, the tabs and the query form. The URL holds its state.
+
+import {callApi} from "./api.js";
+import {chartTab} from "./chart.js";
+import {documentsTab} from "./documents.js";
+import {errorText, h, input, replace} from "./dom.js";
+import {bytes, plural} from "./format.js";
+import {indexesTab} from "./indexes.js";
+import {planTab} from "./plans.js";
+import {link} from "./routes.js";
+import {schemaTab} from "./schema.js";
+
+// `inputs` are the parts of the query form that a tab uses.
+const TABS = {
+  documents: {title: "Documents", render: documentsTab, inputs: ["query", "sort", "projection"]},
+  schema: {title: "Schema", render: schemaTab, inputs: ["query"]},
+  chart: {title: "Chart", render: chartTab, inputs: ["query"]},
+  plan: {title: "Plan", render: planTab, inputs: ["query", "sort", "projection"]},
+  indexes: {title: "Indexes", render: indexesTab, inputs: []},
+};
+const INPUTS = TABS.documents.inputs;
+const KINDS = {capped: "capped collection", timeseries: "time series"};
+
+export class CollectionView {
+  /** `onChange` is called after a write, and `onError` with every failure. */
+  constructor(target, onChange, onError) {
+    Object.assign(this, {target, onChange, onError, namespace: `${target.db}.${target.collection}`});
+    this.summary = h("div", {class: "summary"});
+    this.tabs = h("nav", {class: "tabs", "aria-label": "Views of the collection"});
+    this.form = this.queryForm();
+    this.result = h("div", {class: "result", "aria-live": "polite"});
+    this.node = h("div", {}, h("h1", {}, h("span", {}, `${target.db}.`), h("wbr"), target.collection), this.summary, this.tabs, this.form, this.result);
+  }
+
+  get isView() {
+    return this.info.kind === "view";
+  }
+
+  queryForm() {
+    const submit = (event) => {
+      event.preventDefault();
+      this.change({skip: 0}, {mayWrite: true});
+    };
+    const query = h("textarea", {
+      name: "query", rows: 1, spellcheck: "false", autocapitalize: "off", placeholder: "{ price: 10 }  or  [ … ]",
+      oninput: () => this.showInputs(),
+      onkeydown: (event) => {
+        if (event.key === "Enter" && !event.shiftKey && !event.isComposing) submit(event);
+      },
+    });
+    return h("form", {class: "query-form", onsubmit: submit}, h("label", {class: "query"}, h("span", {}, "Filter or pipeline"), query),
+      input("Sort", "sort", {placeholder: "{ price: -1 }"}), input("Fields", "projection", {placeholder: "{ name: 1 }"}),
+      h("button", {class: "main"}, "Run"));
+  }
+
+  /** Hides the inputs that do not apply. A pipeline has its own sort and projection stages. */
+  showInputs() {
+    const {inputs} = TABS[this.tab];
+    const isPipeline = this.form.elements.query.value.trim().startsWith("[");
+    this.form.hidden = !inputs.length;
+    for (const name of ["sort", "projection"]) this.form.elements[name].parentNode.hidden = isPipeline || !inputs.includes(name);
+  }
+
+  /** Returns the current query as the API takes it. */
+  query() {
+    const {query = "", sort, projection} = this.parameters;
+    return query.trim().startsWith("[") ? {...this.target, pipeline: query} : {...this.target, filter: query, sort, projection};
+  }
+
+  show(tab, parameters, trigger = {}) {
+    const next = Object.hasOwn(TABS, tab) ? tab : "documents";
+    if (next !== this.tab) replace(this.result);
+    this.tab = next;
+    this.parameters = parameters;
+    for (const name of INPUTS) this.form.elements[name].value = parameters[name] || "";
+    this.showInputs();
+    replace(this.tabs, Object.entries(TABS).map(([name, {title}]) => h("a",
+      {href: link(this.target, name, {...parameters, create: ""}), "aria-current": name === this.tab && "page"}, title)));
+    this.load(trigger);
+  }
+
+  /** Applies the form and further parameters, as a new entry in the browser's history. */
+  change(changes, trigger = {}) {
+    const parameters = {...this.parameters, ...Object.fromEntries(new FormData(this.form)), ...changes};
+    const url = link(this.target, this.tab, parameters);
+    if (url !== location.hash) history.pushState(null, "", url);
+    this.show(this.tab, parameters, trigger);
+  }
+
+  /** Removes a parameter that must take effect only once. */
+  forget(name) {
+    delete this.parameters[name];
+    history.replaceState(null, "", link(this.target, this.tab, this.parameters));
+  }
+
+  refresh() {
+    this.onChange();
+    this.load({});
+  }
+
+  /** Loads the summary and the current tab. Only the Run button sets `trigger.mayWrite`. */
+  async load(trigger) {
+    this.loading?.abort();
+    const loading = new AbortController();
+    this.loading = loading;
+    this.result.setAttribute("aria-busy", "true");
+    let content;
+    try {
+      this.info = await callApi("collection", this.target, loading.signal);
+      replace(this.summary, summary(this.info));
+      content = await TABS[this.tab].render(this, loading.signal, trigger);
+    } catch (error) {
+      if (loading.signal.aborted) return;
+      this.onError(error);
+      content = errorText(error.message);
+    }
+    if (loading.signal.aborted) return;
+    const scrollLeft = this.result.querySelector(".scroll")?.scrollLeft || 0;
+    this.result.removeAttribute("aria-busy");
+    replace(this.result, content);
+    this.result.querySelector(".scroll")?.scrollTo(scrollLeft, 0);
+  }
+}
+
+function summary(info) {
+  if (!info.kind) return h("p", {}, h("span", {class: "badge kind"}, "does not exist"));
+  const facts = [
+    info.count !== undefined && plural(info.count, "document"),
+    info.size !== undefined && `${bytes(info.size)} of data`,
+    // Until the first checkpoint the data is only in the journal, and the storage size is 0.
+    info.storageSize > 0 && `${bytes(info.storageSize)} on disk`,
+    info.nindexes !== undefined && `${plural(info.nindexes, "index", "indexes")} (${bytes(info.totalIndexSize)})`,
+  ];
+  const options = [...(info.shardKey ? [["shard key", info.shardKey]] : []), ...info.options];
+  return [
+    h("p", {}, h("span", {class: "badge kind"}, `${info.shardKey ? "sharded " : ""}${KINDS[info.kind] || info.kind}`), facts.filter(Boolean).map((text) => h("span", {}, text))),
+    options.length > 0 && h("dl", {}, options.map(([name, text]) => h("div", {}, h("dt", {}, name), h("dd", {}, h("code", {}, text))))),
+  ];
+}

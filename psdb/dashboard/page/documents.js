@@ -1,0 +1,94 @@
+// The Documents tab: one page of results as a table, a list or JSON, with paging and actions.
+
+import {callApi, fetchFile, session} from "./api.js";
+import {editButton, iconButton, openDialog, toast} from "./controls.js";
+import {empty, h, select} from "./dom.js";
+import {cloneDocument, deleteDocument, editDocument, insertDocument} from "./editor.js";
+import {parseExtendedJson} from "./extended_json.js";
+import {full} from "./format.js";
+import {chooseFile} from "./importing.js";
+import {documentTable, fieldName, isFlat, json, tree} from "./values.js";
+
+const PAGE_SIZES = ["25", "50", "100"];
+const LAYOUTS = {table: "Table", list: "List", json: "JSON"};
+const FORMATS = [
+  ["json", "json", "JSON"], ["canonical", "json", "Canonical Extended JSON, which preserves every type"],
+  ["csv", "csv", "CSV, with cells that look like formulas escaped"], ["xlsx", "xlsx", "Excel workbook"],
+];
+
+export async function documentsTab(view, signal, {mayWrite}) {
+  const {skip, limit} = view.parameters;
+  const page = await callApi("documents", {...view.query(), skip, limit, readOnly: !mayWrite}, signal);
+  if (page.wrote) {
+    view.onChange();
+    return h("p", {class: "notice"}, "The pipeline has written its results.");
+  }
+  const documents = page.documents.map(parseExtendedJson);
+  const layout = Object.hasOwn(LAYOUTS, view.parameters.view) ? view.parameters.view : documents.every(isFlat) ? "table" : "list";
+  const toolbar = h("div", {class: "toolbar"}, pager(view, page, signal),
+    h("div", {class: "segments", role: "group", "aria-label": "Layout"}, Object.entries(LAYOUTS).map(([name, text]) => h("button",
+      {"aria-pressed": String(name === layout), onclick: () => view.change({view: name})}, text))),
+    h("div", {class: "buttons"},
+      !view.isView && [editButton("Insert", () => insertDocument(view)), editButton("Import", () => chooseFile(view.target, () => view.refresh()))],
+      h("button", {disabled: !documents.length, onclick: () => download(view)}, "Download")));
+  if (!documents.length) return [toolbar, empty(emptyReason(view, page))];
+  const actions = (at) => documentActions(view, page.keys[at], documents[at], layout);
+  if (layout === "table") return [toolbar, documentTable(documents, (name) => sortButton(view, name), actions)];
+  return [toolbar, documents.map((item, at) => (layout === "json" ? json : tree)(item, actions(at)))];
+}
+
+function emptyReason(view, page) {
+  if (!view.info.kind) return `The collection ${view.namespace} does not exist. Inserting or importing a document creates it.`;
+  if (page.skip) return "No more documents.";
+  return view.parameters.query ? "No documents match." : "No documents.";
+}
+
+function pager(view, page, signal) {
+  const size = PAGE_SIZES.includes(view.parameters.limit) ? view.parameters.limit : PAGE_SIZES[0];
+  const last = page.skip + page.documents.length;
+  const total = h("span", {class: "count"}, page.count === undefined ? "…" : full(page.count));
+  if (page.count === undefined) {
+    callApi("count", view.query(), signal).then(({count}) => { total.textContent = full(count); }, (error) => {
+      total.textContent = "an unknown number";
+      total.title = error.message;
+    });
+  }
+  return h("div", {class: "pager"},
+    h("button", {disabled: !page.skip, onclick: () => view.change({skip: Math.max(0, page.skip - size)})}, "Previous"),
+    h("span", {}, page.documents.length ? `${full(page.skip + 1)} to ${full(last)} of ` : "0 of ", total),
+    h("button", {disabled: !page.more, onclick: () => view.change({skip: last})}, "Next"),
+    select(PAGE_SIZES.map((item) => [item, `${item} per page`]), size,
+      {class: "wide", "aria-label": "Page size", onchange: (event) => view.change({limit: event.target.value, skip: 0})}));
+}
+
+/** Renders a column's name as a button that cycles through ascending, descending and unsorted. */
+function sortButton(view, name) {
+  if (view.query().pipeline || /^$|^\$|\./.test(name)) return h("span", {class: "column"}, name);
+  const sorts = [`{ ${fieldName(name)}: 1 }`, `{ ${fieldName(name)}: -1 }`, ""];
+  const current = sorts.indexOf(view.parameters.sort || null);
+  return h("button", {class: "column", title: "Sort by this field", onclick: () => view.change({sort: sorts[current + 1], skip: 0})},
+    name, [" ↑", " ↓"][current]);
+}
+
+function documentActions(view, key, document, layout) {
+  return h("div", {class: "actions"},
+    layout === "table" && iconButton("View", () => openDialog({title: "Document", content: tree(document)})),
+    session.mayEdit && key !== null && !view.isView && [
+      iconButton("Edit", () => editDocument(view, key)), iconButton("Clone", () => cloneDocument(view, key)),
+      iconButton("Delete", () => deleteDocument(view, key, document)),
+    ]);
+}
+
+function download(view) {
+  openDialog({
+    title: "Download all results", action: "Download",
+    content: FORMATS.map(([value, , text], at) => h("label", {class: "check"}, h("input", {type: "radio", name: "format", value, checked: !at}), text)),
+    submit: async ({format}) => {
+      const href = URL.createObjectURL(await fetchFile({...view.query(), format}));
+      const name = `${view.namespace}.${FORMATS.find(([value]) => value === format)[1]}`;
+      h("a", {href, download: name}).click();
+      setTimeout(() => URL.revokeObjectURL(href), 60_000);
+      toast(`Downloaded ${name}.`);
+    },
+  });
+}

@@ -1,0 +1,63 @@
+// The Indexes tab, and links that suggest an index.
+
+import {callApi, session} from "./api.js";
+import {editButton, openDialog, READ_ONLY, toast} from "./controls.js";
+import {checkbox, empty, h, input, table} from "./dom.js";
+import {bytes, full, moment} from "./format.js";
+import {link} from "./routes.js";
+
+/** Renders links to the Indexes tab that fill in the given key patterns. */
+export function indexSuggestions(target, patterns) {
+  return h("span", {class: "suggestion"}, patterns.length > 1 ? "Suggested indexes: " : "Suggested index: ",
+    patterns.map((keys, at) => [at > 0 && " and ", h("a", {href: link(target, "indexes", {create: keys})}, h("code", {}, keys))]));
+}
+
+export async function indexesTab(view, signal) {
+  if (view.isView) return empty("A view has no indexes of its own. It uses those of its source collection.");
+  const {indexes} = await callApi("indexes", view.target, signal);
+  const suggested = view.parameters.create;
+  if (suggested && session.mayEdit) {
+    view.forget("create");
+    createIndex(view, suggested);
+  }
+  const rows = indexes.map((index) => h("tr", {},
+    h("td", {class: "path"}, index.name), h("td", {}, h("code", {}, index.keys)),
+    h("td", {}, index.properties.map((text) => h("span", {class: "badge"}, text))),
+    h("td", {class: "n"}, bytes(index.bytes)),
+    h("td", {class: "n", "data-label": "uses"}, full(index.uses), index.since !== null && h("small", {}, ` since ${moment(index.since)}`)),
+    h("td", {class: "pinned"}, index.name !== "_id_" && editButton("Drop", () => dropIndex(view, index)))));
+  return [
+    suggested && !session.mayEdit && h("p", {class: "notice"}, "Suggested index: ", h("code", {}, suggested), `. ${READ_ONLY}`),
+    h("div", {class: "toolbar"}, editButton("Create index", () => createIndex(view, ""))),
+    h("div", {class: "card indexes stacked"}, table(["Name", "Keys", "Properties", "Size", "Uses", ""], rows, "No indexes.")),
+  ];
+}
+
+function createIndex(view, keys) {
+  openDialog({
+    title: `Create an index on ${view.namespace}`, action: "Create index",
+    content: [
+      input("Keys", "keys", {value: keys, placeholder: '{ city: 1, price: -1 }  or  { title: "text" }', required: true}),
+      input("Name (optional)", "name"),
+      input("Options (optional)", "options", {placeholder: "{ sparse: true, expireAfterSeconds: 3600, partialFilterExpression: … }"}),
+      checkbox("Unique", "unique"),
+    ],
+    submit: async (values) => {
+      const {name} = await callApi("createIndex", {...view.target, ...values});
+      toast(`Created the index ${name}.`);
+      view.refresh();
+    },
+  });
+}
+
+function dropIndex(view, {name, keys}) {
+  openDialog({
+    title: `Drop the index ${name}?`, action: "Drop index", danger: true,
+    content: h("p", {}, "Queries that use ", h("code", {}, keys), " may become slower."),
+    submit: async () => {
+      await callApi("dropIndex", {...view.target, name});
+      toast(`Dropped the index ${name}.`);
+      view.refresh();
+    },
+  });
+}

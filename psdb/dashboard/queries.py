@@ -1,0 +1,130 @@
+"""The query of an API call: its collection, and its filter or pipeline in mongosh notation."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any, Final
+
+from bson.codec_options import CodecOptions, DatetimeConversion
+from bson.raw_bson import RawBSONDocument
+from pymongo.collection import Collection
+
+from psdb.dashboard.errors import BadRequestError
+from psdb.dashboard.sessions import Session
+from psdb.tools.notation import NotationError, parse
+from psdb_base import bson_codec
+from psdb_base.values import Document
+
+QUERY_MS: Final = 10_000
+_WRITING_STAGES: Final = frozenset({"$merge", "$out"})
+_CODEC: Final[CodecOptions[Document]] = CodecOptions(
+    datetime_conversion=DatetimeConversion.DATETIME_MS
+)
+_RAW: Final[CodecOptions[Any]] = _CODEC.with_options(document_class=RawBSONDocument)
+
+
+def collection_of(session: Session, request: Document) -> Collection[Document]:
+    return session.monitor.client[str(request["db"])].get_collection(
+        str(request["collection"]), codec_options=_CODEC
+    )
+
+
+def raw_collection(collection: Collection[Any]) -> Collection[Any]:
+    """Return a collection that yields undecoded documents. PyMongo's decoder alters some types."""
+    return collection.with_options(codec_options=_RAW)
+
+
+def raw_document(raw: bytes) -> RawBSONDocument:
+    """Wrap BSON for a write. PyMongo inspects it, which must not fail on a date out of range."""
+    return RawBSONDocument(raw, _RAW)
+
+
+def parse_field(request: Document, name: str, kind: type, empty: Any) -> Any:
+    """Parse a form field in shell notation and check its type. Returns `empty` if it is blank."""
+    text = str(request.get(name) or "").strip()
+    if not text:
+        return empty
+    try:
+        value = parse(text)
+    except NotationError as error:
+        raise BadRequestError(f"{name}: {error}") from None
+    if not isinstance(value, kind):
+        expected = "a list of stages, [ … ]" if kind is list else "a document, { … }"
+        raise BadRequestError(f"{name}: expected {expected}")
+    return value
+
+
+@dataclass(frozen=True, slots=True)
+class Query:
+    """A `find` or, if `pipeline` is not None, an aggregation."""
+
+    collection: Collection[Document]
+    filter: Document
+    sort: Document
+    projection: Document
+    pipeline: list[Document] | None
+
+    @property
+    def writes(self) -> bool:
+        return any(_WRITING_STAGES & stage.keys() for stage in self.pipeline or ())
+
+    def source_stages(self) -> list[Document]:
+        """Return stages that select the query's documents, without its sort and projection."""
+        if self.pipeline is not None:
+            return self.pipeline
+        return [{"$match": self.filter}] if self.filter else []
+
+    def aggregate(self, *stages: Document) -> list[Document]:
+        """Run further stages on the query's documents."""
+        pipeline = [*self.source_stages(), *stages]
+        with raw_collection(self.collection).aggregate(pipeline, maxTimeMS=QUERY_MS) as cursor:
+            return [bson_codec.decode(bytes(row.raw)) for row in cursor]
+
+    def count(self) -> int:
+        if self.pipeline is None:
+            command = {"count": self.collection.name, "query": self.filter, "maxTimeMS": QUERY_MS}
+            return int(self.collection.database.command(command)["n"])
+        return sum(int(row["n"]) for row in self.aggregate({"$count": "n"}))
+
+    def results(self, skip: int = 0, limit: int = 0, time_ms: int = QUERY_MS) -> Iterator[bytes]:
+        """Yield the BSON of the results. A limit of 0 means all of them."""
+        collection = raw_collection(self.collection)
+        cursor: Any
+        if self.pipeline is None:
+            cursor = collection.find(
+                self.filter,
+                self.projection or None,
+                skip=skip,
+                limit=limit,
+                sort=list(self.sort.items()) or None,
+                max_time_ms=time_ms,
+            )
+        else:
+            paging = [{"$skip": skip}, {"$limit": limit}] if limit and not self.writes else []
+            cursor = collection.aggregate([*self.pipeline, *paging], maxTimeMS=time_ms)
+        with cursor:
+            yield from (bytes(row.raw) for row in cursor)
+
+
+def query_of(session: Session, request: Document, *, writes: bool = False) -> Query:
+    """Parse a request's query. `$out` and `$merge` need `writes` and a session that may write."""
+    pipeline = parse_field(request, "pipeline", list, None)
+    if not all(isinstance(stage, dict) for stage in pipeline or ()):
+        raise BadRequestError("pipeline: each stage must be a document, { … }")
+    find = request if pipeline is None else {}
+    query = Query(
+        collection_of(session, request),
+        parse_field(find, "filter", dict, {}),
+        parse_field(find, "sort", dict, {}),
+        parse_field(find, "projection", dict, {}),
+        pipeline,
+    )
+    if query.writes and not session.may_write:
+        raise BadRequestError(
+            "$out and $merge are not allowed: this dashboard is read-only for pipelines; "
+            "start it with --allowWrites"
+        )
+    if query.writes and not writes:
+        raise BadRequestError("$out and $merge run only when you press Run on the Documents tab")
+    return query

@@ -1,0 +1,91 @@
+"""A user's actions on the dashboard page."""
+
+from __future__ import annotations
+
+import base64
+from typing import Any
+from urllib.parse import quote, urlencode
+
+from e2e.dashboard.dashboards import Dashboard
+from support.browser import Browser
+
+MARKUP = "<img src=x onerror=alert('evil')>"
+_LOADED = ".result:not([aria-busy]) > *"
+_DROP = """
+const dataTransfer = await page.evaluateHandle(([name, content]) => {
+  const transfer = new DataTransfer();
+  transfer.items.add(new File([Uint8Array.from(atob(content), (c) => c.charCodeAt(0))], name));
+  return transfer;
+}, value);
+await page.dispatchEvent('.data', 'dragover', {dataTransfer});
+await page.dispatchEvent('.data', 'drop', {dataTransfer});
+"""
+
+
+class Page:
+    def __init__(self, browser: Browser, dashboard: Dashboard) -> None:
+        self.browser = browser
+        self.dashboard = dashboard
+        self.wait = browser.waits_for
+        self.text = browser.text
+
+    def visit(self, url: str) -> None:
+        self.browser.does("await page.goto(value)", url)
+
+    def open(self, collection: str, tab: str = "documents", **parameters: str) -> None:
+        """Open a tab of a collection in the database `work`, and wait until it has loaded."""
+        self.browser.does("await page.evaluate(() => document.querySelector('.result')?.remove())")
+        self.visit(f"{self.dashboard.url}#/data")
+        self.wait(".drop-hint")
+        path = f"work/{quote(collection, safe='')}/{tab}"
+        self.visit(f"{self.dashboard.url}#/data/{path}?{urlencode(parameters)}")
+        self.wait(_LOADED)
+
+    def click(self, selector: str) -> None:
+        self.browser.does("await page.locator(value).first().click()", selector)
+
+    def press(self, name: str) -> None:
+        """Click the first button with this exact name."""
+        code = "await page.getByRole('button', {name: value, exact: true}).first().click()"
+        self.browser.does(code, name)
+
+    def fill(self, name: str, text: str) -> None:
+        self.browser.does("await page.fill(`[name=${value[0]}]`, value[1])", [name, text])
+
+    def value(self, name: str) -> str:
+        return str(self.browser.does("return page.inputValue(`[name=${value}]`)", name))
+
+    def choose(self, name: str, label: str) -> None:
+        code = "await page.selectOption(`[name=${value[0]}]`, {label: value[1]})"
+        self.browser.does(code, [name, label])
+        self.wait(_LOADED)
+
+    def run(self, query: str) -> None:
+        self.fill("query", query)
+        self.press("Run")
+        self.wait(_LOADED)
+
+    def confirm(self, *, error: str = "") -> None:
+        """Submit the open dialog, and wait until it closes or shows `error`."""
+        self.click("dialog [name=confirm]")
+        if error:
+            self.wait(f"dialog .error:has-text({error!r})")
+        else:
+            self.browser.does("await page.locator('dialog').waitFor({state: 'detached'})")
+            self.wait(_LOADED)
+
+    def drop(self, name: str, content: bytes) -> None:
+        self.browser.does(_DROP, [name, base64.b64encode(content).decode()])
+
+    def texts(self, selector: str) -> list[str]:
+        return list(self.browser.does("return page.locator(value).allTextContents()", selector))
+
+    def rows(self, selector: str) -> list[list[str]]:
+        """Return the cells of a table's body, without the buttons."""
+        cells = "[...row.querySelectorAll('td:not(.pinned)')].map((cell) => cell.textContent)"
+        return self.each(f"{selector} tbody tr", cells, "row")
+
+    def each(self, selector: str, expression: str, name: str = "node") -> list[Any]:
+        """Evaluate a JavaScript expression for each matching element."""
+        code = f"return page.locator(value).evaluateAll((all) => all.map(({name}) => {expression}))"
+        return list(self.browser.does(code, selector))
