@@ -16,7 +16,7 @@ FUNCTION_LINES_MAX = 70
 LINE_COLUMNS_MAX = 100
 PRAGMA = re.compile(r"  # (type: ignore|noqa).*")
 
-# What is banned, and the modules that own it.
+# The banned calls, and the modules that may use them.
 REAL_WORLD = {
     "lib/psdb_world/descriptors.py",
     "lib/psdb_world/faults.py",
@@ -41,7 +41,7 @@ PROCESS = {
     "psdb/launch/serve.py",
     "psdb/launch/supervisor.py",
 }
-TESTS = {  # they hold up servers for the tests of others, in a folder that ends with them
+TESTS = {  # They run servers for users' tests, in a temporary directory.
     "psdb/testing/control.py",
     "psdb/testserver/command.py",
     "psdb/testserver/deployment.py",
@@ -53,7 +53,7 @@ DASHBOARD = {
     f"psdb/dashboard/{name}.py"
     for name in ("command", "server_monitor", "sessions", "cluster_monitor")
 }
-"""It is no server of data: threads of its own ask the cluster, in real time."""
+"""The dashboard is not a database server: its own threads poll the cluster in real time."""
 SYNC = {
     f"psdb/sync/{name}.py"
     for name in (
@@ -67,10 +67,10 @@ SYNC = {
         "verification",
     )
 }
-"""A client of two deployments, with threads and a folder of its own."""
+"""A client of two deployments, with its own threads and directory."""
 CLIENTS = {"psdb/cli/progress.py", "psdb/tools/status.py"} | DASHBOARD | SYNC
-SCRIPTS = {"lib/psdb_world/script_worker/__main__.py"}  # a program of its own
-"""Programs that ask running servers from outside: they wait in real time."""
+SCRIPTS = {"lib/psdb_world/script_worker/__main__.py"}  # a separate program
+"""External clients of running servers, which wait in real time."""
 BANNED_CALLS = {
     "asyncio.shield": {"router/psdb_router/servers/replica_set.py"},  # see psdb_world.futures
     "asyncio.wait": set(),
@@ -84,7 +84,7 @@ BANNED_CALLS = {
     "time.monotonic": REAL_WORLD | CLIENTS,
     "time.sleep": CLIENTS
     | SCRIPTS
-    | {  # on threads of their own
+    | {  # on separate threads
         "lib/psdb_world/descriptors.py",
         "lib/psdb_world/faults.py",
         "lib/psdb_world/lifeline.py",
