@@ -517,4 +517,6 @@ def _options(spec: Document) -> bytes:
         *_IDENTIFYING,
     )
     rest = {name: spec[name] for name in sorted(spec) if name not in ignored}
+    if rest.get("2dsphereIndexVersion") == 4:  # restored from MongoDB 8.3, where it is the default
+        rest["2dsphereIndexVersion"] = 3
     return order.key(rest)

@@ -19,7 +19,8 @@ _GEO_FIELD_NOT_FIRST: Final = 16801
 _WEIGHT_BOUND: Final = 1_000_000_000
 _BITS_MAX: Final = 32
 TEXT_VERSION: Final = 3
-SPHERE_VERSIONS: Final = (2, 3)
+SPHERE_VERSIONS: Final = (2, 3, 4)
+"""Version 4 is the default of MongoDB 8.3. PSDB computes the same keys for all of them."""
 
 
 def _error(message: str, code: int = Code.CANNOT_CREATE_INDEX) -> MongoError:
@@ -45,7 +46,7 @@ def _normalize_2dsphere(spec: Document) -> Document:
     if _float(version) not in SPHERE_VERSIONS:
         raise _error(
             f"unsupported geo index version {{ 2dsphereIndexVersion : {text_of(version)} }}, only "
-            "support versions: [2,3]"
+            "support versions: [2,3,4]"
         )
     return {**spec, "2dsphereIndexVersion": int(version)}
 

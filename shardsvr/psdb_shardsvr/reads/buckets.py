@@ -12,7 +12,7 @@ from typing import Any, Final
 from bson.datetime_ms import DatetimeMS
 from bson.objectid import ObjectId
 
-from psdb_base import bson_codec, order
+from psdb_base import bson_codec, bson_column, order
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import MISSING, Document
 from psdb_server.arguments.namespaces import BUCKETS
@@ -27,6 +27,10 @@ BYTES_MAX: Final = 125 * 1024
 OPEN_MAX: Final = 100
 """The maximum number of buckets that are filled at the same time."""
 _VERSION: Final = 1
+_COMPRESSED_VERSIONS: Final = (2, 3)
+_DECOMPRESSED_VALUES_MAX: Final = 1_000_000
+_DECOMPRESSED_BYTES_MAX: Final = 64 * 1024 * 1024
+"""Limits far above what MongoDB puts into a bucket. A few bytes can encode a very long run."""
 _READS_ALL: Final = frozenset(
     {
         "$clusterTime",
@@ -175,16 +179,15 @@ def _extreme(known: Any, value: Any, sign: int) -> Any:
 
 
 def unpacked(raw: bytes, options: Document) -> list[bytes]:
-    """Return the measurements of a bucket. Raises MongoError if it is malformed or compressed."""
+    """Return the measurements of a bucket. Raises MongoError if it is malformed."""
     bucket = bson_codec.decode(raw)
     control, columns = bucket.get("control"), bucket.get("data")
     if type(control) is not dict or type(columns) is not dict:
         raise MongoError(Code.DOCUMENT_VALIDATION_FAILURE, "Document failed validation")
-    if control.get("version") != _VERSION:
-        raise MongoError(
-            Code.COMMAND_NOT_SUPPORTED,
-            "PSDB reads no compressed buckets yet: export the measurements themselves",
-        )
+    if control.get("version") in _COMPRESSED_VERSIONS:
+        columns = _decompressed(columns)
+    elif control.get("version") != _VERSION:
+        raise MongoError(Code.DOCUMENT_VALIDATION_FAILURE, "Document failed validation")
     times = columns.get(options["timeField"])
     if type(times) is not dict or any(type(column) is not dict for column in columns.values()):
         raise MongoError(Code.DOCUMENT_VALIDATION_FAILURE, "Document failed validation")
@@ -200,3 +203,21 @@ def unpacked(raw: bytes, options: Document) -> list[bytes]:
         )
         for number in times
     ]
+
+
+def _decompressed(columns: Document) -> Document:
+    """Convert compressed columns to the form of version 1: documents keyed by row number."""
+    result, count, size = {}, 0, 0
+    for name, column in columns.items():
+        if not isinstance(column, bytes):
+            raise MongoError(Code.DOCUMENT_VALIDATION_FAILURE, "Document failed validation")
+        rows = []
+        for number, value in enumerate(bson_column.decode(column)):
+            count += 1
+            if value is not None:
+                rows.append((str(number), value))
+                size += len(value.data)
+            if count > _DECOMPRESSED_VALUES_MAX or size > _DECOMPRESSED_BYTES_MAX:
+                raise MongoError(Code.BAD_VALUE, "the bucket is too large when decompressed")
+        result[name] = bson_codec.decode(bson_column.document_of(rows))
+    return result

@@ -97,7 +97,10 @@ def snapshot(database):
             if index.get("clustered"):
                 index.pop("expireAfterSeconds", None)  # MongoDB repeats the collection's option
         if row["type"] == "timeseries":
-            documents = [json_util.dumps(row, sort_keys=True) for row in database[name].find()]
+            documents = [
+                json_util.dumps(row, sort_keys=True, json_options=json_util.CANONICAL_JSON_OPTIONS)
+                for row in database[name].find()
+            ]
         else:
             documents = [bytes(row.raw) for row in database.get_collection(name, RAW).find()]
         found[name]["indexes"] = indexes
