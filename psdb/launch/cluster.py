@@ -10,7 +10,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from psdb_base.errors import MongoError
+from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_configsvr.server import ConfigServer
 from psdb_router.commands.table import ROUTER_COMMANDS
@@ -83,6 +83,12 @@ class LocalCluster:
         self.config.identity.given_config_host = CONFIG_IN_PROCESS
         for name, member in self.shards.items():
             await member.start()
+            if member.identity.config_host not in (None, CONFIG_IN_PROCESS):
+                raise MongoError(
+                    Code.ILLEGAL_OPERATION,
+                    f"{name} belongs to a multi-process cluster with the config servers "
+                    f"{member.identity.config_host}: start each server at its original address",
+                )
             command: Document = {"_configsvrAddShard": 1, "host": host_of(name), "name": name}
             await self.router.routing.config.command("admin", command)
             await self._connect(host_of(name)).command(

@@ -173,8 +173,8 @@ def _flags(known: dict[str, Process]) -> str:
     sets: dict[str, int] = {}
     for process in known.values():
         sets[process.replica_set] = sets.get(process.replica_set, 0) + 1
-    routers = sets.pop("", 0)
-    if not routers:
+    routers = sets.pop("", 1)  # the layout of a restored backup lists no routers
+    if all(process.role == "shardsvr" for process in known.values()):
         ((name, replicas),) = sets.items()
         return f"--replset {name} --replicas {replicas}"
     configsvrs = sets.pop("config")

@@ -25,6 +25,7 @@ from typing import Any, Final
 import orjson
 
 from psdb.cli.progress import Progress
+from psdb.launch import restored_layout
 from psdb.tools.connecting import arguments
 from psdb_store.files.manifest import files_of, is_data_path
 from psdb_world.real import real_world
@@ -232,14 +233,35 @@ def restore(directory: str, dbpath: str) -> int:
     try:
         index = _read_index(source)
         _check_empty(target)
-        for name in index["members"]:
+        restored = {}
+        for name, config in _members_to_restore(source, index["members"]).items():
             into = target / name if index["cluster"] else target
+            if index["cluster"] and config and name.rpartition("-")[0] == config["_id"]:
+                into = target / f"{config['_id']}-0"  # `psdb up` initiates a set on this member
             documents = asyncio.run(_restore_member(source / name, into))
             sys.stdout.write(f"restored {documents} documents to {into}\n")
+            restored[into] = config
+        restored_layout.write(target, restored)
     except BackupError as error:
         sys.stderr.write(f"psdb restore: {error}\n")
         return 1
     return 0
+
+
+def _members_to_restore(source: Path, names: list[str]) -> dict[str, dict[str, Any] | None]:
+    """Return the members to restore, each with its replica set configuration or None.
+
+    The backup of a stopped deployment has every member of a set. Only the most recent one is
+    restored, because a set can be initiated only if its other members are empty.
+    """
+    from psdb_store.files.manifest import read_manifest
+
+    manifests = {name: read_manifest(real_world().disk, _absolute(source / name)) for name in names}
+    chosen: dict[str, str] = {}
+    for name in sorted(names, key=lambda name: manifests[name]["index"]):
+        config = manifests[name]["membership"]
+        chosen[f"{config['_id']}/" if config else name] = name
+    return {name: manifests[name]["membership"] for name in names if name in chosen.values()}
 
 
 def _read_index(source: Path) -> dict[str, Any]:

@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import io
+import subprocess
+import sys
 import threading
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import pytest
 from pymongo import MongoClient
 
 from psdb.cli import main
@@ -118,3 +122,54 @@ def test_corruption_and_wrong_directories_are_reported(tmp_path: Path, server: S
     assert code == 1
     assert "damaged" in said
     assert file.name in said
+
+
+@contextlib.contextmanager
+def up(dbpath: Path, *flags: str) -> Iterator[str]:
+    """Run `psdb up` as a user does, and yield the connection string that it prints when ready."""
+    command = [sys.executable, "-m", "psdb", "up", "--port", "0", "--dbpath", str(dbpath), *flags]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            yield next(line for line in process.stdout if "is ready" in line).split()[-1]
+        finally:
+            process.terminate()
+
+
+@pytest.mark.parametrize(
+    "flags",
+    [
+        ("--shards", "2"),
+        pytest.param(("--shards", "2", "--replicas", "3"), marks=pytest.mark.long),
+        pytest.param(("--replset", "rs0", "--replicas", "3"), marks=pytest.mark.long),
+    ],
+    ids=" ".join,
+)
+def test_a_restored_backup_starts_with_the_original_flags(
+    tmp_path: Path, flags: tuple[str, ...]
+) -> None:
+    with up(tmp_path / "data", *flags) as uri, MongoClient(uri) as client:
+        if "--shards" in flags:
+            client.admin.command("shardCollection", "one.c", key={"_id": "hashed"})
+        client.one.c.insert_many({"_id": n} for n in range(100))
+        good("backup", str(tmp_path / "running"), "--uri", uri)
+    good("backup", str(tmp_path / "stopped"), "--dbpath", str(tmp_path / "data"))
+    for name in ("running", "stopped"):
+        restored = tmp_path / f"restored-{name}"
+        good("restore", str(tmp_path / name), "--dbpath", str(restored))
+        with up(restored, *flags) as uri, MongoClient(uri, retryReads=False) as client:
+            assert client.one.c.count_documents({}) == 100
+            client.one.c.insert_one({"_id": "new"})
+
+    if "--shards" in flags:
+        command = [sys.executable, "-m", "psdb", "up", "--port", "0", "--dbpath"]
+        restored = tmp_path / "single-process"
+        good("restore", str(tmp_path / "running"), "--dbpath", str(restored))
+        for has_layout in (True, False):  # an earlier release restored no layout
+            if not has_layout:
+                (restored / "cluster.json").unlink()
+            result = subprocess.run(
+                [*command, restored], capture_output=True, text=True, timeout=60
+            )
+            assert result.returncode != 0
+            assert "multi-process cluster" in result.stderr
+            assert "is ready" not in result.stdout

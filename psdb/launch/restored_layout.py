@@ -1,0 +1,45 @@
+"""The layout of a restored multi-process deployment, so that its `psdb up` flags start it.
+
+A backup has one copy of each replica set. That copy becomes the set's first member, and the others
+start empty and synchronize from it. The shards and config servers get their original ports, because
+the restored catalog names them.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from psdb.launch.layout import HOST, Layout, Process
+from psdb_base.addresses import split_address
+from psdb_base.values import Document
+from psdb_world.real import real_world
+
+
+def write(dbpath: Path, members: dict[Path, Document | None]) -> None:
+    """Write the layout for restored members, given each one's directory and set configuration.
+
+    Nothing is written for a deployment that `psdb up` cannot have started.
+    """
+    processes = []
+    first_members = {}
+    for directory, config in members.items():
+        if config is None or "/" in (name := config["_id"]) or name.startswith("."):
+            return
+        addresses = [split_address(member["host"]) for member in config["members"]]
+        if any(host != HOST for host, _ in addresses):
+            return
+        role = "configsvr" if config.get("configsvr") else "shardsvr"
+        processes += [
+            Process(f"{name}-{number}", role, name, port)
+            for number, (_, port) in enumerate(addresses)
+        ]
+        first_members[f"{name}-0"] = directory
+    names = {process.replica_set for process in processes}
+    if len(names) == 1:
+        processes = []  # a replica set alone is initiated again, on any ports
+    elif names != {"config", *(f"shard{number}" for number in range(len(names) - 1))}:
+        return
+    for name, directory in first_members.items():
+        if directory != dbpath / name:  # a link, so that the member can also be started by itself
+            (dbpath / name).symlink_to(directory.relative_to(dbpath))
+    Layout(dbpath, tuple(processes)).write(real_world().secrets)
