@@ -1,6 +1,6 @@
 """Third-party servers for interoperability tests, which are skipped without the program.
 
-A program is found on PATH or through an environment variable: PSDB_MONGOD or PSDB_FERRETDB.
+A program is found on PATH or through an environment variable such as PSDB_MONGOD.
 """
 
 from __future__ import annotations
