@@ -76,7 +76,7 @@ def original_uuid(row: Document) -> Any:
     return row.get("firstUUID", row["uuid"])
 
 
-class Routed:
+class RoutingMetadata:
     """The routing metadata that a router attaches to a request for a shard.
 
     Attributes:

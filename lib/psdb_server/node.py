@@ -20,7 +20,7 @@ from bson.timestamp import Timestamp
 from psdb_base.errors import Code, MongoError
 from psdb_base.namespaces import check_database_name
 from psdb_base.session_id import SessionId
-from psdb_base.shard_versions import Routed
+from psdb_base.shard_versions import RoutingMetadata
 from psdb_base.values import Document
 from psdb_server.auth.accounts import Accounts
 from psdb_server.auth.held_grants import HeldGrants
@@ -213,7 +213,9 @@ class Node:
         """The callback that the socket server invokes for each message."""
         return partial(templates.handle, self)
 
-    def open_fast_path(self, template: RequestTemplate, routed: Routed | None) -> FastPath | None:  # noqa: ARG002
+    def open_fast_path(
+        self, template: RequestTemplate, routed: RoutingMetadata | None
+    ) -> FastPath | None:  # noqa: ARG002
         """Return the fast path for a template and its routing metadata, or None."""
         return self._fast_ping if template.name == "ping" else None
 

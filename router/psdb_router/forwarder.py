@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from psdb_base.shard_versions import Routed
+from psdb_base.shard_versions import RoutingMetadata
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import RoutingTable
 from psdb_router.cursors import CursorOwners
@@ -24,7 +24,7 @@ class Forwarder:
         self,
         request: Request,
         channel: Shard,
-        routed: Routed | None = None,
+        routed: RoutingMetadata | None = None,
         *,
         opens_cursor: bool = False,
     ) -> bytes | None:

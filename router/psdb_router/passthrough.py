@@ -17,7 +17,7 @@ from bson.datetime_ms import DatetimeMS
 from bson.timestamp import Timestamp
 
 from psdb_base import bson_codec
-from psdb_base.shard_versions import Routed
+from psdb_base.shard_versions import RoutingMetadata
 from psdb_base.values import Document
 from psdb_query import steps
 from psdb_router.servers.messages import decoded, observe_cluster_time
@@ -154,7 +154,7 @@ class Passthrough:
         channel: Shard,
         db: str,
         command: Document,
-        routed: Routed | None = None,
+        routed: RoutingMetadata | None = None,
         sequences: Sequence[tuple[str, list[bytes]]] = (),
     ) -> bytes:
         """Send a command and return the raw body of the reply, even if it is an error."""
@@ -191,7 +191,7 @@ class Passthrough:
         return reply[BODY_AT:]
 
     async def run(
-        self, channel: Shard, db: str, command: Document, routed: Routed | None = None
+        self, channel: Shard, db: str, command: Document, routed: RoutingMetadata | None = None
     ) -> Document:
         """Run a command and return its decoded reply, or raise its error."""
         return decoded(await self.send(channel, db, command, routed))

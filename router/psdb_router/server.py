@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.session_id import SessionId
-from psdb_base.shard_versions import Routed
+from psdb_base.shard_versions import RoutingMetadata
 from psdb_base.values import Document
 from psdb_router.accounts import RoutedAccounts
 from psdb_router.catalog.routing_table import RoutingTable
@@ -174,7 +174,9 @@ class Router(Node):
             self._pins.pin_cursor(connection, answer)
         return answer
 
-    def open_fast_path(self, template: RequestTemplate, routed: Routed | None) -> FastPath | None:
+    def open_fast_path(
+        self, template: RequestTemplate, routed: RoutingMetadata | None
+    ) -> FastPath | None:
         if template.name == "ping":
             return super().open_fast_path(template, routed)
         return self._fast_paths.select(template)

@@ -14,7 +14,7 @@ import msgspec
 
 from psdb_base.limits import PROFILING_MODES
 from psdb_base.session_id import SessionId
-from psdb_base.shard_versions import Routed
+from psdb_base.shard_versions import RoutingMetadata
 from psdb_base.values import Document
 from psdb_server.dispatch.command import CommandTable
 from psdb_server.dispatch.operations import Operation
@@ -343,7 +343,9 @@ class Member(Node):
             return super().handler
         return partial(transport.dispatch, self, self.replica_set.transport)
 
-    def open_fast_path(self, known: RequestTemplate, routed: Routed | None) -> FastPath | None:
+    def open_fast_path(
+        self, known: RequestTemplate, routed: RoutingMetadata | None
+    ) -> FastPath | None:
         """Return the fast path for a request template; see `psdb_shardsvr.fast_path`."""
         return super().open_fast_path(known, routed) or fast_path.open_fast_path(
             self._fast_path, known, routed

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, TypeAlias
 
-from psdb_query.geo.sphere import TOUCH, Vector
+from psdb_query.geo.sphere import TOLERANCE, Vector
 
 Bounds: TypeAlias = tuple[float, float, float, float, float, float]
 """The minimum `x`, `y` and `z`, followed by the maximum `x`, `y` and `z`."""
 
 EVERYWHERE: Final[Bounds] = (-2.0, -2.0, -2.0, 2.0, 2.0, 2.0)
-MARGIN: Final = 4 * TOUCH
+MARGIN: Final = 4 * TOLERANCE
 """The minimum padding of a box: touching counts as a match, and the predicates round."""
 
 _LEAF_BOXES: Final = 8

@@ -28,7 +28,7 @@ _SPHERE_NAMES: Final = frozenset({"EPSG:4326", "urn:ogc:def:crs:OGC:1.3:CRS84"})
 _STRICT_NAME: Final = "urn:x-mongodb:crs:strictwinding:EPSG:4326"
 
 
-def bad(message: str) -> MongoError:
+def shape_error(message: str) -> MongoError:
     """Return the BadValue (2) error for a malformed shape."""
     return MongoError(Code.BAD_VALUE, message)
 
@@ -53,14 +53,14 @@ def flat_point(value: Any, *, more: bool = False) -> tuple[float, float]:
     elif value.__class__ is list:
         items = value
     else:
-        raise bad("Point must be an array or object")
+        raise shape_error("Point must be an array or object")
     if len(items) < 2 or not is_number(items[0]) or not is_number(items[1]):
-        raise bad("Point must only contain numeric elements")
+        raise shape_error("Point must only contain numeric elements")
     if len(items) > 2 and not more:
-        raise bad("Point must only contain two numeric elements")
+        raise shape_error("Point must only contain two numeric elements")
     x, y = number(items[0]), number(items[1])
     if not (math.isfinite(x) and math.isfinite(y)):
-        raise bad("Point coordinates must be finite numbers")
+        raise shape_error("Point coordinates must be finite numbers")
     return x, y
 
 
@@ -72,17 +72,17 @@ def on_sphere(x: float, y: float) -> bool:
 def to_sphere(x: float, y: float) -> Vector:
     """Convert longitude and latitude to a unit vector. Raises BadValue (2) if out of range."""
     if not on_sphere(x, y):
-        raise bad(f"Longitude/latitude is out of bounds, lng: {x:g} lat: {y:g}")
+        raise shape_error(f"Longitude/latitude is out of bounds, lng: {x:g} lat: {y:g}")
     return sphere.from_degrees(x, y)
 
 
 def _coordinates(value: Any) -> list[Vector]:
     if value.__class__ is not list:
-        raise bad("GeoJSON coordinates must be an array of coordinates")
+        raise shape_error("GeoJSON coordinates must be an array of coordinates")
     out = []
     for item in value:
         if item.__class__ is not list:
-            raise bad("GeoJSON coordinates must be an array")
+            raise shape_error("GeoJSON coordinates must be an array")
         out.append(to_sphere(*flat_point(item, more=True)))
     return out
 
@@ -94,38 +94,38 @@ def _without_repeats(points: list[Vector]) -> list[Vector]:
 def _line(value: Any) -> tuple[Vector, ...]:
     points = _without_repeats(_coordinates(value))
     if len(points) < 2:
-        raise bad(f"GeoJSON LineString must have at least 2 vertices: {text_of(value)}")
+        raise shape_error(f"GeoJSON LineString must have at least 2 vertices: {text_of(value)}")
     _check_antipodes(points, "GeoJSON LineString is not valid", value)
     return tuple(points)
 
 
 def _check_antipodes(points: list[Vector], prefix: str, value: Any) -> None:
     for index, (a, b) in enumerate(pairwise(points)):
-        if math.hypot(a[0] + b[0], a[1] + b[1], a[2] + b[2]) < sphere.TOUCH:
+        if math.hypot(a[0] + b[0], a[1] + b[1], a[2] + b[2]) < sphere.TOLERANCE:
             message = f"{prefix}: vertices {index} and {index + 1} are antipodal {text_of(value)}"
-            raise bad(message)
+            raise shape_error(message)
 
 
 def _ring(value: Any, *, normalize: bool = True) -> Loop:
     """Parse and validate a closed ring."""
     points = _coordinates(value)
     if not points:
-        raise bad(f"Loop has no vertices: {text_of(value)}")
+        raise shape_error(f"Loop has no vertices: {text_of(value)}")
     if points[0] != points[-1]:
-        raise bad(f"Loop is not closed: {text_of(value)}")
+        raise shape_error(f"Loop is not closed: {text_of(value)}")
     if {number(item[0]) for item in value} == {-180, 180}:
         points = _antimeridian_sliver(value)
     _check_antipodes(points, "Loop is not valid", value)
     points = _without_repeats(points)[:-1]
     if len(points) < 3:
-        raise bad(f"Loop must have at least 3 different vertices: {text_of(value)}")
+        raise shape_error(f"Loop must have at least 3 different vertices: {text_of(value)}")
     if len(set(points)) != len(points):
-        raise bad(f"Loop is not valid: {text_of(value)} Duplicate vertices")
+        raise shape_error(f"Loop is not valid: {text_of(value)} Duplicate vertices")
     loop = Loop(points, normalize=normalize)
     crossing = None if loop.is_simple() else self_crossing(points)
     if crossing is not None:
         first, second = crossing
-        raise bad(f"Loop is not valid: {text_of(value)} Edges {first} and {second} cross.")
+        raise shape_error(f"Loop is not valid: {text_of(value)} Edges {first} and {second} cross.")
     return loop
 
 
@@ -144,14 +144,14 @@ def _antimeridian_sliver(ring: list[Any]) -> list[Vector]:
 
 def _polygon(value: Any) -> Polygon:
     if value.__class__ is not list:
-        raise bad("Polygon coordinates must be an array")
+        raise shape_error("Polygon coordinates must be an array")
     if not value:
-        raise bad("Polygon has no loops.")
+        raise shape_error("Polygon has no loops.")
     loops: list[Loop] = []
     for ring in value:
         loop = _ring(ring)
         if loops and not Polygon(loops[0]).contains_polygon(Polygon(loop)):
-            raise bad(
+            raise shape_error(
                 "Secondary loops not contained by first exterior loop - secondary loops must be "
                 f"holes: {text_of(ring)} first loop: {text_of(value[0])}"
             )
@@ -169,9 +169,11 @@ def _check_holes(loops: list[Loop], value: Any) -> None:
             polygon, edges = Polygon(loops[other]), loops[other].edges
             pairs = hole.index.pairs(loops[other].index)
             if any(sphere.crossing(*hole.edges[i], *edges[j]) for i, j in pairs):
-                raise bad(f"Polygon isn't valid: Loops {other} and {index} cross {text_of(value)}")
+                raise shape_error(
+                    f"Polygon isn't valid: Loops {other} and {index} cross {text_of(value)}"
+                )
             if polygon.contains_point(hole.inside) or hole.contains(loops[other].inside):
-                raise bad(f"Polygon interior loops cannot be nested: {text_of(value)}")
+                raise shape_error(f"Polygon interior loops cannot be nested: {text_of(value)}")
 
 
 def check_holes(shape: Any) -> None:
@@ -195,20 +197,21 @@ def _check_holes_disjoint(polygon: Polygon, value: Any) -> None:
     for number, hole in enumerate(polygon.holes, 1):
         for at, edge in enumerate(hole.edges):
             if frozenset(edge) in exterior_edges:
-                raise bad(
+                raise shape_error(
                     f"Polygon isn't valid: Duplicate edge: loop {number}, edge {at} and loop 0, "
                     f"edge {exterior_edges[frozenset(edge)]} {text_of(value)}"
                 )
             if any(
-                max(sphere.distance_to_arc(p, *exterior.edges[near]) for p in edge) <= sphere.TOUCH
+                max(sphere.distance_to_arc(p, *exterior.edges[near]) for p in edge)
+                <= sphere.TOLERANCE
                 for near in exterior.index.near(edge[0], edge[0])
             ):
-                raise bad(
+                raise shape_error(
                     "Secondary loops not contained by first exterior loop - secondary loops must "
                     f"be holes: {text_of(value[number])} first loop: {text_of(value[0])}"
                 )
         if len(exterior_vertices.intersection(hole.vertices)) > 1:
-            raise bad(
+            raise shape_error(
                 f"Loop {number} shares more than one vertex with its parent loop 0: "
                 f"{text_of(value)}"
             )
@@ -216,9 +219,9 @@ def _check_holes_disjoint(polygon: Polygon, value: Any) -> None:
 
 def _strict_polygon(value: Any) -> Polygon:
     if value.__class__ is not list:
-        raise bad("Coordinates of polygon must be an array")
+        raise shape_error("Coordinates of polygon must be an array")
     if len(value) != 1:
-        raise bad(f"Only one simple loop is allowed in a big polygon: {text_of(value)}")
+        raise shape_error(f"Only one simple loop is allowed in a big polygon: {text_of(value)}")
     return Polygon(_ring(value[0], normalize=False))
 
 
@@ -228,22 +231,22 @@ def _is_strict(shape: Document, *, allowed: bool = False) -> bool:
         return False
     crs = shape["crs"]
     if crs.__class__ is not dict:
-        raise bad("GeoJSON CRS must be an object")
+        raise shape_error("GeoJSON CRS must be an object")
     if crs.get("type") != "name":
-        raise bad('GeoJSON CRS must have field "type": "name"')
+        raise shape_error('GeoJSON CRS must have field "type": "name"')
     properties = crs.get("properties")
     if properties.__class__ is not dict:
-        raise bad('CRS must have field "properties" which is an object')
+        raise shape_error('CRS must have field "properties" which is an object')
     assert isinstance(properties, dict)
     name = properties.get("name")
     if name.__class__ is not str:
-        raise bad('In CRS, "properties.name" must be a string')
+        raise shape_error('In CRS, "properties.name" must be a string')
     if name in _SPHERE_NAMES:
         return False
     if name != _STRICT_NAME:
-        raise bad(f"Unknown CRS name: {name}")
+        raise shape_error(f"Unknown CRS name: {name}")
     if not allowed:
-        raise bad("Strict winding order is only supported by polygon")
+        raise shape_error("Strict winding order is only supported by polygon")
     return True
 
 
@@ -269,10 +272,10 @@ def _parts(shape: Document, name: str, field: str = "coordinates") -> Iterator[A
     _is_strict(shape)
     value = shape.get(field)
     if value.__class__ is not list:
-        raise bad(f"{name} {field} must be an array")
+        raise shape_error(f"{name} {field} must be an array")
     assert isinstance(value, list)
     if not value:
-        raise bad(f"{name} {field} must have at least 1 element")
+        raise shape_error(f"{name} {field} must have at least 1 element")
     yield from value
 
 
@@ -280,7 +283,7 @@ def _read_multi_point(shape: Document) -> Geometry:
     _is_strict(shape)
     points = _coordinates(shape.get("coordinates"))
     if not points:
-        raise bad("MultiPoint coordinates must have at least 1 element")
+        raise shape_error("MultiPoint coordinates must have at least 1 element")
     return Geometry(points=tuple(points))
 
 
@@ -296,12 +299,12 @@ def _read_collection(shape: Document) -> Geometry:
     found: list[Geometry] = []
     for index, part in enumerate(_parts(shape, "GeometryCollection", "geometries")):
         if part.__class__ is not dict:
-            raise bad(f'Element {index} of "geometries" is not an object')
+            raise shape_error(f'Element {index} of "geometries" is not an object')
         if part.get("type") == "GeometryCollection":
-            raise bad(f"GeometryCollections cannot be nested: {text_of(part)}")
+            raise shape_error(f"GeometryCollections cannot be nested: {text_of(part)}")
         reader = _reader(part)
         if reader is None:
-            raise bad(f"Unknown GeoJSON type: {text_of(part)}")
+            raise shape_error(f"Unknown GeoJSON type: {text_of(part)}")
         found.append(reader(part))
     return Geometry(
         points=tuple(point for geometry in found for point in geometry.points),
@@ -335,7 +338,7 @@ def parse_geometry(shape: Any) -> Geometry:
     """Parse a GeoJSON object. Raises BadValue (2) if it is malformed."""
     reader = _reader(shape) if shape.__class__ is dict else None
     if reader is None:
-        raise bad(f"unknown GeoJSON type: {text_of(shape)}")
+        raise shape_error(f"unknown GeoJSON type: {text_of(shape)}")
     return reader(shape)
 
 

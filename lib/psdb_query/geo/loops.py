@@ -16,7 +16,7 @@ from typing import Final
 from psdb_query.geo import boxes, sphere
 from psdb_query.geo.boxes import Bounds, BoxTree
 from psdb_query.geo.edge_index import Arc, EdgeIndex
-from psdb_query.geo.sphere import TOUCH, Vector
+from psdb_query.geo.sphere import TOLERANCE, Vector
 
 _REFERENCE_OFFSET: Final = 0.01
 _PARALLEL: Final = 1e-9
@@ -62,7 +62,7 @@ class Loop:
         """Interior reference points next to the longest edges."""
         # Angles are computed only for the longest chords, allowing for rounding errors.
         chords = self.index.chords
-        shortest = sorted(chords)[-3] - TOUCH
+        shortest = sorted(chords)[-3] - TOLERANCE
         longest = [index for index, chord in enumerate(chords) if chord >= shortest]
         longest.sort(key=lambda index: -sphere.angle(*self.edges[index]))
         return [self._beside_edge(index, 1) for index in longest[:3]]
@@ -89,7 +89,7 @@ class Loop:
             return None
         center = sphere.unit(total)
         cosine = min(sphere.dot(center, vertex) for vertex in self.vertices)
-        return (center, cosine - TOUCH * 4) if cosine > 0.01 else None
+        return (center, cosine - TOLERANCE * 4) if cosine > 0.01 else None
 
     def contains(self, p: Vector) -> bool:
         """Return whether a point is inside or on an edge."""
@@ -135,7 +135,7 @@ class Loop:
 
 def on_line(p: Vector, line: EdgeIndex) -> bool:
     """Return whether a point touches a polyline."""
-    return any(sphere.distance_to_arc(p, *line.edges[at]) <= TOUCH for at in line.near(p, p))
+    return any(sphere.distance_to_arc(p, *line.edges[at]) <= TOLERANCE for at in line.near(p, p))
 
 
 def turning(vertices: list[Vector]) -> float:
@@ -183,7 +183,9 @@ def _turns_back(edge: Arc, following: Arc) -> bool:
     volume = abs(sphere.dot(sphere.cross(a, b), c))
     if volume > boxes.MARGIN * (math.dist(a, b) + math.dist(b, c)) + _VOLUME_ERROR:
         return False  # each far endpoint is clear of the other edge's great circle
-    return sphere.distance_to_arc(a, b, c) <= TOUCH or sphere.distance_to_arc(c, a, b) <= TOUCH
+    return (
+        sphere.distance_to_arc(a, b, c) <= TOLERANCE or sphere.distance_to_arc(c, a, b) <= TOLERANCE
+    )
 
 
 class Polygon:
@@ -303,7 +305,7 @@ def _midpoints(a: Vector, b: Vector, edges: list[Arc]) -> Iterator[Vector]:
         at = sphere.crossing(a, b, c, d)
         if at is not None:
             cuts.append(at)
-        if sphere.distance_to_arc(c, a, b) <= TOUCH:
+        if sphere.distance_to_arc(c, a, b) <= TOLERANCE:
             cuts.append(c)
     if len(cuts) > 2:
         cuts.sort(key=lambda point: sphere.angle(a, point))

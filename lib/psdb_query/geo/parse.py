@@ -10,7 +10,7 @@ from psdb_base.errors import MongoError
 from psdb_base.values import Document
 from psdb_query.describe import text_of
 from psdb_query.geo import geojson
-from psdb_query.geo.geojson import bad, flat_point, is_number, number
+from psdb_query.geo.geojson import flat_point, is_number, number, shape_error
 from psdb_query.geo.regions import Box, Cap, Circle, FlatPolygon, NearPoint, Region, near_sphere
 from psdb_query.geo.shapes import Geometry
 
@@ -28,7 +28,7 @@ def _box(value: Any) -> Region:
 def _polygon(value: Any) -> Region:
     points = tuple(flat_point(item) for item in _items(value))
     if len(points) < 3:
-        raise bad("Polygon must have at least 3 points")
+        raise shape_error("Polygon must have at least 3 points")
     return FlatPolygon(points)
 
 
@@ -36,9 +36,9 @@ def _circle(value: Any) -> tuple[tuple[float, float], float]:
     items = [*_items(value), None, None]
     center = flat_point(items[0])
     if not is_number(items[1]) or not number(items[1]) >= 0:
-        raise bad("radius must be a non-negative number")
+        raise shape_error("radius must be a non-negative number")
     if len(items) > 4:
-        raise bad("Only 2 fields allowed for circular region")
+        raise shape_error("Only 2 fields allowed for circular region")
     return center, number(items[1])
 
 
@@ -70,23 +70,25 @@ def _region(spec: Document) -> tuple[str, Region]:
     """Parse `{$operator: {specifier: shape}}`."""
     operator, value = next(iter(spec.items()))
     for name in list(spec)[1:]:
-        raise bad(f"can't parse extra field: {name}: {text_of(spec[name])}")
+        raise shape_error(f"can't parse extra field: {name}: {text_of(spec[name])}")
     if value.__class__ is not dict:
-        raise bad("geometry must be an object")
+        raise shape_error("geometry must be an object")
     region: Region | None = None
     for name, shape in value.items():
         if name == "$uniqueDocs":
             continue
         if region is not None and operator == "$geoWithin":
-            raise bad(f"$geoWithin doesn't accept multiple shapes {operator}: {text_of(value)}")
+            raise shape_error(
+                f"$geoWithin doesn't accept multiple shapes {operator}: {text_of(value)}"
+            )
         reader = _SPECIFIERS.get(name)
         if operator == "$geoIntersects" and name == "$geometry" and _is_pair(shape):
             reader = geojson.legacy_point
         if reader is None or shape.__class__ not in (dict, list):
-            raise bad(f"unknown geo specifier: {name}: {text_of(shape)}")
+            raise shape_error(f"unknown geo specifier: {name}: {text_of(shape)}")
         region = reader(shape)
     if region is None:
-        raise bad("geo query doesn't have any geometry")
+        raise shape_error("geo query doesn't have any geometry")
     return operator, region
 
 
@@ -102,7 +104,7 @@ def parse_within(spec: Document) -> Region:
     """Parse the operand of `$geoWithin`, which must be a region with an area."""
     operator, region = _region(spec)
     if isinstance(region, Geometry) and not region.polygons:
-        raise bad(f"{operator} not supported with provided geometry: {text_of(spec)}")
+        raise shape_error(f"{operator} not supported with provided geometry: {text_of(spec)}")
     return region
 
 
@@ -110,7 +112,7 @@ def parse_intersects(spec: Document) -> Region:
     """Parse the operand of `$geoIntersects`, which must be a spherical region."""
     _, region = _region(spec)
     if not isinstance(region, (Cap, Geometry)):
-        raise bad(f"$geoIntersect not supported with provided geometry: {text_of(spec)}")
+        raise shape_error(f"$geoIntersect not supported with provided geometry: {text_of(spec)}")
     return region
 
 
@@ -136,7 +138,7 @@ def parse_near(spec: Document) -> NearPoint:
     if operator != "$nearSphere":
         return NearPoint((x, y), None, 1.0, min_distance, max_distance)
     if not geojson.on_sphere(x, y):
-        raise bad("Legacy point is out of bounds for spherical query")
+        raise shape_error("Legacy point is out of bounds for spherical query")
     return near_sphere(x, y, meters=False, min_distance=min_distance, max_distance=max_distance)
 
 
@@ -173,10 +175,10 @@ def _legacy_limits(spec: Document) -> tuple[float, float]:
 def _parse_geometry_syntax(spec: Document, value: Any) -> NearPoint:
     for name in list(spec)[1:]:
         if name in ("$geoNear", "$near", "$nearSphere"):
-            raise bad("Too many geoNear expressions")
+            raise shape_error("Too many geoNear expressions")
         if name not in ("$maxDistance", "$minDistance", "$uniqueDocs"):
             raise MongoError(34413, f"invalid argument in geo near query: {name}")
-        raise bad(
+        raise shape_error(
             "geo near accepts just one argument when querying for a GeoJSON point. Extra field "
             f"found: {name}: {text_of(spec[name])}"
         )
@@ -192,18 +194,18 @@ def _parse_geometry_syntax(spec: Document, value: Any) -> NearPoint:
         elif name == "$maxDistance":
             max_distance = _geometry_limit(name, item)
         else:
-            raise bad(f"invalid argument in geo near query: {name}")
+            raise shape_error(f"invalid argument in geo near query: {name}")
     if point is None:
-        raise bad("$geometry is required for geo near query")
+        raise shape_error("$geometry is required for geo near query")
     return near_sphere(*point, meters=True, min_distance=min_distance, max_distance=max_distance)
 
 
 def _geometry_limit(name: str, value: Any) -> float:
     if not is_number(value):
-        raise bad(f"{name} must be a number")
+        raise shape_error(f"{name} must be a number")
     limit = number(value)
     if not (limit >= 0 and math.isfinite(limit)):
-        raise bad(f"{name} must be non-negative")
+        raise shape_error(f"{name} must be non-negative")
     return limit
 
 
@@ -217,15 +219,15 @@ def _geometry_point(value: Any) -> tuple[float, float]:
         message = (
             f"invalid point in geo near query $geometry argument: {text_of(value)}  {error.message}"
         )
-        raise bad(message) from None
-    raise bad(f"$near requires geojson point, given {text_of(value)}")
+        raise shape_error(message) from None
+    raise shape_error(f"$near requires geojson point, given {text_of(value)}")
 
 
 def _geojson_point(value: Document) -> tuple[float, float]:
     kind = value.get("type", "Point")
     if kind != "Point":
         known = kind if type(kind) is str and kind in geojson.KINDS else "unknown"
-        raise bad(f"Expected geojson geometry with type Point, but got type {known}")
+        raise shape_error(f"Expected geojson geometry with type Point, but got type {known}")
     fields = {name: value[name] for name in ("coordinates", "crs") if name in value}
     geometry = geojson.parse_geometry({"type": "Point", **fields})
     assert geometry.flat is not None

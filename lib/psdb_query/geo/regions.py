@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from psdb_query.geo import sphere
 from psdb_query.geo.shapes import Geometry
-from psdb_query.geo.sphere import TOUCH, Vector
+from psdb_query.geo.sphere import TOLERANCE, Vector
 
 Flat: TypeAlias = tuple[float, float]
 
@@ -68,10 +68,10 @@ class Cap(Struct, frozen=True):
     radius: float
 
     def contains(self, geometry: Geometry) -> bool:
-        return geometry.farthest(self.center) <= self.radius + TOUCH
+        return geometry.farthest(self.center) <= self.radius + TOLERANCE
 
     def intersects(self, geometry: Geometry) -> bool:
-        return geometry.distance(self.center) <= self.radius + TOUCH
+        return geometry.distance(self.center) <= self.radius + TOLERANCE
 
 
 Region: TypeAlias = Box | Cap | Circle | FlatPolygon | Geometry

@@ -13,7 +13,7 @@ from psdb_query.geo import boxes, sphere
 from psdb_query.geo.boxes import Bounds, BoxTree
 from psdb_query.geo.edge_index import EdgeIndex
 from psdb_query.geo.loops import Polygon, on_line
-from psdb_query.geo.sphere import TOUCH, Vector
+from psdb_query.geo.sphere import TOLERANCE, Vector
 
 _Primitive: TypeAlias = Vector | EdgeIndex | Polygon
 
@@ -100,7 +100,7 @@ def _touch(first: _Primitive, second: _Primitive) -> bool:
         return _touches_polygon(second, first)
     if isinstance(first, tuple):
         if isinstance(second, tuple):
-            return sphere.angle(second, first) <= TOUCH
+            return sphere.angle(second, first) <= TOLERANCE
         return on_line(first, second)
     if isinstance(second, tuple):
         return on_line(second, first)

@@ -15,7 +15,7 @@ Vector: TypeAlias = tuple[float, float, float]
 EARTH_RADIUS_METERS: Final = 6_378_100.0
 """The radius that MongoDB uses to convert angles to meters."""
 
-TOUCH: Final = 1e-9
+TOLERANCE: Final = 1e-9
 """Points closer than this angle (six millimeters on Earth) count as touching."""
 
 _TINY: Final = 1e-15
@@ -130,10 +130,10 @@ def arcs_touch(a: Vector, b: Vector, c: Vector, d: Vector) -> bool:
     if crossing(a, b, c, d) is not None:
         return True
     return (
-        distance_to_arc(a, c, d) <= TOUCH
-        or distance_to_arc(b, c, d) <= TOUCH
-        or distance_to_arc(c, a, b) <= TOUCH
-        or distance_to_arc(d, a, b) <= TOUCH
+        distance_to_arc(a, c, d) <= TOLERANCE
+        or distance_to_arc(b, c, d) <= TOLERANCE
+        or distance_to_arc(c, a, b) <= TOLERANCE
+        or distance_to_arc(d, a, b) <= TOLERANCE
     )
 
 

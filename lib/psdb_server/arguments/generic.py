@@ -11,7 +11,7 @@ from bson.timestamp import Timestamp
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.session_id import SessionId
-from psdb_base.shard_versions import Routed, ShardVersion
+from psdb_base.shard_versions import RoutingMetadata, ShardVersion
 from psdb_base.values import Document
 from psdb_server.arguments import numbers
 from psdb_server.arguments.fields import CHECKS, is_number, type_name
@@ -91,7 +91,7 @@ class Generic:
     read_concern: Document = _ABSENT
     read_preference: Document | None = None
     has_routing_versions = False
-    routed: Routed | None = None
+    routed: RoutingMetadata | None = None
     start_transaction = False
     stmt_ids: list[int] | None = None
     txn_number: int | None = None
@@ -188,11 +188,11 @@ def parse_lsid(value: Any, path: str = "lsid") -> SessionId:
     return SessionId.read(value)
 
 
-def _routed(body: Document) -> Routed:
+def _routed(body: Document) -> RoutingMetadata:
     """Parse the routing metadata that a router attaches to a command."""
     version = body.get("shardVersion")
     database = body.get("databaseVersion")
-    return Routed(
+    return RoutingMetadata(
         None if version is None else ShardVersion.parse(version),
         None if database is None else CHECKS["object"](database, "databaseVersion"),
         body.get("$shardRanges"),

@@ -24,7 +24,7 @@ from psdb_base.values import MISSING, UNDEFINED, Document
 from psdb_query.describe import text_of
 from psdb_query.geo.cells import leaf_of, number_of
 from psdb_query.geo.cover import cover_geometry
-from psdb_query.geo.geojson import bad, is_number, number, read_stored
+from psdb_query.geo.geojson import is_number, number, read_stored, shape_error
 from psdb_query.geo.grid import Grid
 from psdb_store.indexes.keys import NULL_KEY, KeyMaker, MultikeyPaths, make_plain, sign_of
 
@@ -124,7 +124,7 @@ def _sphere_cells(value: Any, doc: Document) -> list[int]:
     try:
         geometry = read_stored(value)
         if geometry.strict:
-            raise bad(f"can't index geometry with strict winding order: {text_of(value)}")
+            raise shape_error(f"can't index geometry with strict winding order: {text_of(value)}")
     except MongoError as error:
         message = f"Can't extract geo keys: {text_of(doc)}  {error.message}"
         raise MongoError(_NO_GEO_KEYS, message) from None

@@ -12,7 +12,7 @@ from typing import Any
 from bson.timestamp import Timestamp
 
 from psdb_base.shard_keys import KeyPattern, Range
-from psdb_base.shard_versions import Routed, ShardVersion
+from psdb_base.shard_versions import RoutingMetadata, ShardVersion
 from psdb_base.values import Document
 from psdb_query.measurements import with_sorted_metadata
 
@@ -48,19 +48,19 @@ class ChunkMap:
         self.version: Timestamp = max(version for _, version in totals.values())
         self._held = totals
         self._routed = {
-            shard: Routed(
+            shard: RoutingMetadata(
                 ShardVersion(row["lastmodEpoch"], row["timestamp"], version.time, version.inc)
             )
             for shard, (_, version) in totals.items()
         }
 
-    def routed(self, shard: str, ranges: list[Any] | None = None) -> Routed:
+    def routed(self, shard: str, ranges: list[Any] | None = None) -> RoutingMetadata:
         """Return the shard version to attach to a request, optionally limited to `ranges`."""
         found = self._routed.get(shard)
         if found is None:
             version = ShardVersion(self.row["lastmodEpoch"], self.row["timestamp"], 0, 0)
-            found = self._routed[shard] = Routed(version)
-        return found if ranges is None else Routed(found.shard, None, ranges)
+            found = self._routed[shard] = RoutingMetadata(version)
+        return found if ranges is None else RoutingMetadata(found.shard, None, ranges)
 
     def updated(self, row: Document, changes: Iterable[Document]) -> ChunkMap:
         """Return a map in which the changed chunks replace the chunks that they overlap.

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import Any, Final, TypeGuard
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_versions import UNSHARDED, Routed
+from psdb_base.shard_versions import UNSHARDED, RoutingMetadata
 from psdb_base.values import Document
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.servers.shards import Shard
@@ -56,7 +56,7 @@ class Target:
         self,
         shard: str,
         channel: Shard,
-        routed: Routed | None,
+        routed: RoutingMetadata | None,
         *,
         exists: bool = True,
         moved: ChunkMap | None = None,
@@ -192,7 +192,7 @@ class RoutingTable:
 
     async def endpoints(
         self, chunk_map: ChunkMap, shards: list[str]
-    ) -> list[tuple[Shard, Routed | None]]:
+    ) -> list[tuple[Shard, RoutingMetadata | None]]:
         """Return the channel of each shard, with the shard version to attach to requests."""
         return [(await self.shard(name), chunk_map.routed(name)) for name in shards]
 
@@ -313,7 +313,7 @@ class RoutingTable:
         if known is not None and known.routed and known.routed.database == row["version"]:
             if known.is_foreign:
                 return known  # keep its lease
-        target = Target(row["primary"], channel, Routed(UNSHARDED, row["version"]))
+        target = Target(row["primary"], channel, RoutingMetadata(UNSHARDED, row["version"]))
         if row["primary"] in self.engines:
             target.channel = self._foreign(row, *self.engines[row["primary"]])
             target.is_foreign = True

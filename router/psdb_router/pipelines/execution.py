@@ -13,7 +13,7 @@ from typing import Any, Final, TypeVar
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
-from psdb_base.shard_versions import Routed
+from psdb_base.shard_versions import RoutingMetadata
 from psdb_base.values import MISSING, Document
 from psdb_query.collation.spec import Collation as Compiled
 from psdb_query.context import Collation, Env
@@ -213,7 +213,7 @@ async def _open_anywhere(
 
     async def attempt() -> list[ShardCursor]:
         placement = await ports.routing.find(db, name)
-        targets: list[tuple[Shard, Routed | None]]
+        targets: list[tuple[Shard, RoutingMetadata | None]]
         if isinstance(placement, ChunkMap):
             shards = shards_for(
                 ports.contexts, placement, command["filter"], {**command, "$db": db}
@@ -328,7 +328,7 @@ async def open_pipeline(
         ORIGINAL_SHAPE_HASH: hash_of(shape_of_command(body, body["$db"])),
         **ports.passthrough.for_read(),
     } | {name: body[name] for name in ("collation", "let", "hint", "allowDiskUse") if name in body}
-    targets: list[tuple[Shard, Routed | None]]
+    targets: list[tuple[Shard, RoutingMetadata | None]]
     if isinstance(placement, ChunkMap):
         targets = await ports.routing.endpoints(placement, shards)
     else:

@@ -19,7 +19,7 @@ from bson.int64 import Int64
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError, without_traceback
 from psdb_base.limits import FIRST_BATCH_COUNT, REPLY_BATCH_BYTES_MAX
-from psdb_base.shard_versions import Routed
+from psdb_base.shard_versions import RoutingMetadata
 from psdb_base.values import Document
 from psdb_router.passthrough import Passthrough
 from psdb_router.servers.messages import read_batch
@@ -119,7 +119,7 @@ async def open_shard_cursors(
     passthrough: Passthrough,
     db: str,
     command: Document,
-    targets: list[tuple[Shard, Routed | None]],
+    targets: list[tuple[Shard, RoutingMetadata | None]],
     *,
     partial: bool = False,
 ) -> tuple[list[ShardCursor], bool]:
@@ -165,7 +165,7 @@ def _streams(
     passthrough: Passthrough,
     db: str,
     command: Document,
-    targets: list[tuple[Shard, Routed | None]],
+    targets: list[tuple[Shard, RoutingMetadata | None]],
     bodies: list[bytes | BaseException],
 ) -> tuple[list[ShardCursor], list[BaseException]]:
     """Return a cursor for each successful reply, and the errors of the other replies."""

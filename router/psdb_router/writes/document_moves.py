@@ -14,7 +14,7 @@ from typing import Final, TypeVar
 
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_versions import Routed
+from psdb_base.shard_versions import RoutingMetadata
 from psdb_base.values import Document
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import STALE_CODES, RoutingTable
@@ -101,7 +101,7 @@ class DocumentMover:
             if isinstance(placement, ChunkMap):
                 shard = placement.shard_of(placement.insert_key(document))
                 channel = await self._routing.shard(shard)
-                routed: Routed | None = placement.routed(shard)
+                routed: RoutingMetadata | None = placement.routed(shard)
             else:
                 channel, routed = placement.channel, placement.routed
             command = {

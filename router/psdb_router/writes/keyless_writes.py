@@ -21,7 +21,7 @@ from typing import Final
 from bson.binary import Binary
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_versions import Routed
+from psdb_base.shard_versions import RoutingMetadata
 from psdb_base.values import MISSING, Document
 from psdb_query.context import CompileContext
 from psdb_query.updates import compile_update
@@ -91,10 +91,10 @@ class WriteAttempt:
                 "id": Binary(writer.random.uuid(), 4),
             }
 
-    def routed(self, shard: str, upserted: Document | None = None) -> Routed:
+    def routed(self, shard: str, upserted: Document | None = None) -> RoutingMetadata:
         """Return the routing information to attach to this attempt's requests to a shard."""
         versions = self._chunk_map.routed(shard).shard
-        return Routed(versions, attempt=self.attempt, upserted=upserted)
+        return RoutingMetadata(versions, attempt=self.attempt, upserted=upserted)
 
     async def choose_target(self, shards: list[str]) -> tuple[str, Document | None] | None:
         """Run the first phase; return None if no document matches.
@@ -129,7 +129,7 @@ class WriteAttempt:
         key_filter = targeting.key_of_document(self._chunk_map.pattern, document)
         return shard, {**key_filter, "_id": {"$eq": document.get("_id", MISSING)}}
 
-    async def upsert(self, update: Document, options: Document) -> tuple[str, Routed]:
+    async def upsert(self, update: Document, options: Document) -> tuple[str, RoutingMetadata]:
         """Build the document of an upsert that matches nothing.
 
         Args:

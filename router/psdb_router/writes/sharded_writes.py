@@ -25,7 +25,7 @@ from typing import Any
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.shard_keys import Range
-from psdb_base.shard_versions import Routed, original_uuid
+from psdb_base.shard_versions import RoutingMetadata, original_uuid
 from psdb_base.values import Document
 from psdb_router.catalog import targeting
 from psdb_router.catalog.chunk_map import ChunkMap, ChunkRange
@@ -249,7 +249,7 @@ class WriteBatch:
         placement: ChunkMap | Target,
         shard: str,
         writes: list[Write],
-        routed: Routed | None = None,
+        routed: RoutingMetadata | None = None,
     ) -> tuple[list[Write], MongoError | None]:
         """Send statements to one shard; return those to retry, and the reason."""
         kind = writes[0].kind
@@ -469,7 +469,7 @@ class WriteBatch:
         raise MongoError(Code.WRITE_CONFLICT, "the target document kept changing during the write")
 
     async def _send_targeted(
-        self, chunk_map: ChunkMap, shard: str, write: Write, routed: Routed
+        self, chunk_map: ChunkMap, shard: str, write: Write, routed: RoutingMetadata
     ) -> bool:
         """Send the second phase of a write; return False if it had no effect."""
         result = self.result

@@ -17,7 +17,7 @@ from typing import ClassVar
 from msgspec import Struct
 
 from psdb_base.errors import MongoError, without_traceback
-from psdb_base.shard_versions import Routed
+from psdb_base.shard_versions import RoutingMetadata
 from psdb_server.dispatch.error_labels import labeled
 from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.replies import document_elements, success
@@ -82,7 +82,7 @@ class FastPathCommand:
     serves_sharded: ClassVar[bool] = False
 
     def __init__(
-        self, context: FastPathContext, template: RequestTemplate, routed: Routed | None
+        self, context: FastPathContext, template: RequestTemplate, routed: RoutingMetadata | None
     ) -> None:
         self.context = context
         node = context.node

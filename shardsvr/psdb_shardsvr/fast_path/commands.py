@@ -11,7 +11,7 @@ from bson.int64 import Int64
 from bson.objectid import ObjectId
 
 from psdb_base import bson_codec, order
-from psdb_base.shard_versions import UNSHARDED, Routed
+from psdb_base.shard_versions import UNSHARDED, RoutingMetadata
 from psdb_base.values import Document
 from psdb_query.context import DEFAULT_CONTEXT
 from psdb_query.updates import Update, compile_update
@@ -65,7 +65,7 @@ class Find(FastPathCommand):
     serves_sharded = True
 
     def __init__(
-        self, context: FastPathContext, template: RequestTemplate, routed: Routed | None
+        self, context: FastPathContext, template: RequestTemplate, routed: RoutingMetadata | None
     ) -> None:
         super().__init__(context, template, routed)
         self._end = b"\0%b\0" % document_elements({"id": Int64(0), "ns": template.ns})
@@ -226,7 +226,7 @@ _IN_TRANSACTIONS: Final[dict[str, type[FastPathCommand]]] = {
 
 
 def open_fast_path(
-    context: FastPathContext, template: RequestTemplate, routed: Routed | None
+    context: FastPathContext, template: RequestTemplate, routed: RoutingMetadata | None
 ) -> FastPath | None:
     """Return the fast path for a template, or None. Internal databases never have one."""
     if template.db in ("admin", "config", "local") and template.name in _FAST_PATHS:

@@ -9,7 +9,7 @@ from typing import Final
 from bson.timestamp import Timestamp
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_versions import Routed
+from psdb_base.shard_versions import RoutingMetadata
 from psdb_query.numeric import clamp_to_long
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.templates import RequestTemplate
@@ -117,7 +117,7 @@ class Admissions:
     def has_no_critical_section(self, _template: RequestTemplate) -> bool:
         return not self._sections.closed
 
-    def has_version(self, template: RequestTemplate, routed: Routed | None) -> bool:
+    def has_version(self, template: RequestTemplate, routed: RoutingMetadata | None) -> bool:
         return routed is None or self._versions.mismatch(template.ns, routed) is None
 
     def raw_data(self, request: Request) -> None:
@@ -147,7 +147,7 @@ class Admissions:
     def write_block(self, request: Request) -> None:
         check_write_block(self._settings, request)
 
-    def has_no_settings(self, _template: RequestTemplate, _routed: Routed | None) -> bool:
+    def has_no_settings(self, _template: RequestTemplate, _routed: RoutingMetadata | None) -> bool:
         """Return whether no default concern, cluster parameter or write block is set."""
         return not self._settings.any_set
 

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from psdb_base.shard_versions import Routed
+from psdb_base.shard_versions import RoutingMetadata
 from psdb_server.dispatch.command import Command
 from psdb_server.dispatch.middleware import Admission, Middleware, MiddlewareStack
 from psdb_server.dispatch.templates import RequestTemplate
@@ -26,7 +26,7 @@ class NoOp(Struct, frozen=True):
     """
 
     per_request: Callable[[RequestTemplate], bool] | None = None
-    per_epoch: Callable[[RequestTemplate, Routed | None], bool] | None = None
+    per_epoch: Callable[[RequestTemplate, RoutingMetadata | None], bool] | None = None
     because: str = ""
 
     def __post_init__(self) -> None:
@@ -41,7 +41,7 @@ class FastPathConditions(NamedTuple):
     """
 
     per_request: tuple[Callable[[RequestTemplate], bool], ...]
-    per_epoch: tuple[tuple[str, Callable[[RequestTemplate, Routed | None], bool]], ...]
+    per_epoch: tuple[tuple[str, Callable[[RequestTemplate, RoutingMetadata | None], bool]], ...]
 
 
 class DeclaredAdmission(Admission, frozen=True, kw_only=True):

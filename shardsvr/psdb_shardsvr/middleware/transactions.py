@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Awaitable
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_versions import Routed
+from psdb_base.shard_versions import RoutingMetadata
 from psdb_server.dispatch.command import Reply, Request
 from psdb_server.dispatch.error_labels import is_transient
 from psdb_server.dispatch.middleware import AdmissionCheck, Run
@@ -67,7 +67,7 @@ class StatementSteps:
                 "Transaction numbers are only allowed on a replica set member or mongos",
             )
 
-    def has_transactions(self, _template: RequestTemplate, _routed: Routed | None) -> bool:
+    def has_transactions(self, _template: RequestTemplate, _routed: RoutingMetadata | None) -> bool:
         return self._role.is_replicated or self._identity.shard_name is not None
 
     def ownership(self, ask: AdmissionCheck) -> AdmissionCheck:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_versions import Routed
+from psdb_base.shard_versions import RoutingMetadata
 from psdb_base.values import Document
 from psdb_query.filters import Filter
 from psdb_shardsvr.sharding.ownership import Ownership
@@ -51,9 +51,9 @@ class VersionCheck(Protocol):
 
     attempts: Attempts
 
-    def holds(self, ns: str, db: str, routed: Routed) -> bool: ...
+    def holds(self, ns: str, db: str, routed: RoutingMetadata) -> bool: ...
 
-    def mismatch(self, ns: str, routed: Routed) -> MongoError | None: ...
+    def mismatch(self, ns: str, routed: RoutingMetadata) -> MongoError | None: ...
 
 
 class Scope:
@@ -71,7 +71,7 @@ class Scope:
         state: ShardingState,
         versions: VersionCheck,
         ns: str,
-        routed: Routed | None,
+        routed: RoutingMetadata | None,
         ownership: Ownership | None,
         *,
         in_past: bool = False,

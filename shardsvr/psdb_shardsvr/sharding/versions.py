@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from psdb_base import order
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_versions import UNSHARDED, Routed, ShardVersion
+from psdb_base.shard_versions import UNSHARDED, RoutingMetadata, ShardVersion
 from psdb_base.values import Document
 from psdb_server.dispatch.command import Request
 from psdb_shardsvr.core.role import ReplicationRole
@@ -78,7 +78,7 @@ class ShardVersionCheck:
         self.attempts = Attempts()
         self._admitted: dict[str, CachedVersionCheck] = {}
 
-    def admits(self, request: Request, routed: Routed) -> bool:
+    def admits(self, request: Request, routed: RoutingMetadata) -> bool:
         """Return whether a request on one unsharded collection can start without `admit`.
 
         The result is cached for as long as the metadata records behind it are unchanged.
@@ -86,7 +86,7 @@ class ShardVersionCheck:
         target = request.target
         return type(target) is str and self.holds(f"{request.db}.{target}", request.db, routed)
 
-    def holds(self, ns: str, db: str, routed: Routed) -> bool:
+    def holds(self, ns: str, db: str, routed: RoutingMetadata) -> bool:
         """Return True if the collection is unsharded and the versions match; False if in doubt."""
         if self._state.sections.closed or routed.shard is not UNSHARDED:
             return False
@@ -107,7 +107,7 @@ class ShardVersionCheck:
         )
         return True
 
-    async def admit(self, request: Request, routed: Routed, target: Any) -> None:
+    async def admit(self, request: Request, routed: RoutingMetadata, target: Any) -> None:
         """Wait until a request may start. Raises StaleConfig or StaleDbVersion on a mismatch."""
         if routed.sources is not None:
             for source in routed.sources:
@@ -119,7 +119,7 @@ class ShardVersionCheck:
         name = target if type(target) is str else None
         await self._admit_one(request, f"{request.db}.{name or ''}", routed)
 
-    async def _admit_one(self, request: Request, ns: str, routed: Routed) -> None:
+    async def _admit_one(self, request: Request, ns: str, routed: RoutingMetadata) -> None:
         refreshes = 0
         while True:
             await self._state.sections.wait(request, ns)
@@ -144,7 +144,7 @@ class ShardVersionCheck:
             if self._state.records.get(names.COLLECTIONS, ns) is not before:
                 return
 
-    def mismatch(self, ns: str, routed: Routed) -> MongoError | None:
+    def mismatch(self, ns: str, routed: RoutingMetadata) -> MongoError | None:
         """Return the error for a request with stale versions, or None if they match."""
         db = ns.partition(".")[0]
         if routed.shard is not None:
@@ -182,7 +182,7 @@ class ShardVersionCheck:
             },
         )
 
-    def _may_be_stale(self, ns: str, routed: Routed) -> bool:
+    def _may_be_stale(self, ns: str, routed: RoutingMetadata) -> bool:
         """Return whether the shard's metadata may be older than the request's."""
         own = self._state.ownership(ns)
         if routed.shard is not None and own is not None and routed.shard.is_sharded:
@@ -197,20 +197,20 @@ class ShardVersionCheck:
 
     def scope(self, request: Request, name: str) -> Scope:
         """Return the versions and ownership that a statement on a collection depends on."""
-        routed: Routed | None = request.message.routed or request.generic.routed
+        routed: RoutingMetadata | None = request.message.routed or request.generic.routed
         ns = f"{request.db}.{name}"
         if routed is None:
             return Scope(self._state, self, ns, None, None)
         if routed.sources is not None:
             found = [row for row in routed.sources if row["ns"] == ns]
-            routed = _source_versions(found[0]) if found else Routed()
+            routed = _source_versions(found[0]) if found else RoutingMetadata()
         is_sharded = routed.shard is not None and routed.shard.is_sharded
         own = self._state.ownership(ns) if is_sharded else None
         return Scope(self._state, self, ns, routed, own, in_past=request.op.snapshot is not None)
 
     def shows_all(self, request: Request) -> bool:
         """Return whether every document of the command's collection is currently visible."""
-        routed: Routed | None = request.message.routed or request.generic.routed
+        routed: RoutingMetadata | None = request.message.routed or request.generic.routed
         if routed is None or (routed.shard is UNSHARDED and routed.sources is None):
             return True
         return self.scope(request, request.target).shows_all
@@ -250,8 +250,8 @@ class ShardVersionCheck:
             self.require_unsharded(ns)
 
 
-def _source_versions(row: Document) -> Routed:
+def _source_versions(row: Document) -> RoutingMetadata:
     version = row.get("shardVersion")
-    return Routed(
+    return RoutingMetadata(
         None if version is None else ShardVersion.parse(version), row.get("databaseVersion")
     )

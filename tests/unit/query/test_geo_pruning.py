@@ -16,7 +16,7 @@ from psdb_query.geo.edge_index import EdgeIndex
 from psdb_query.geo.geojson import check_holes, parse_geometry
 from psdb_query.geo.loops import Loop, Polygon, self_crossing
 from psdb_query.geo.shapes import Geometry
-from psdb_query.geo.sphere import TOUCH, Vector
+from psdb_query.geo.sphere import TOLERANCE, Vector
 from support.work import calls_of
 
 Ring = list[list[float]]
@@ -41,9 +41,9 @@ def sawtooth(x: float, count: int, radius: float = 5) -> Ring:
 
 def side(loop: Loop, p: Vector) -> int:
     """Return 1 inside a loop, 0 on an edge and -1 outside."""
-    if any(sphere.distance_to_arc(p, *edge) <= TOUCH for edge in loop.edges):
+    if any(sphere.distance_to_arc(p, *edge) <= TOLERANCE for edge in loop.edges):
         return 0
-    if sphere.angle(loop.inside, p) < TOUCH:
+    if sphere.angle(loop.inside, p) < TOLERANCE:
         return 1
     crossings = sum(sphere.crossing(loop.inside, p, *edge) is not None for edge in loop.edges)
     return -1 if crossings % 2 else 1
@@ -59,7 +59,7 @@ def positions(polygon: Polygon, other: Polygon) -> Iterator[int]:
         cuts = [a, b]
         for c, d in polygon.edges():
             cuts += filter(None, [sphere.crossing(a, b, c, d)])
-            cuts += [c] * (sphere.distance_to_arc(c, a, b) <= TOUCH)
+            cuts += [c] * (sphere.distance_to_arc(c, a, b) <= TOLERANCE)
         cuts.sort(key=lambda cut: sphere.angle(a, cut))
         for p in (a, *(sphere.middle(*piece) for piece in pairwise(cuts))):
             yield position(polygon, p)
@@ -87,7 +87,7 @@ def random_line(rng: random.Random) -> list[Vector]:
     points = [sphere.from_degrees(x, y)]
     while len(points) < 24:
         x, y = x + step * rng.randint(-2, 2), y + step * rng.randint(-2, 2)
-        if sphere.angle(point := sphere.from_degrees(x, y), points[-1]) > TOUCH:
+        if sphere.angle(point := sphere.from_degrees(x, y), points[-1]) > TOLERANCE:
             points.append(point)
     return points
 
@@ -105,7 +105,7 @@ def test_searches_find_every_touching_edge(seed: int) -> None:
     touching = {
         (i, j)
         for (i, first), (j, second) in product(enumerate(index.edges), repeat=2)
-        if distance_between(*first, *second) <= TOUCH
+        if distance_between(*first, *second) <= TOLERANCE
     }
     assert touching <= set(index.pairs(EdgeIndex(index.points)))
     assert touching <= {(i, j) for i, edge in enumerate(index.edges) for j in index.near(*edge)}

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_versions import Routed
+from psdb_base.shard_versions import RoutingMetadata
 from psdb_base.values import Document
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import STALE_CODES, Target
@@ -85,7 +85,10 @@ async def _forward_whole(
     router = request.node
     target = targets[0] if targets else await router.routing.primary_target("test", create=False)
     return await router.forwarder.forward(
-        request, target.channel, Routed(sources=sources) if sources else None, opens_cursor=True
+        request,
+        target.channel,
+        RoutingMetadata(sources=sources) if sources else None,
+        opens_cursor=True,
     )
 
 

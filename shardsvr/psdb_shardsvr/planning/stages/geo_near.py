@@ -82,11 +82,11 @@ class OnSphere:
 
     def nearest(self, cell: cells.Cell) -> float:
         angle = sphere.angle(self._point, cells.center_of(cell))
-        return max(0.0, angle - cells.CELL_RADII[cell[1]] - sphere.TOUCH) * self._unit
+        return max(0.0, angle - cells.CELL_RADII[cell[1]] - sphere.TOLERANCE) * self._unit
 
     def farthest(self, cell: cells.Cell) -> float:
         angle = sphere.angle(self._point, cells.center_of(cell))
-        return (angle + cells.CELL_RADII[cell[1]] + sphere.TOUCH) * self._unit
+        return (angle + cells.CELL_RADII[cell[1]] + sphere.TOLERANCE) * self._unit
 
     def children(self, cell: cells.Cell) -> Iterable[cells.Cell]:
         return cells.children_of(cell) if cell[1] < cells.LEVEL_MAX else ()
