@@ -93,10 +93,11 @@ class WriteUnit:
         id_key = c.key_of(doc, rid)
         if id_key in c.ids:
             raise duplicate_key_error(c.ns, c.indexes["_id_"], doc)
-        planned = plan_keys(c, doc, rid) if c.secondary else None
         intents = c.intents
         if intents is not None:
             intents.check_keys(c.indexes["_id_"], (id_key,), self._by)
+        planned = plan_keys(c, doc, rid) if c.secondary else None
+        if intents is not None:
             for index, keys, _ in planned or ():
                 intents.check_keys(index, keys, self._by)
         line = line or document_line(raw, doc)

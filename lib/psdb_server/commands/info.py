@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from bson.binary import Binary
 from bson.datetime_ms import DatetimeMS
 
 from psdb_base import limits
@@ -88,7 +89,7 @@ async def connection_status(request: Request) -> Reply:
         info["authenticatedUserPrivileges"] = describe(privileges)
     state = request.connection.state
     if "uuid" not in state:
-        state["uuid"] = request.node.world.random.uuid()
+        state["uuid"] = Binary(request.node.world.random.uuid(), 4)
     return {"authInfo": info, "uuid": state["uuid"]}
 
 

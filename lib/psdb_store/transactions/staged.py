@@ -160,8 +160,9 @@ class StagedCollection(Snapshot):
         rid = c.ids.get(id_key)
         if rid is not None and rid not in self.records:
             raise write_conflict()
-        unique_keys = [("_id_", id_key), *self._new_unique_keys(record, None, doc)]
-        self._acquire_key_intents(unique_keys)
+        # As in MongoDB, a conflict on `_id` takes precedence over a duplicate in another index.
+        self._acquire_key_intents([("_id_", id_key)])
+        self._acquire_key_intents(self._new_unique_keys(record, None, doc))
         self._inserted.append(record.rid)
         self._ids[id_key] = record.rid
         self._stage(record.rid, record, None)
@@ -207,7 +208,7 @@ class StagedCollection(Snapshot):
             if not (index.unique or index.prepare_unique):
                 continue
             before = [] if old is None else index.keys_of(old.document())
-            for key in keys:
+            for key in sorted(keys):
                 if key not in before:
                     self._check_free(index, key, new.rid, doc)
                     unique_keys.append((index.name, key))

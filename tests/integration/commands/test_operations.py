@@ -188,3 +188,7 @@ def test_current_op_lists_each_waiting_hello(server: Server, client: Any) -> Non
             second.admin.command("ping")
             wait_until(lambda: monitors() == 2, strict=True)
         wait_until(lambda: monitors() == 1, strict=True)
+
+
+def test_connection_status_identifies_the_connection_by_a_uuid(client: Any) -> None:
+    assert client.admin.command("connectionStatus")["uuid"].subtype == 4

@@ -100,6 +100,16 @@ SCRIPTS: dict[str, list[Step]] = {
         ("a", where(), [{"_id": 2, "x": 102}, {"_id": 3}]),
         ("a", "abort", OK),
     ],
+    "a conflict on _id precedes a duplicate in another index": [
+        ("plain", insert(3, u=3), {"n": 1}),
+        ("a", "start"),
+        ("a", insert(4, u=4), {"n": 1}),
+        ("b", "start"),
+        ("b", insert(4, u=3), CONFLICT),
+        ("plain&", insert(4, u=3)),
+        ("a", "commit", OK),
+        ("plain!", DUPLICATE),
+    ],
     "no update is lost": [
         ("a", "start"),
         ("a", find(1), [ONE]),
