@@ -22,6 +22,7 @@ from psdb_world.keepalive import SILENT_SECONDS_MAX
 
 if TYPE_CHECKING:
     import asyncio
+    from contextlib import AbstractContextManager
 
     from psdb_world.faults import Faults
     from psdb_world.log import Logger
@@ -316,6 +317,37 @@ class Memory(Protocol):
         ...
 
 
+class Stall(Struct, frozen=True):
+    """A period in which the event loop served no other client.
+
+    Attributes:
+        cpu_ms: The CPU time that the loop's thread used.
+        cause: The work that used most of it; see `StallMonitor.watching`.
+        stack: The functions that this work was running at one moment, innermost first.
+    """
+
+    cpu_ms: int
+    cause: object
+    stack: list[str]
+
+
+class StallMonitor(Protocol):
+    """Detects event-loop stalls, and keeps their number and the longest duration."""
+
+    count: int
+    longest_ms: int
+
+    def watching(
+        self, current: Callable[[], object], report: Callable[[Stall], None]
+    ) -> AbstractContextManager[None]:
+        """Watch the running loop for the duration of a block, and report each stall after it ends.
+
+        `current` returns a hashable identity of the running work. It is called in that work's
+        context, possibly in a signal handler, so it must not change any state.
+        """
+        ...
+
+
 def _no_secrets(_size_bytes: int) -> bytes:
     raise RuntimeError("this World has no secure random source")
 
@@ -348,3 +380,5 @@ class World(Struct, frozen=True):
     """The fault injection controls for tests; None if disabled."""
     connections_max: int = 1000
     """The maximum number of connections to each other server."""
+    stalls: StallMonitor | None = None
+    """None in the simulator and in a server that is embedded in another program."""

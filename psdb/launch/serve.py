@@ -26,6 +26,7 @@ from psdb.launch.signals import stop_signals
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
 from psdb_server.diagnostics.process_info import memory_total_bytes
+from psdb_server.diagnostics.stall_log import logging_stalls
 from psdb_server.node import Node
 from psdb_store.files import seed_marker
 from psdb_store.options import StoreOptions
@@ -36,6 +37,7 @@ from psdb_world.log import Logger
 from psdb_world.log_writer import Output, RealLog
 from psdb_world.ports import World
 from psdb_world.real import FILES, RealClock, real_world
+from psdb_world.stalls import RealStallMonitor
 from psdb_world.tls import Tls, TlsError
 
 _CACHE_BYTES_MIN: Final = 256 * 2**20
@@ -73,6 +75,7 @@ def serve(options: argparse.Namespace, document: Document) -> int:
         world = real_world(log=log.logger, durable=durable, tls=tls)
         world = replace(
             world,
+            stalls=RealStallMonitor(),
             cluster_keys=keys,
             accepts_keyless_members=options.transitionToAuth,
             time_keys=(keys or (world.secrets(32),)) if options.auth else (),
@@ -153,7 +156,8 @@ async def _serve(
         suffix = "" if world.tls is None or world.tls.accepts_plaintext else "/?tls=true"
         stdout.write(f"PSDB is ready: mongodb://127.0.0.1:{port}{suffix}")
     trimming = asyncio.create_task(_trim_memory(world))
-    await dashboard.serve_until(stopped, options, f"127.0.0.1:{port}")
+    with logging_stalls(world, servers.nodes):
+        await dashboard.serve_until(stopped, options, f"127.0.0.1:{port}")
     trimming.cancel()
     return await _stop(servers, log)
 

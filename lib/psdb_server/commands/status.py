@@ -94,11 +94,15 @@ def _load(node: Node) -> Document:
     if now - then >= 1:
         share = min(1.0, (seconds - before) / (now - then))
         counters.cpu_sample = now, seconds, share
-    return {
+    load: Document = {
         "coreShare": round(share, 2),
         "processIsTheLimit": share >= _BUSY_SHARE,
         "expressRequests": Int64(counters.fast_path),
     }
+    stalls = node.world.stalls
+    if stalls is not None:
+        load |= {"stalls": Int64(stalls.count), "longestStallMillis": Int64(stalls.longest_ms)}
+    return load
 
 
 _BUSY_SHARE = 0.9

@@ -197,6 +197,7 @@ def invalid_ring(count: int) -> None:
         shape("Polygon", [ring])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "work",
     [

@@ -1,0 +1,103 @@
+"""Detection of event-loop stalls, measured in the CPU time of the loop's thread.
+
+A profiling timer (`ITIMER_PROF`) raises a signal after every `TICK_SECONDS` of CPU time. The
+handler schedules a probe on the loop. The CPU time between two probes is therefore about one tick,
+unless a callback has kept the loop from running the second one. While a probe is overdue, the
+handler samples the interrupted code to find the cause.
+
+Requests pay nothing for this, and the timer stands still while the process is idle, suspended or
+waiting for a core. For the same reason, time that the loop spends blocked in a system call is not
+counted. A reported duration exceeds the true one by about one tick at most.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import Context
+from types import FrameType
+from typing import Final
+
+from psdb_world.ports import Stall
+
+STALL_SECONDS: Final = 0.25
+TICK_SECONDS: Final = 0.025
+_STACK_FRAMES: Final = 8
+
+
+class RealStallMonitor:
+    """The implementation of `psdb_world.ports.StallMonitor`. It works on the main thread only."""
+
+    def __init__(self, cpu_seconds: Callable[[], float] = time.thread_time) -> None:
+        self.count = 0
+        self.longest_ms = 0
+        self._cpu_seconds = cpu_seconds
+        self._probed = self._sampled = 0.0
+        self._probe_is_pending = False
+        self._seconds: dict[object, float] = {}
+        self._stacks: dict[object, list[str]] = {}
+
+    @contextmanager
+    def watching(
+        self, current: Callable[[], object], report: Callable[[Stall], None]
+    ) -> Iterator[None]:
+        loop = asyncio.get_running_loop()
+
+        def on_tick(_signal: int, frame: FrameType | None) -> None:
+            try:
+                self._sample(current, frame)
+                if not self._probe_is_pending:
+                    loop.call_soon_threadsafe(self._probe, report, context=Context())
+                    self._probe_is_pending = True
+            except RecursionError:
+                pass  # the interrupted code is near the recursion limit, and must not fail
+
+        self._probed = self._sampled = self._cpu_seconds()
+        previous = signal.signal(signal.SIGPROF, on_tick)
+        # Restart interrupted system calls, since C libraries may not retry them.
+        signal.siginterrupt(signal.SIGPROF, False)
+        signal.setitimer(signal.ITIMER_PROF, TICK_SECONDS, TICK_SECONDS)
+        try:
+            yield
+        finally:
+            signal.setitimer(signal.ITIMER_PROF, 0)
+            # The default action ends the process, and a last signal may still be pending.
+            signal.signal(signal.SIGPROF, previous or signal.SIG_IGN)
+
+    def _sample(self, current: Callable[[], object], frame: FrameType | None) -> None:
+        """Charge the time since the last sample to the running work, if the loop is behind.
+
+        Samples are weighted by time because one call into a C library delays the handler.
+        """
+        now = self._cpu_seconds()
+        elapsed, self._sampled = now - self._sampled, now
+        if now - self._probed > 2 * TICK_SECONDS:
+            cause = current()
+            self._seconds[cause] = self._seconds.get(cause, 0.0) + elapsed
+            if cause not in self._stacks or elapsed > 2 * TICK_SECONDS:
+                self._stacks[cause] = _stack_of(frame)
+
+    def _probe(self, report: Callable[[Stall], None]) -> None:
+        now = self._cpu_seconds()
+        elapsed, self._probed = now - self._probed, now
+        seconds, stacks = self._seconds, self._stacks
+        self._seconds, self._stacks = {}, {}
+        self._probe_is_pending = False
+        if elapsed > STALL_SECONDS:
+            cpu_ms = round(elapsed * 1000)
+            self.count += 1
+            self.longest_ms = max(self.longest_ms, cpu_ms)
+            cause = max(seconds, key=seconds.__getitem__, default=None)
+            report(Stall(cpu_ms, cause, stacks.get(cause, [])))
+
+
+def _stack_of(frame: FrameType | None) -> list[str]:
+    """Return the names of the innermost functions, innermost first."""
+    names: list[str] = []
+    while frame is not None and len(names) < _STACK_FRAMES:
+        names.append(f"{frame.f_globals.get('__name__')}.{frame.f_code.co_qualname}")
+        frame = frame.f_back
+    return names

@@ -1,0 +1,64 @@
+"""The stall monitor, driven by a fake CPU clock and explicit signals."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+from collections.abc import Iterator
+
+import pytest
+
+from psdb_world.ports import Stall
+from psdb_world.stalls import TICK_SECONDS, RealStallMonitor
+
+Ticks = list[tuple[str, float]]
+
+
+@pytest.fixture(autouse=True)
+def _without_the_timer(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    monkeypatch.setattr(signal, "setitimer", lambda *_: None)
+    previous = signal.getsignal(signal.SIGPROF)
+    yield
+    signal.signal(signal.SIGPROF, previous)
+
+
+def watch(*callbacks: Ticks) -> tuple[list[Stall], RealStallMonitor]:
+    """Run loop callbacks, each given as the running work and CPU seconds of its ticks."""
+    now, running = 0.0, ""
+    monitor = RealStallMonitor(lambda: now)
+    stalls: list[Stall] = []
+
+    async def run() -> None:
+        nonlocal now, running
+        with monitor.watching(lambda: running, stalls.append):
+            for ticks in callbacks:
+                for name, seconds in ticks:
+                    now, running = now + seconds, name
+                    signal.raise_signal(signal.SIGPROF)
+                await asyncio.sleep(0)
+
+    asyncio.run(run())
+    return stalls, monitor
+
+
+def test_work_that_yields_is_not_a_stall() -> None:
+    stalls, monitor = watch(*[[("scan", TICK_SECONDS)] * 9] * 20)
+    assert (stalls, monitor.count, monitor.longest_ms) == ([], 0, 0)
+
+
+def test_each_stall_is_reported_once_and_the_longest_is_kept() -> None:
+    stalls, monitor = watch([("first", TICK_SECONDS)] * 40, [("second", TICK_SECONDS)] * 12)
+    assert [(stall.cause, stall.cpu_ms) for stall in stalls] == [("first", 1000), ("second", 300)]
+    assert (monitor.count, monitor.longest_ms) == (2, 1000)
+    assert stalls[0].stack[0].endswith("watch.<locals>.run")
+
+
+def test_the_cause_is_the_work_with_the_most_time() -> None:
+    short = [("short", TICK_SECONDS)] * 4
+    stalls, _ = watch([*short, ("library call", 0.5), *short])
+    assert [(stall.cause, stall.cpu_ms) for stall in stalls] == [("library call", 700)]
+
+
+def test_cpu_time_of_other_threads_is_not_a_stall() -> None:
+    stalls, _ = watch([("idle", 0.0)] * 100)
+    assert stalls == []
