@@ -214,8 +214,10 @@ class Node:
         return partial(templates.handle, self)
 
     def open_fast_path(
-        self, template: RequestTemplate, routed: RoutingMetadata | None
-    ) -> FastPath | None:  # noqa: ARG002
+        self,
+        template: RequestTemplate,
+        routed: RoutingMetadata | None,  # noqa: ARG002
+    ) -> FastPath | None:
         """Return the fast path for a template and its routing metadata, or None."""
         return self._fast_ping if template.name == "ping" else None
 
