@@ -38,7 +38,7 @@ def run_tool(tool: Callable[[argparse.Namespace], int], options: argparse.Namesp
         sys.stdout = None  # otherwise Python reports the failed flush at exit
         return EXIT_FAILED
     except (Exception, KeyboardInterrupt) as error:  # noqa: BLE001 -- the last handler
-        if getattr(options, "verbose", False):
+        if options.verbose:
             traceback.print_exc()
         print_error(describe(error, options.command), f"psdb {options.command}")
         return EXIT_INTERRUPTED if isinstance(error, KeyboardInterrupt) else EXIT_FAILED

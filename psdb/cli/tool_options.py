@@ -22,17 +22,21 @@ def add_tools(commands: Any) -> None:
     _add_seeds(_add_tool(commands, "shell", "query and modify data interactively"), "the server")
     _add_dashboard(commands)
     _add_backup_and_restore(commands)
+    verbose = "print all warnings, and a traceback for an error"
     add_export_flags(
-        _add_tool(commands, "export", "export a collection as JSON, CSV or a workbook")
+        _add_tool(commands, "export", "export a collection as JSON, CSV or a workbook", verbose)
     )
-    add_import_flags(_add_tool(commands, "import", "import JSON, CSV, TSV or a workbook"))
+    add_import_flags(_add_tool(commands, "import", "import JSON, CSV, TSV or a workbook", verbose))
     _add_sync(commands)
 
 
-def _add_tool(commands: Any, name: str, summary: str) -> argparse.ArgumentParser:
+def _add_tool(
+    commands: Any, name: str, summary: str, verbose: str = "print a traceback for an error"
+) -> argparse.ArgumentParser:
     parser: argparse.ArgumentParser = commands.add_parser(
         name, allow_abbrev=False, help=summary, description=summary
     )
+    parser.add_argument("-v", "--verbose", action="count", help=verbose)
     return parser
 
 

@@ -53,9 +53,6 @@ def _add_common(parser: argparse.ArgumentParser, *, collection_required: bool) -
     parser.add_argument("-f", "--fields", metavar="NAMES", help="comma-separated field names")
     parser.add_argument("--fieldFile", metavar="FILE", help="read --fields from FILE, one per line")
     parser.add_argument("--quiet", action="store_true", help="print only errors")
-    parser.add_argument(
-        "-v", "--verbose", action="count", help="print all warnings, and a traceback for an error"
-    )
     add_tool_flags(parser)
 
 

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from pymongo.errors import PyMongoError
 
+from psdb.cli.messages import error_summary
 from psdb.sync import accounts, reports, write_block
 from psdb.sync.deployment import Deployment
 from psdb.sync.errors import SyncError
@@ -107,7 +108,8 @@ def _late_writes(source: Deployment, job: Job) -> list[str]:
     try:
         writes = write_block.writes_since_commit(source, job)
     except (PyMongoError, SyncError) as error:  # the source may have been retired since
-        print_message(f"warning: cannot check the source for writes after the commit: {error}")
+        cause = error_summary(error)
+        print_message(f"warning: cannot check the source for writes after the commit: {cause}")
         return []
     if not writes:
         return []
@@ -197,6 +199,10 @@ def _load_or_create(options: argparse.Namespace, directory: Path) -> Job:
     )
     Selection(job)  # validates the fields
     if not (directory / "job.json").exists():
+        # A running sync waits out an outage, but here the likely cause is a wrong address.
+        for uri in (job.source, job.target):
+            with Deployment(uri) as deployment:
+                deployment.admin("ping")
         directory.mkdir(parents=True, exist_ok=True)
         write_request(directory, RUN)
         return job

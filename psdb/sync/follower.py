@@ -47,6 +47,8 @@ class EventStream:
                 resume_after=token,
             )
         except OperationFailure as error:
+            if error.code in (Code.AUTHENTICATION_FAILED, Code.UNAUTHORIZED):
+                raise
             reason = rejection(error)
             if error.code in (Code.CHANGE_STREAM_FATAL_ERROR, Code.CHANGE_STREAM_HISTORY_LOST):
                 raise SyncError(

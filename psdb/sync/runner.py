@@ -12,6 +12,7 @@ from typing import Final, TypeVar
 
 from pymongo.errors import OperationFailure, PyMongoError
 
+from psdb.cli.messages import error_summary
 from psdb.sync import accounts, catalog, type_probe
 from psdb.sync.cutover import Cutover
 from psdb.sync.deployment import Deployment
@@ -185,7 +186,7 @@ class Runner:
         try:
             job.outcome = cutover.run()
         except (PyMongoError, SyncError) as error:
-            job.outcome = [str(error)]
+            job.outcome = [error_summary(error)]
             self._save()
             write_request(self._directory, RUN)
             raise
@@ -202,7 +203,7 @@ class Runner:
             except PyMongoError as error:
                 if self._transfer.stopped or not is_transient(error):
                     raise
-                print_message(f"waiting: {error}"[:300])
+                print_message(f"waiting: {error_summary(error)}")
                 time.sleep(_RETRY_SECONDS)
 
     def _save(self) -> None:
