@@ -102,7 +102,7 @@ async def answer(
 
 def _finish(node: Node, op: Operation, raw: bytes | None, error: Exception | None) -> None:
     """Log, account for and unregister an operation. `raw` is its reply body, if any."""
-    micros = int((node.world.clock.monotonic() - op.started) * 1_000_000)
+    micros = int((node.world.clock.monotonic() - op.started - op.idle_seconds) * 1_000_000)
     if error is not None:
         node.operations.counters.failed[op.name] += 1
         node.log.debug(1, 21962, "Assertion while executing command", command=op.name, db=op.db)

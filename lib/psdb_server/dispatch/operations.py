@@ -9,7 +9,7 @@ CPU work takes no time in the simulator.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeVar
 
@@ -108,6 +108,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         deadline: The monotonic time at which `maxTimeMS` expires, or None.
         progress: `{msg, done, total}` of a long task such as an index build, for `currentOp`.
         waiting: It is waiting for a lock.
+        idle_seconds: The time it spent in `idle`, which is not part of its reported duration.
         execution: Its current or most recent query plan.
         by_id: It looked up one document by `_id`, without a plan.
         counted: It returned the collection's document count, without a plan.
@@ -147,6 +148,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
     report: Callable[[], Document] | None = None
     on_kill: Callable[[], None] | None = None
     moment: tuple[DatetimeMS, Timestamp] | None = None
+    idle_seconds = 0.0
     yields = 0
     off_loop = False
     _keys = 0
@@ -248,6 +250,14 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
             raise
         finally:
             del task  # avoid a reference cycle through the exception's traceback
+
+    async def idle(self, waiting: Awaitable[T]) -> T:
+        """Wait for new data on behalf of an `awaitData` cursor."""
+        started = self._clock.monotonic()
+        try:
+            return await waiting
+        finally:
+            self.idle_seconds += self._clock.monotonic() - started
 
     def ran(self, execution: ExecutionT) -> None:
         """Make `execution` the current plan, keeping the statistics of the previous one."""

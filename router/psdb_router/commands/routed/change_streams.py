@@ -208,7 +208,7 @@ async def get_more(request: Request[Router]) -> RawReply:
         if router.fail_points.active:
             router.fail_points.on_get_more(request.connection, ns)
         batch = await cursor.batch(op, size)
-        while not batch and await source.wait(op, end - op.elapsed_ms()):
+        while not batch and await op.idle(source.wait(op, end - op.elapsed_ms())):
             batch = await cursor.batch(op, size)
     except MongoError as error:
         await router.cursors.end(cursor)

@@ -81,7 +81,7 @@ async def _next_batch(request: Request[Member], cursor: Cursor) -> list[bytes]:
     end = op.elapsed_ms() + left
     source = cast("AwaitSource", cursor.source)
     batch = await cursor.batch(op, size)
-    while not batch and await source.wait(op, end - op.elapsed_ms()):
+    while not batch and await op.idle(source.wait(op, end - op.elapsed_ms())):
         batch = await cursor.batch(op, size)
     return batch
 
