@@ -15,9 +15,12 @@ in flight, and the idle timer is set.
 from __future__ import annotations
 
 import asyncio
+import math
+from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable
 from functools import partial
+from itertools import accumulate
 from typing import Final
 
 from psdb_base.errors import Code, MongoError
@@ -512,19 +515,22 @@ class Journal:
         recent = self._recent
         return [recent[at - first] for at in range(after + 1, up_to + 1)]
 
-    async def read(self, after: int, limit: int, up_to: int) -> list[bytes]:
+    async def read(
+        self, after: int, limit: int, up_to: int, bytes_max: float = math.inf
+    ) -> list[bytes]:
         """Return up to `limit` entry lines with indexes in (after, up_to].
 
-        The caller ensures that `after + 1 >= first_index`.
+        The result ends early with the line that reaches `bytes_max`. The caller ensures that
+        `after + 1 >= first_index`.
         """
         up_to = min(up_to, after + limit)
         recent = self.recent(after, up_to)
         if recent is not None:
-            return recent
+            return recent[: bisect_left(list(accumulate(map(len, recent))), bytes_max) + 1]
         # While padding is being overwritten, a read could see an arbitrary part of the write.
         while self._padded and self._writing is not None and self.durable.index < up_to:
             await self._write_done
-        return await self._reader.read(after, up_to)
+        return await self._reader.read(after, up_to, bytes_max)
 
     async def verify_chain(self) -> None:
         """Verify the hash chain of all durable entries. Raises StorageDamagedError if broken.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 
 from psdb_base.errors import Code, MongoError
@@ -20,9 +21,12 @@ class LogReader:
         self._pins: dict[int, int] = {}
         self._pin_number = 0
 
-    async def read(self, after_index: int, limit: int) -> list[LogEntry]:
+    async def read(
+        self, after_index: int, limit: int, bytes_max: float = math.inf
+    ) -> list[LogEntry]:
         """Return up to `limit` committed entries after `after_index`, oldest first.
 
+        The result ends early with the entry whose encoded line reaches `bytes_max`.
         Raises CappedPositionLost (136) if they are no longer retained.
         """
         first = self._journal.first_index
@@ -33,7 +37,9 @@ class LogReader:
             )
         unpin = self.pin(after_index)
         try:
-            lines = await self._journal.read(after_index, limit, self._versions.commit_index)
+            lines = await self._journal.read(
+                after_index, limit, self._versions.commit_index, bytes_max
+            )
         finally:
             unpin()
         return [LogEntry.parse(line) for line in lines]

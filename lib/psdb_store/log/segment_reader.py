@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable
 from typing import Final
 
@@ -35,16 +36,20 @@ class SegmentReader:
         self._segments = segments
         self._block_bytes = block_bytes
 
-    async def read(self, after: int, up_to: int) -> list[bytes]:
-        """Return the entry lines with indexes in (after, up_to], which must be on disk."""
+    async def read(self, after: int, up_to: int, bytes_max: float = math.inf) -> list[bytes]:
+        """Return the entry lines with indexes in (after, up_to], which must be on disk.
+
+        The result ends early with the line that reaches `bytes_max`.
+        """
         lines: list[bytes] = []
-        while after < up_to:
+        while after < up_to and bytes_max > 0:
             segment = self._segment_of(after + 1)
-            found = await self._read_segment(segment, after, up_to)
+            found = await self._read_segment(segment, after, up_to, bytes_max=bytes_max)
             if not found:
                 break
             lines += found
             after += len(found)
+            bytes_max -= sum(map(len, found))
         return lines
 
     async def verify_chain(self, end: int) -> None:
@@ -75,7 +80,12 @@ class SegmentReader:
         raise AssertionError(f"entry {index} is older than the log")
 
     async def _read_segment(
-        self, segment: Segment, after: int, up_to: int, block_bytes: int = 0
+        self,
+        segment: Segment,
+        after: int,
+        up_to: int,
+        block_bytes: int = 0,
+        bytes_max: float = math.inf,
     ) -> list[bytes]:
         path = f"{self._directory}/{segment.name}"
         offset = segment.offset_before(after + 1)
@@ -97,7 +107,8 @@ class SegmentReader:
                     segment.mark(index, start)
                     if after < index <= up_to:
                         lines.append(line)
-                    if index == up_to:
+                        bytes_max -= len(line)
+                    if index == up_to or bytes_max <= 0:
                         return lines  # the following bytes may still be being written
                 start += len(line) + 1
             offset += len(block)

@@ -3,6 +3,8 @@
 The first stream to read an entry parses it, and the result is cached for the others. While streams
 are waiting for events, one task follows the commits and wakes the affected streams. When none is
 waiting there is no task, so writes pay nothing.
+
+Reads and the cache are bounded in bytes, except that each holds at least one whole entry.
 """
 
 from __future__ import annotations
@@ -26,6 +28,14 @@ if TYPE_CHECKING:
 READ_ENTRIES: Final = 256
 _KEPT_ENTRIES: Final = 4096
 _KEPT_BYTES: Final = 16 * 1024 * 1024
+"""The limit on the estimated memory of the cached entries."""
+_READ_LINE_BYTES: Final = 128 * 1024
+"""The limit on the encoded size of one read. Parsing multiplies it by up to about twenty."""
+_READ_BYTES: Final = 2 * 1024 * 1024
+"""The limit on the estimated memory of the entries that one read takes from the cache."""
+_OBJECT_BYTES: Final = 200
+_VALUE_BYTES: Final = 40
+_CHANGE_BYTES: Final = 1000
 _MARKS: Final = "$marks"
 """A pseudo-scope for streams that must also wake when only the cluster time advances."""
 
@@ -36,6 +46,7 @@ class ParsedEntry:
     Attributes:
         index, time: The entry's log index and its cluster time as an integer.
         changes: The changes that it contains.
+        size: An estimate of its memory in bytes.
         is_mark: The entry may advance a stream's high-water mark even without an event.
         transaction: The id of the transaction that it prepares or decides, or else None.
         prepares: For a prepare entry, the stream scopes that the transaction affects.
@@ -46,7 +57,6 @@ class ParsedEntry:
     def __init__(self, entry: LogEntry) -> None:
         self.index = entry.index
         self.time = timestamp_to_int(entry.time)
-        self.size = len(entry.line)
         self.is_mark = entry.kind in ("abort", "commit", "noop")
         self.transaction: Any = None
         self.prepares: frozenset[str] = frozenset()
@@ -58,6 +68,16 @@ class ParsedEntry:
         if entry.format == 1 and entry.kind != "noop" and entry.kind != "config":
             raise history_lost()
         self.changes: list[Change] = changes_of(entry)
+        self.size = _decoded_size(entry.line) + _CHANGE_BYTES * len(self.changes)
+
+
+def _decoded_size(line: bytes) -> int:
+    """Estimate the memory of a log line, its parsed JSON, and its events encoded as BSON.
+
+    Punctuation inside strings is counted too, which only raises the estimate.
+    """
+    containers = line.count(b"{") + line.count(b"[")
+    return 3 * len(line) + _OBJECT_BYTES * containers + _VALUE_BYTES * line.count(b",")
 
 
 class Feed:
@@ -86,15 +106,17 @@ class Feed:
         Raises ChangeStreamHistoryLost (286) if they are no longer in the log.
         """
         found: list[ParsedEntry] = []
-        while len(found) < READ_ENTRIES:
+        size = 0
+        while len(found) < READ_ENTRIES and size < _READ_BYTES:
             known = self._kept.get(after + len(found) + 1)
             if known is None:
                 break
             found.append(known)
+            size += known.size
         if found or after >= self._engine.commit_index:
             return found
         try:
-            entries = await self._engine.log_reader.read(after, READ_ENTRIES)
+            entries = await self._engine.log_reader.read(after, READ_ENTRIES, _READ_LINE_BYTES)
         except MongoError as error:
             if error.code != Code.CAPPED_POSITION_LOST:
                 raise
@@ -106,10 +128,18 @@ class Feed:
         if known is None:
             self._kept[entry.index] = known = ParsedEntry(entry)
             self._kept_bytes += known.size
-            while len(self._kept) > _KEPT_ENTRIES or self._kept_bytes > _KEPT_BYTES:
+            # The newest entry stays whatever its size, or each woken stream would parse it again.
+            while len(self._kept) > _KEPT_ENTRIES or (
+                self._kept_bytes > _KEPT_BYTES and len(self._kept) > 1
+            ):
                 oldest = self._kept.pop(next(iter(self._kept)))
                 self._kept_bytes -= oldest.size
         return known
+
+    def release(self) -> None:
+        """Empty the cache when a stream closes, unless a waiting stream will do so later."""
+        if not self._waiting:
+            self._kept, self._kept_bytes = {}, 0
 
     async def index_before(self, time: int) -> int:
         """Return the log index after which all changes at `time` or later are found.
@@ -198,13 +228,17 @@ class Feed:
             if not self._waiting:
                 return
             try:
-                entries = await self.read(self.seen)
+                self._advance(await self.read(self.seen))
             except MongoError:  # each stream gets the same error on its next read
                 self._wake_all()
                 return
-            for entry in entries:
-                self.seen, self.seen_time = entry.index, entry.time
-                self._wake(entry)
+            if self.seen < engine.commit_index:
+                await asyncio.sleep(0)
+
+    def _advance(self, entries: list[ParsedEntry]) -> None:
+        for entry in entries:
+            self.seen, self.seen_time = entry.index, entry.time
+            self._wake(entry)
 
     def _wake(self, entry: ParsedEntry) -> None:
         scopes = {scope: None for change in entry.changes for scope in change.scopes}

@@ -21,6 +21,7 @@ from psdb_shardsvr.change_streams.feed import Feed, ParsedEntry
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.pipelines.ports import Ports
 from psdb_store.engine import Engine
+from psdb_store.records.record import Record
 from psdb_store.records.states import Committed
 from psdb_world.ports import Clock
 
@@ -28,6 +29,11 @@ _PART_BYTES_MAX: Final = 47_000_000
 """The size limit of an event sent to a router, whose stages may shrink it: one wire message."""
 _SCANNED_MAX: Final = 4096
 """The maximum number of entries that a fetch scans without an event, to honor time limits."""
+_SLICE_EVENTS: Final = 1024
+_SLICE_BYTES: Final = 256 * 1024
+"""Events are built in slices of up to this many events and bytes of looked-up documents."""
+_BYTES_PER_DOCUMENT: Final = 1024
+"""This many bytes count as one document toward the operation's next yield."""
 
 
 class Start(NamedTuple):
@@ -123,6 +129,8 @@ class ChangeStreamSource:
         self._at = start.behind
         self._bound = start.bound
         self._last = self._returned_up_to = start.returned_up_to
+        self._queued: deque[Change] = deque()  # read from the log, but not yet built
+        self._invalidation: Document | None = None
         self._ready: deque[tuple[str, bytes]] = deque()
         self._given = start.returned_up_to
         self._is_part = is_part
@@ -132,14 +140,18 @@ class ChangeStreamSource:
         self.invalidated = False
 
     @property
+    def _has_unbuilt(self) -> bool:
+        return bool(self._queued) or self._invalidation is not None
+
+    @property
     def exhausted(self) -> bool:
         """Whether the stream has ended and all its events were returned."""
-        return self.invalidated and not self._ready
+        return self.invalidated and not (self._ready or self._has_unbuilt)
 
     @property
     def resume_token(self) -> str:
         """The token that resumes the stream after the events returned so far."""
-        return self._given if self._ready else max(self._last, self._given)
+        return self._given if self._ready or self._has_unbuilt else max(self._last, self._given)
 
     async def fetch(self, op: Operation, count: int) -> list[bytes]:
         """Return up to `count` events, or none if none is available yet."""
@@ -150,13 +162,18 @@ class ChangeStreamSource:
                 "this member installed a snapshot: resume the change stream",
             )
         scanned = 0
-        while not self._ready and not self.invalidated and scanned < _SCANNED_MAX:
+        while not self._ready:
+            if self._has_unbuilt:
+                await self._build_slice(op)
+                continue
+            if self.invalidated or scanned >= _SCANNED_MAX:
+                break
             entries = await self._feed.read(self._at)
             if not entries:
                 break
             scanned += len(entries)
-            await self._take(entries)
-            await op.checkpoint(len(entries))
+            self._take(entries)
+            await op.checkpoint(sum(1 + entry.size // _BYTES_PER_DOCUMENT for entry in entries))
         found: list[bytes] = []
         ready = self._ready
         while ready and (not count or len(found) < count):
@@ -165,8 +182,8 @@ class ChangeStreamSource:
             self._moved = False
         return found
 
-    async def _take(self, entries: list[ParsedEntry]) -> None:
-        """Convert entries to events, stopping at one that invalidates the stream."""
+    def _take(self, entries: list[ParsedEntry]) -> None:
+        """Queue the changes of entries, stopping at one that invalidates the stream."""
         changes: list[Change] = []
         for entry in entries:
             if self._wanted.scope in entry.prepares:
@@ -182,14 +199,14 @@ class ChangeStreamSource:
                     ending = resume_tokens.invalidate_token(change.data)
                     if ending > self._bound:
                         # The drop or rename waited for all transactions on the namespace.
-                        changes = sorted(self._held + changes, key=_token_of)
-                        await self._emit(changes, change.invalidation())
+                        self._queued += sorted(self._held + changes, key=_token_of)
+                        self._invalidation = change.invalidation()
                         self._last = ending
                         self.invalidated = True
                         return
         last = entries[-1]
         changes, undecided = self._settled(changes), min(self._undecided.values(), default=0)
-        await self._emit(changes, None)
+        self._queued += changes
         self._at = last.index
         if undecided:
             self._last = max(self._last, resume_tokens.high_water_mark(undecided))
@@ -212,31 +229,49 @@ class ChangeStreamSource:
             changes = changes[: len(changes) - len(self._held)]
         return changes
 
-    async def _emit(self, changes: list[Change], end: Document | None) -> None:
-        wanted, pipeline = self._wanted, self._pipeline
+    async def _build_slice(self, op: Operation) -> None:
+        """Build the events of the next queued changes, so that a backlog is never built at once."""
+        wanted, queued = self._wanted, self._queued
+        count = min(len(queued), _SLICE_EVENTS)
         if (
-            pipeline.passes
-            and end is None
+            queued
+            and self._pipeline.passes
             and not wanted.expanded
             and (wanted.full_document == "default" and wanted.before_change == "off")
         ):
+            changes = [queued.popleft() for _ in range(count)]
             self._ready.extend([(change.data, change.raw) for change in changes])
+            await op.checkpoint(count)
             return
-        events = [self._shown(change) for change in changes]
-        if end is not None:
-            events.append(end)
-        for event in await pipeline.run(events, Run(self._ports, self._env)):
+        events: list[Document] = []
+        looked_up_bytes = 0
+        while len(events) < count and looked_up_bytes < _SLICE_BYTES:
+            change = queued.popleft()
+            record = self._look_up(change) if self._looks_up(change) else None
+            looked_up_bytes += 0 if record is None else len(record.raw)
+            events.append(self._shown(change, record))
+        if not queued and self._invalidation is not None:
+            events.append(self._invalidation)
+            self._invalidation = None
+        await self._emit(events)
+        await op.checkpoint(len(events) + looked_up_bytes // _BYTES_PER_DOCUMENT)
+
+    async def _emit(self, events: list[Document]) -> None:
+        for event in await self._pipeline.run(events, Run(self._ports, self._env)):
             data = event["_id"]["_data"]
             if data > self._returned_up_to or self._is_part:  # a router drops duplicate fragments
                 raw = bson_codec.encode(event)
                 check_size(raw, _PART_BYTES_MAX if self._is_part else DOCUMENT_INTERNAL_BYTES_MAX)
                 self._ready.append((data, raw))
 
-    def _shown(self, change: Change) -> Document:
+    def _looks_up(self, change: Change) -> bool:
+        return change.kind == "update" and self._wanted.full_document == "updateLookup"
+
+    def _shown(self, change: Change, current: Record | None) -> Document:
         """Return an event with the full documents and images that the stream requests."""
         event = change.document(expanded=self._wanted.expanded)
-        if change.kind == "update" and self._wanted.full_document == "updateLookup":
-            event = with_full_document(event, self._look_up(change))
+        if self._looks_up(change):
+            event = with_full_document(event, None if current is None else current.document())
         if self._wanted.needs_images and change.key is not None and change.kind != "insert":
             event = images.added(event, change, self._wanted, self._images_since())
         return event
@@ -247,14 +282,13 @@ class ChangeStreamSource:
         seconds = kept.get("expireAfterSeconds", "off")
         return 0 if seconds == "off" else self._streams.clock.now_ms() - int(seconds) * 1000
 
-    def _look_up(self, change: Change) -> Document | None:
+    def _look_up(self, change: Change) -> Record | None:
         """Return the currently committed version of an updated document, for `updateLookup`."""
         collection = self._streams.storage.engine.collection(change.db, change.collection)
         if collection is None or bytes(collection.uuid) != change.uuid or change.key is None:
             return None
         key = order.key(change.key["_id"], collection.collation)
-        record = Committed(collection, self._streams.storage.engine.versions).by_id(key)
-        return None if record is None else record.document()
+        return Committed(collection, self._streams.storage.engine.versions).by_id(key)
 
     async def wait(self, op: Operation, milliseconds: int) -> bool:
         """Return True when there may be more events, or False on timeout."""
@@ -284,6 +318,9 @@ class ChangeStreamSource:
     async def close(self) -> None:
         self.invalidated = True
         self._ready.clear()
+        self._queued.clear()
+        self._held, self._invalidation = [], None
+        self._feed.release()
 
 
 def _token_of(change: Change) -> str:

@@ -49,7 +49,11 @@ async def open_stream(request: Request[Member], name: str | None, size: int) -> 
             is_part=is_part,
         )
         cursor = Cursor(0, op.ns, source, request.generic.lsid)
-        batch = await cursor.batch(op, size) if size else []
+        try:
+            batch = await cursor.batch(op, size) if size else []
+        except BaseException:
+            await source.close()
+            raise
     except MongoError as error:
         raise stream_error(error, "PlanExecutor error during aggregation") from error
     op.returned = len(batch)
