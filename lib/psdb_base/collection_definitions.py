@@ -112,6 +112,8 @@ def _portable_index(spec: Document) -> Document:
     for flag in _INDEX_FLAGS:
         if portable.pop(flag, False):
             portable[flag] = True
+    if "unique" in portable:  # PSDB 0.1.0 could set both, which MongoDB never does
+        portable.pop("prepareUnique", None)
     return _portable_collation(portable)
 
 

@@ -127,6 +127,17 @@ def test_indexes_and_values_are_copied_exactly(pair):
     assert code_of(copy.c.insert_one, {"code": "b"}) == 11000
 
 
+def test_prepare_unique_is_set_after_existing_duplicates_are_copied(pair):
+    db = pair.source
+    db.c.insert_many([{"k": 1, "u": 1}, {"k": 1, "u": 2}])
+    for name in (db.c.create_index("k"), db.c.create_index("u", unique=True)):
+        db.command("collMod", "c", index={"name": name, "prepareUnique": True})
+    assert "prepareUnique" not in db.c.index_information()["u_1"]
+    pair.sync.succeed(*pair.sync.arguments, "--writesStopped")
+    assert snapshot(pair.target) == snapshot(db)
+    assert code_of(pair.target.c.insert_one, {"k": 1, "u": 3}) == 11000
+
+
 def test_a_capped_collection_is_followed_in_order(pair):
     pair.source.create_collection("capped", capped=True, size=4096, max=3)
     pair.sync.follow()

@@ -105,6 +105,8 @@ class History:
         )
         if name == "series":  # the engines support different index options there
             options = {}
+        if "expireAfterSeconds" in options and not self.allows_ttl(name):
+            return
         with suppress(PyMongoError):
             self.db[name].drop_index(f"{field}_1")
         self.db[name].create_index(field, **options)
@@ -122,7 +124,12 @@ class History:
             [{"prepareUnique": False}],
             [{"prepareUnique": True}, {"unique": True}],
         ):
-            self.db.command("collMod", name, index={"name": index, **change})
+            if "expireAfterSeconds" not in change or self.allows_ttl(name):
+                self.db.command("collMod", name, index={"name": index, **change})
+
+    def allows_ttl(self, name):
+        """MongoDB 7.0 has no TTL indexes on capped collections, so it could not be the target."""
+        return not self.db[name].options().get("capped")
 
     def modify_collection(self, name):
         expiry = {"expireAfterSeconds": self.pick("off", FOREVER + 1, FOREVER + 2)}

@@ -23,6 +23,7 @@ def definition(*indexes, **options):
             definition({"collation": {"version": "57.1"}}),
             definition({"collation": {"version": "75"}}),
         ),
+        (definition({"unique": True}), definition({"unique": 1, "prepareUnique": True})),
         (definition({}), definition({"v": 1, "background": True, "sparse": False})),
         (definition({"2dsphereIndexVersion": 3}), definition({"2dsphereIndexVersion": 4})),
     ],

@@ -82,6 +82,8 @@ def _reply_and_changes(index: Index, wanted: Document) -> tuple[Document, Docume
             reply["expireAfterSeconds_old"] = Int64(clamp_to_long(old))
         reply["expireAfterSeconds_new"] = Int64(new)
         changes["expireAfterSeconds"] = int(new)
+    if index.unique and wanted.get("prepareUnique"):  # there is nothing to prepare
+        wanted = {name: value for name, value in wanted.items() if name != "prepareUnique"}
     for name in ("hidden", "prepareUnique"):
         was = is_true(index.spec.get(name, False))
         if name in wanted and wanted[name] != was:
