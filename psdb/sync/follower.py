@@ -24,6 +24,7 @@ _IDLE_POLLS: Final = 8
 """Empty polls after which a stream whose tokens contain no time is assumed to be drained."""
 _TOKEN_TIME: Final = re.compile("82([0-9A-F]{8})([0-9A-F]{8})")
 """The resume tokens of MongoDB and PSDB begin with their cluster time."""
+_POSITION_LOST: Final = (Code.CHANGE_STREAM_FATAL_ERROR, Code.CHANGE_STREAM_HISTORY_LOST)
 _DOCUMENT_EVENTS: Final = frozenset({"delete", "insert", "replace", "update"})
 _PIPELINE: Final[list[Document]] = [
     {"$match": {"ns.db": {"$nin": sorted(INTERNAL_DATABASES)}}},
@@ -50,10 +51,10 @@ class EventStream:
             if error.code in (Code.AUTHENTICATION_FAILED, Code.UNAUTHORIZED):
                 raise
             reason = rejection(error)
-            if error.code in (Code.CHANGE_STREAM_FATAL_ERROR, Code.CHANGE_STREAM_HISTORY_LOST):
+            if token is not None and error.code in _POSITION_LOST:
                 raise SyncError(
-                    "the source's oplog no longer contains this sync's position: start a new sync "
-                    "in another --state directory"
+                    f"the source's change stream cannot be resumed ({reason}): start a new sync in "
+                    "another --state directory"
                 ) from None
             raise SyncError(
                 f"the source does not provide a change stream ({reason}): stop all writes and copy "

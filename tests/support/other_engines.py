@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 
 import pytest
 from pymongo import MongoClient
@@ -27,14 +27,18 @@ def find_program(name):
 
 
 class MongoReplicaSet:
-    """A MongoDB replica set named `other`. With `auth`, `uri` logs in as the user `root`."""
+    """A MongoDB replica set. With `auth`, `uri` logs in as the user `root`."""
 
-    def __init__(self, directory, members=1, *, auth=False):
+    def __init__(self, directory, members=1, *, auth=False, name="other", role=None):
         program, self._auth = find_program("mongod"), auth
         self.members = [f"127.0.0.1:{port}" for port in free_ports(members)]
+        self._name = name
+        self.host = f"{name}/{','.join(self.members)}"
         login = "root:pw@" if auth else ""
-        self.uri = f"mongodb://{login}{','.join(self.members)}/?replicaSet=other"
-        flags = ["--replSet=other", "--nounixsocket", "--wiredTigerCacheSizeGB=0.25"]
+        self.uri = f"mongodb://{login}{','.join(self.members)}/?replicaSet={name}"
+        flags = [f"--replSet={name}", "--nounixsocket", "--wiredTigerCacheSizeGB=0.25"]
+        if role:
+            flags.append(f"--{role}")
         if auth:
             (directory / "key").write_text("keyForTests")
             (directory / "key").chmod(0o600)
@@ -56,9 +60,9 @@ class MongoReplicaSet:
             with MongoClient(self.members[0], directConnection=True) as client:
                 members = [{"_id": n, "host": host} for n, host in enumerate(self.members)]
                 settings = {"electionTimeoutMillis": 3000}
-                config = {"_id": "other", "members": members, "settings": settings}
+                config = {"_id": self._name, "members": members, "settings": settings}
                 client.admin.command("replSetInitiate", config)
-            with MongoClient(self.members, replicaSet="other") as client:
+            with MongoClient(self.members, replicaSet=self._name) as client:
                 wait_until(lambda: client.admin.command("hello")["isWritablePrimary"])
                 if self._auth:
                     client.admin.command("createUser", "root", pwd="pw", roles=["root"])
@@ -89,11 +93,31 @@ class MongoReplicaSet:
 
 
 @contextmanager
+def mongo_cluster(directory):
+    """Run a MongoDB cluster with two shards, and yield its connection string."""
+    program = find_program("mongos")
+    with ExitStack() as stack:
+        config, *shards = (
+            stack.enter_context(MongoReplicaSet(directory, name=name, role=role))
+            for name, role in (("cfg", "configsvr"), ("s0", "shardsvr"), ("s1", "shardsvr"))
+        )
+        (port,) = free_ports(1)
+        command = [program, f"--configdb={config.host}", f"--port={port}", "--nounixsocket"]
+        router = stack.enter_context(subprocess.Popen(command, **QUIET))
+        stack.callback(router.kill)
+        uri = f"mongodb://127.0.0.1:{port}/"
+        with MongoClient(uri) as client:
+            for shard in shards:
+                client.admin.command("addShard", shard.host)
+        yield uri
+
+
+@contextmanager
 def other_engine(name, directory):
     """Run `ferretdb` (1.24, on SQLite) or `mongod` (a one-member set), and yield its `host`."""
     if name == "mongod":
         with MongoReplicaSet(directory) as replica_set:
-            yield f"other/{replica_set.members[0]}"
+            yield replica_set.host
         return
     (port,) = free_ports(1)
     address = f"127.0.0.1:{port}"
