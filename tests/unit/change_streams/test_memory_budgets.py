@@ -111,7 +111,10 @@ def test_the_first_event_parses_only_part_of_a_backlog(recent_bytes: int) -> Non
             await put(member.engine, member.things, {"_id": n, "text": "x" * 50_000})
         stream = member.watch()
         (first,) = await stream.fetch(member.op, 1)
-        assert len(member.streams.feed._kept) == 4  # the creation and three inserts
+        parsed = [
+            change for entry in member.streams.feed._kept.values() for change in entry.changes
+        ]
+        assert [change.kind for change in parsed] == ["create", "insert", "insert", "insert"]
         events = [decode(first), *await member.drain(stream)]
         assert [event["documentKey"]["_id"] for event in events] == [*range(40)]
 
