@@ -138,6 +138,13 @@ def test_prepare_unique_is_set_after_existing_duplicates_are_copied(pair):
     assert code_of(pair.target.c.insert_one, {"k": 1, "u": 3}) == 11000
 
 
+@pytest.mark.parametrize("change", [{"prepareUnique": True}, {"expireAfterSeconds": 5}], ids=str)
+def test_a_time_series_index_cannot_get_options_that_mongodb_rejects(pair, change):
+    db = pair.source
+    index = db.create_collection("series", timeseries=SERIES).create_index("t")
+    assert code_of(db.command, "collMod", "series", index={"name": index, **change}) == 72
+
+
 def test_a_capped_collection_is_followed_in_order(pair):
     pair.source.create_collection("capped", capped=True, size=4096, max=3)
     pair.sync.follow()

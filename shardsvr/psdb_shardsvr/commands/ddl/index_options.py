@@ -50,6 +50,8 @@ async def modify_index(
     index = _find(collection, change)
     if "hidden" in wanted and index.name == "_id_":
         raise MongoError(Code.BAD_VALUE, "can't hide _id index")
+    if collection.is_timeseries:
+        _check_time_series(index, wanted)
     _check_expiry(index, wanted)
     _check_unique(index, wanted)
     if wanted.get("unique") and not index.unique:
@@ -146,6 +148,16 @@ def _check_unique(index: Index, wanted: Document) -> None:
     if wanted.get("unique") and not (index.unique or index.prepare_unique):
         raise _refused(
             "Cannot make index unique with 'prepareUnique=false'. Run collMod to set it first."
+        )
+
+
+def _check_time_series(index: Index, changes: Document) -> None:
+    if "prepareUnique" in changes:
+        raise _refused("cannot set 'prepareUnique' for indexes of a time-series collection.")
+    if "expireAfterSeconds" in changes and "partialFilterExpression" not in index.spec:
+        raise _refused(
+            "TTL indexes are not supported for time-series collections. Please refer to the "
+            "documentation and use the top-level 'expireAfterSeconds' option instead"
         )
 
 
