@@ -23,7 +23,7 @@ Arc: TypeAlias = tuple[Vector, Vector]
 _Plane: TypeAlias = tuple[float, float, float, float]
 """The unit normal of an arc's great circle, and the distance within which points may touch it."""
 
-_LEAF_EDGES: Final = 6
+_LEAF_EDGES: Final = 8
 _ROUNDING: Final = 4e-15
 """Bounds the error of a cross product. Divided by its length, it bounds the error of the normal."""
 _SQUARED_CHORD_MAX: Final = 3.9

@@ -83,7 +83,10 @@ def _coordinates(value: Any) -> list[Vector]:
     for item in value:
         if item.__class__ is not list:
             raise shape_error("GeoJSON coordinates must be an array")
-        out.append(to_sphere(*flat_point(item, more=True)))
+        if len(item) == 2 and type(item[0]) is type(item[1]) is float and on_sphere(*item):
+            out.append(sphere.from_degrees(*item))  # the usual case, with nothing to convert
+        else:
+            out.append(to_sphere(*flat_point(item, more=True)))
     return out
 
 

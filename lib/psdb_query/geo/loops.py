@@ -105,7 +105,10 @@ class Loop:
         return not any(_edges_conflict(self.edges, first, second) for first, second in pairs)
 
     def _may_contain(self, p: Vector) -> bool:
-        return self._bound is None or sphere.dot(self._bound[0], p) >= self._bound[1]
+        if self._bound is None:
+            return True
+        center, cosine = self._bound
+        return sphere.dot(center, p) >= cosine and boxes.overlap(self.bounds, (*p, *p))
 
     def _encloses(self, p: Vector) -> bool:
         for anchor in self._anchors:
@@ -141,12 +144,11 @@ def on_line(p: Vector, line: EdgeIndex) -> bool:
 def turning(vertices: list[Vector]) -> float:
     """Return the sum of a loop's turning angles, which is 2π minus the area on its left."""
     total = 0.0
-    for index, here in enumerate(vertices):
-        before = vertices[index - 1]
-        after = vertices[(index + 1) % len(vertices)]
-        arriving, leaving = sphere.cross(before, here), sphere.cross(here, after)
-        turn = sphere.angle(arriving, leaving)
-        total += turn if sphere.dot(sphere.cross(arriving, leaving), here) >= 0 else -turn
+    normals = list(map(sphere.cross, [vertices[-1], *vertices], [*vertices, vertices[0]]))
+    for here, (arriving, leaving) in zip(vertices, pairwise(normals), strict=True):
+        axis = sphere.cross(arriving, leaving)
+        turn = math.atan2(sphere.length(axis), sphere.dot(arriving, leaving))
+        total += turn if sphere.dot(axis, here) >= 0 else -turn
     return total
 
 
