@@ -26,6 +26,7 @@ REAL_WORLD = {
     "lib/psdb_world/liveness.py",
     "lib/psdb_world/log_writer.py",
     "lib/psdb_world/real.py",
+    "lib/psdb_world/stalls.py",
     "lib/psdb_world/tls_listener.py",
     "lib/psdb_world/worker.py",
 }
