@@ -40,6 +40,7 @@ nav:
       - guides/backup.md
       - guides/import-export.md
       - guides/migrating-from-mongodb.md
+      - guides/dashboard.md
       - guides/monitoring.md
       - guides/upgrading.md
       - guides/troubleshooting.md

@@ -86,7 +86,9 @@ def without_router_copies(rows: Iterable[Document]) -> list[Document]:
     ends: dict[tuple[str, ...], list[float]] = {}
     for row in rows:
         if row["plan"]:
-            ends.setdefault(_identity(row), []).append(_end_ms(row))
+            # A router forwards some writes without decoding them, so its row may lack the filter.
+            for identity in (_identity(row), _identity(row | {"filter": ""})):
+                ends.setdefault(identity, []).append(_end_ms(row))
     return [
         row
         for row in rows

@@ -171,6 +171,17 @@ def test_saving_changes_only_the_edit(
     assert raw.find_one().raw == bson.encode(document | {"edit": "after"})
 
 
+def test_an_edit_may_change_the_shard_key(dashboard: Dashboard, db: Database[Any]) -> None:
+    db.client.admin.command("shardCollection", "work.c", key={"k": "hashed"})
+    db.c.insert_one({"_id": 1, "k": "old"})
+    where = {"db": "work", "collection": "c"}
+    (where["key"],) = dashboard.ask("documents", **where)["keys"]
+    version = dashboard.ask("document", **where)["version"]
+    assert dashboard.edit("replace", **where, version=version, text="{_id: 1, k: 'new'}") == {}
+    assert list(db.c.find()) == [{"_id": 1, "k": "new"}]
+    assert dashboard.edit("delete", **where) == {"deleted": 1}
+
+
 def test_a_rejected_write_reports_its_cause(dashboard: Dashboard, db: Database[Any]) -> None:
     where = {"db": "work", "collection": "c"}
     message = dashboard.edit("insert", **where, text="[{_id: 1}, {_id: 1}, {_id: 2}]")

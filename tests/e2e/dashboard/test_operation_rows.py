@@ -34,3 +34,6 @@ def test_a_router_row_is_hidden_only_by_the_same_operation() -> None:
     find = {"ns": "a.c", "command": "find", "durationMillis": 200}
     shard, router, later = row(1, **find, planSummary="COLLSCAN"), row(1.01, **find), row(5, **find)
     assert without_router_copies([router, shard, later]) == [shard, later]
+    shard["filter"] = "{ a: 1 }"
+    other = router | {"filter": "{ b: 1 }"}
+    assert without_router_copies([router, shard, other]) == [shard, other]
