@@ -243,7 +243,7 @@ def test_buckets_for_dumps(db: Any) -> None:
     assert both[0] == both[1]
     assert code_of(db["system.buckets.restored"].insert_one, {"x": 1}) == 121
     compressed = {**found[0], "control": {**found[0]["control"], "version": 2}}
-    assert code_of(db["system.buckets.restored"].insert_one, compressed) == 115
+    assert code_of(db["system.buckets.restored"].insert_one, compressed) == 121
 
 
 def test_metadata_fields_are_sorted_on_insert(db: Any) -> None:

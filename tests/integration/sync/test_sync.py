@@ -1,4 +1,4 @@
-"""`psdb sync` between real deployments that are written to, and that lose members."""
+"""`psdb sync` between real deployments, under writes and member failures."""
 
 from __future__ import annotations
 
@@ -47,14 +47,14 @@ KEYS = [
 
 
 class Sync:
-    """The tool, with its state in a folder."""
+    """The tool, with its state in a directory."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
 
     def start(self, *arguments: str) -> subprocess.Popen[str]:
         return subprocess.Popen(
-            [sys.executable, "-m", "psdb", "sync", *arguments, "--state", str(self.folder)],
+            [sys.executable, "-m", "psdb", "sync", *arguments, "--state", str(self.directory)],
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             text=True,
@@ -75,12 +75,12 @@ class Sync:
 
 @contextmanager
 def writers(client: Client) -> Iterator[None]:
-    """Write until the block ends, or until writes are held back for good."""
-    over = threading.Event()
+    """Keep writing until the `with` block ends. Rejected writes are ignored."""
+    stop = threading.Event()
 
     def write() -> None:
         for number in itertools.count():
-            if over.is_set():
+            if stop.is_set():
                 return
             try:
                 client.shop.items.update_one({"_id": number % DOCUMENTS}, {"$inc": {"n": 1}})
@@ -93,7 +93,7 @@ def writers(client: Client) -> Iterator[None]:
                 if number == 40:
                     client.shop.old.rename("new")
                     client.shop.late.create_index("n")
-                over.wait(0.01)  # no faster than the slowest target
+                stop.wait(0.01)  # no faster than the slowest target
             except (DuplicateKeyError, PyMongoError):
                 time.sleep(0.05)
 
@@ -102,7 +102,7 @@ def writers(client: Client) -> Iterator[None]:
     try:
         yield
     finally:
-        over.set()
+        stop.set()
         thread.join()
 
 
@@ -163,8 +163,8 @@ def test_a_source_without_writers_is_copied_once(tmp_path: Path) -> None:
     sync = Sync(tmp_path / "state")
     with Standalone() as source, Standalone() as target:
         fill(source.client())
-        asked = ("--from", source.uri, "--to", target.uri)
-        code, out = sync.run(*asked, "--writesStopped", "--mask", "shop.users:mail")
+        arguments = ("--from", source.uri, "--to", target.uri)
+        code, out = sync.run(*arguments, "--writesStopped", "--mask", "shop.users:mail")
         assert code == 0, out
         assert sync.run("verify")[0] == 0
         assert target.client().shop.users.find_one({"_id": 0})["mail"] != "taken"
@@ -172,23 +172,25 @@ def test_a_source_without_writers_is_copied_once(tmp_path: Path) -> None:
         code, out = sync.run("verify")
         assert code == 1
         assert "_id 1" in out
-        code, out = Sync(tmp_path / "other").run(*asked, "--writesStopped")
+        code, out = Sync(tmp_path / "other").run(*arguments, "--writesStopped")
         assert code == 1
         assert "already" in out
 
 
 @pytest.mark.parametrize(
-    ("arguments", "says"),
+    ("arguments", "message"),
     [
         (("status",), "there is no sync"),
         (("--from", "mongodb://127.0.0.1:1/"), "--to URI"),
         (("--from", "mongodb://127.0.0.1:1/", "--to", "mongodb://127.0.0.1:1/"), "the same"),
     ],
 )
-def test_what_cannot_be_done_is_said(tmp_path: Path, arguments: tuple[str, ...], says: str) -> None:
+def test_invalid_arguments_are_reported(
+    tmp_path: Path, arguments: tuple[str, ...], message: str
+) -> None:
     code, out = Sync(tmp_path).run(*arguments)
     assert code == 1
-    assert says in out
+    assert message in out
 
 
 @contextmanager
@@ -204,7 +206,7 @@ def following(sync, *arguments):
             print(process.communicate())
 
 
-def test_what_happens_during_a_pause(tmp_path):
+def test_changes_made_while_the_sync_is_stopped_are_applied(tmp_path):
     sync = Sync(tmp_path)
     with ReplicaSet(members=1) as source, Standalone() as target:
         shop, copy = source.client().shop, target.client().shop
@@ -239,14 +241,14 @@ def test_what_happens_during_a_pause(tmp_path):
 SIDES = ("one process", "replica set", "two shards")
 
 
-def side(stack, kind, folder):
-    """Start a deployment; return its URI, and what kills its primary and starts it again."""
+def side(stack, kind, directory):
+    """Start a deployment; return its URI and a function that kills and restarts its primary."""
     if kind in ("ferretdb", "mongod"):
-        folder.mkdir()
-        host = stack.enter_context(other_engine(kind, folder))
+        directory.mkdir()
+        host = stack.enter_context(other_engine(kind, directory))
         return f"mongodb://{host.rpartition('/')[2]}/", lambda: None
     if kind == "one process":
-        return stack.enter_context(one_process(folder))
+        return stack.enter_context(one_process(directory))
     if kind == "replica set":
         members = stack.enter_context(ReplicaSet())
         return members.uri, lambda: members.kill_primary().end()
@@ -255,18 +257,18 @@ def side(stack, kind, folder):
 
 
 @contextmanager
-def one_process(folder):
+def one_process(directory):
     (port,) = free_ports(1)
-    command = [sys.executable, "-m", "psdb", "up", "--port", str(port), "--dbpath", str(folder)]
-    lives = [subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)]
+    command = [sys.executable, "-m", "psdb", "up", "--port", str(port), "--dbpath", str(directory)]
+    processes = [subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)]
 
     def end():
-        lives[-1].kill()
-        lives[-1].wait()
+        processes[-1].kill()
+        processes[-1].wait()
 
     def crash():
         end()
-        lives.append(subprocess.Popen(command, stdout=subprocess.DEVNULL))
+        processes.append(subprocess.Popen(command, stdout=subprocess.DEVNULL))
 
     try:
         yield f"mongodb://127.0.0.1:{port}/", crash
@@ -293,16 +295,16 @@ def test_every_pair_under_writes_and_kills(tmp_path, source, target):
         if source == "two shards":
             old.admin.command("shardCollection", "shop.items", key={"_id": "hashed"})
         fill(old)
-        asked = ["--from", old_uri, "--to", new_uri]
+        arguments = ["--from", old_uri, "--to", new_uri]
         if target == "ferretdb":
-            code, out = sync.run(*asked)
+            code, out = sync.run(*arguments)
             assert (code, contents(new)) == (1, {}), out
             assert "shop.threes" in out
             assert "shop.keys" in out
-            asked.append("--withoutRefused")
+            arguments.append("--withoutRefused")
         with writers(old):
-            with sync.start(*asked) as first:
-                wait_until((sync.folder / "job.json").exists, strict=True)
+            with sync.start(*arguments) as first:
+                wait_until((sync.directory / "job.json").exists, strict=True)
                 first.kill()
             with following(sync, "resume"):
                 crash_old()
