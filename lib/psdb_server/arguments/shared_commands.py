@@ -1,4 +1,4 @@
-"""The arguments of the commands that both a router and a member receive.
+"""The descriptions and arguments of the commands that both a router and a member receive.
 
 A router that authorizes such a command validates it with the same definition as the member that
 executes it. An argument that the router's check has not seen therefore cannot reach a shard.
@@ -16,9 +16,10 @@ from psdb_server.arguments.collection_options import COLL_MOD, CREATE
 from psdb_server.arguments.fields import CHECKS, Field, type_name
 
 
-class Arguments(NamedTuple):
-    """The `fields`, `target` and `strict` properties of a `Command`."""
+class SharedCommand(NamedTuple):
+    """The properties that every `Command` of this name has, on a router and on a member."""
 
+    help: str
     fields: tuple[Field, ...]
     target: str = "any"
     strict: bool = True
@@ -41,16 +42,18 @@ def _flag_or_uuid(value: Any, path: str) -> Any:
     )
 
 
-ARGUMENTS: Final[dict[str, Arguments]] = {
-    "_mergeAuthzCollections": Arguments(
+SHARED_COMMANDS: Final[dict[str, SharedCommand]] = {
+    "_mergeAuthzCollections": SharedCommand(
+        "Restore users and roles.",
         (
             Field("tempUsersCollection", "string"),
             Field("tempRolesCollection", "string"),
             Field("db", "string", required=True),
             Field("drop", "safe bool"),
-        )
+        ),
     ),
-    "aggregate": Arguments(
+    "aggregate": SharedCommand(
+        "Run an aggregation pipeline.",
         (
             Field("pipeline", "pipeline", required=True),
             Field("explain", "explain"),
@@ -63,9 +66,10 @@ ARGUMENTS: Final[dict[str, Arguments]] = {
             Field("collectionUUID", "uuid"),
             Field("fromRouter", "bool"),
             Field(ORIGINAL_SHAPE_HASH, "string"),
-        )
+        ),
     ),
-    "bulkWrite": Arguments(
+    "bulkWrite": SharedCommand(
+        "Insert, update and delete in several collections.",
         (
             Field("ops", "objects", required=True),
             Field("nsInfo", "objects", required=True),
@@ -75,12 +79,20 @@ ARGUMENTS: Final[dict[str, Arguments]] = {
             Field("bypassEmptyTsReplacement", "bool, not null"),
             Field("cursor", "object"),
             Field("let", "object"),
-        )
+        ),
     ),
-    "collMod": Arguments(COLL_MOD),
-    "collStats": Arguments((Field("scale", "int"),)),
-    "convertToCapped": Arguments((Field("size"),), target="collection", strict=False),
-    "count": Arguments(
+    "collMod": SharedCommand("Change the options of a collection.", COLL_MOD),
+    "collStats": SharedCommand(
+        "Report storage statistics for a collection.", (Field("scale", "int"),)
+    ),
+    "convertToCapped": SharedCommand(
+        "Convert a collection to a capped collection.",
+        (Field("size"),),
+        target="collection",
+        strict=False,
+    ),
+    "count": SharedCommand(
+        "Count documents.",
         (
             Field("query", "object"),
             Field("hint", "hint"),
@@ -91,16 +103,18 @@ ARGUMENTS: Final[dict[str, Arguments]] = {
         ),
         target="collection",
     ),
-    "create": Arguments(CREATE),
-    "createIndexes": Arguments(
+    "create": SharedCommand("Create a collection or a view.", CREATE),
+    "createIndexes": SharedCommand(
+        "Create indexes.",
         (
             Field("indexes", "objects", required=True),
             Field("commitQuorum", "any"),
             Field("ignoreUnknownIndexOptions", "safe bool"),
             Field("collectionUUID", "uuid"),
-        )
+        ),
     ),
-    "createRole": Arguments(
+    "createRole": SharedCommand(
+        "Create a role.",
         (
             Field("privileges", "objects", required=True),
             Field("roles", "array", required=True),
@@ -108,7 +122,8 @@ ARGUMENTS: Final[dict[str, Arguments]] = {
         ),
         target="text",
     ),
-    "createUser": Arguments(
+    "createUser": SharedCommand(
+        "Create a user.",
         (
             Field("pwd", "string"),
             Field("customData", "object"),
@@ -119,8 +134,9 @@ ARGUMENTS: Final[dict[str, Arguments]] = {
         ),
         target="text",
     ),
-    "currentOp": Arguments((Field("$ownOps"),), strict=False),
-    "dataSize": Arguments(
+    "currentOp": SharedCommand("List running operations.", (Field("$ownOps"),), strict=False),
+    "dataSize": SharedCommand(
+        "Report the size of a collection's documents.",
         (
             Field("keyPattern", "object"),
             Field("min", "object"),
@@ -131,8 +147,12 @@ ARGUMENTS: Final[dict[str, Arguments]] = {
         ),
         target="text",
     ),
-    "dbStats": Arguments((Field("scale", "int"), Field("freeStorage", "safe bool"))),
-    "delete": Arguments(
+    "dbStats": SharedCommand(
+        "Report storage statistics for a database.",
+        (Field("scale", "int"), Field("freeStorage", "safe bool")),
+    ),
+    "delete": SharedCommand(
+        "Delete documents.",
         (
             Field("deletes", "objects", required=True),
             Field("ordered", "bool"),
@@ -140,10 +160,13 @@ ARGUMENTS: Final[dict[str, Arguments]] = {
             Field("bypassDocumentValidation", "safe bool"),
             Field("collectionUUID", "uuid"),
             Field("bypassEmptyTsReplacement", "bool, not null"),
-        )
+        ),
     ),
-    "deleteIndexes": Arguments((Field("index", "any", required=True),)),
-    "distinct": Arguments(
+    "deleteIndexes": SharedCommand(
+        "Drop indexes (alias of dropIndexes).", (Field("index", "any", required=True),)
+    ),
+    "distinct": SharedCommand(
+        "Return the distinct values of a field.",
         (
             Field("query", "object"),
             Field("hint", "hint"),
@@ -152,18 +175,25 @@ ARGUMENTS: Final[dict[str, Arguments]] = {
         ),
         target="collection",
     ),
-    "drop": Arguments((Field("collectionUUID", "uuid"),)),
-    "dropAllRolesFromDatabase": Arguments(()),
-    "dropAllUsersFromDatabase": Arguments(()),
-    "dropDatabase": Arguments((), target="int"),
-    "dropIndexes": Arguments((Field("index", required=True), Field("collectionUUID", "uuid"))),
-    "dropRole": Arguments((), target="text"),
-    "dropUser": Arguments((), target="text"),
-    "explain": Arguments((Field("verbosity", "string"),), target="object"),
-    "filemd5": Arguments(
-        (Field("root"), Field("partialOk", "truth"), Field("md5state")), strict=False
+    "drop": SharedCommand("Drop a collection.", (Field("collectionUUID", "uuid"),)),
+    "dropAllRolesFromDatabase": SharedCommand("Drop all roles of a database.", ()),
+    "dropAllUsersFromDatabase": SharedCommand("Drop all users of a database.", ()),
+    "dropDatabase": SharedCommand("Drop a database.", (), target="int"),
+    "dropIndexes": SharedCommand(
+        "Drop indexes.", (Field("index", required=True), Field("collectionUUID", "uuid"))
     ),
-    "find": Arguments(
+    "dropRole": SharedCommand("Drop a role.", (), target="text"),
+    "dropUser": SharedCommand("Drop a user.", (), target="text"),
+    "explain": SharedCommand(
+        "Return the query plan of a command.", (Field("verbosity", "string"),), target="object"
+    ),
+    "filemd5": SharedCommand(
+        "Return the MD5 hash of a GridFS file.",
+        (Field("root"), Field("partialOk", "truth"), Field("md5state")),
+        strict=False,
+    ),
+    "find": SharedCommand(
+        "Find documents.",
         (
             Field("filter", "object, not null"),
             Field("projection", "object, not null"),
@@ -187,9 +217,10 @@ ARGUMENTS: Final[dict[str, Arguments]] = {
             Field("let", "object"),
             Field("collectionUUID", "uuid"),
             Field(ORIGINAL_SHAPE_HASH, "string"),
-        )
+        ),
     ),
-    "findAndModify": Arguments(
+    "findAndModify": SharedCommand(
+        "Update or remove one document and return it.",
         (
             Field("query", "object"),
             Field("fields", "object"),
@@ -204,9 +235,10 @@ ARGUMENTS: Final[dict[str, Arguments]] = {
             Field("bypassDocumentValidation", "safe bool"),
             Field("bypassEmptyTsReplacement", "bool, not null"),
             Field("let", "object"),
-        )
+        ),
     ),
-    "getMore": Arguments(
+    "getMore": SharedCommand(
+        "Return the next batch of a cursor.",
         (
             Field("collection", "string", required=True),
             Field("batchSize", "count"),
@@ -214,40 +246,50 @@ ARGUMENTS: Final[dict[str, Arguments]] = {
         ),
         target="long",
     ),
-    "grantPrivilegesToRole": Arguments(
-        (Field("privileges", "objects", required=True),), target="text"
+    "grantPrivilegesToRole": SharedCommand(
+        "Grant privileges to a role.",
+        (Field("privileges", "objects", required=True),),
+        target="text",
     ),
-    "grantRolesToRole": Arguments((Field("roles", "array", required=True),), target="text"),
-    "grantRolesToUser": Arguments((Field("roles", "array", required=True),), target="text"),
-    "insert": Arguments(
+    "grantRolesToRole": SharedCommand(
+        "Grant roles to a role.", (Field("roles", "array", required=True),), target="text"
+    ),
+    "grantRolesToUser": SharedCommand(
+        "Grant roles to a user.", (Field("roles", "array", required=True),), target="text"
+    ),
+    "insert": SharedCommand(
+        "Insert documents.",
         (
             Field("documents", "objects", required=True),
             Field("ordered", "bool"),
             Field("bypassDocumentValidation", "safe bool"),
             Field("collectionUUID", "uuid"),
             Field("bypassEmptyTsReplacement", "bool, not null"),
-        )
+        ),
     ),
-    "killCursors": Arguments((Field("cursors", "longs", required=True),)),
-    "killOp": Arguments((Field("op"),), strict=False),
-    "listCollections": Arguments(
+    "killCursors": SharedCommand("Close cursors.", (Field("cursors", "longs", required=True),)),
+    "killOp": SharedCommand("Interrupt an operation.", (Field("op"),), strict=False),
+    "listCollections": SharedCommand(
+        "List a database's collections.",
         (
             Field("filter", "object"),
             Field("cursor", "object"),
             Field("nameOnly", "bool"),
             Field("authorizedCollections", "bool"),
             Field("includePendingDrops", "safe bool"),
-        )
+        ),
     ),
-    "listIndexes": Arguments(
+    "listIndexes": SharedCommand(
+        "List a collection's indexes.",
         (
             Field("cursor", "object"),
             Field("includeIndexBuildInfo", "safe bool"),
             Field("includeBuildUUIDs", "safe bool"),
             Field("isTimeseriesNamespace", "bool"),
-        )
+        ),
     ),
-    "mapReduce": Arguments(
+    "mapReduce": SharedCommand(
+        "Run map and reduce functions in JavaScript.",
         (
             Field("map", "any", required=True),
             Field("reduce", "any", required=True),
@@ -261,13 +303,22 @@ ARGUMENTS: Final[dict[str, Arguments]] = {
             Field("verbose", "safe bool"),
             Field("bypassDocumentValidation", "safe bool"),
             Field("collation", "object"),
-        )
+        ),
     ),
-    "planCacheClear": Arguments((), target="collection", strict=False),
-    "planCacheClearFilters": Arguments((), target="collection", strict=False),
-    "planCacheListFilters": Arguments((), target="collection", strict=False),
-    "planCacheSetFilter": Arguments((), target="collection", strict=False),
-    "renameCollection": Arguments(
+    "planCacheClear": SharedCommand(
+        "Clear cached query plans.", (), target="collection", strict=False
+    ),
+    "planCacheClearFilters": SharedCommand(
+        "Remove index filters.", (), target="collection", strict=False
+    ),
+    "planCacheListFilters": SharedCommand(
+        "List index filters.", (), target="collection", strict=False
+    ),
+    "planCacheSetFilter": SharedCommand(
+        "Set the indexes that queries of a shape may use.", (), target="collection", strict=False
+    ),
+    "renameCollection": SharedCommand(
+        "Rename a collection.",
         (
             Field("to", "string", required=True),
             Field("dropTarget", _flag_or_uuid, takes_null=True),
@@ -276,23 +327,32 @@ ARGUMENTS: Final[dict[str, Arguments]] = {
         ),
         target="string",
     ),
-    "revokePrivilegesFromRole": Arguments(
-        (Field("privileges", "objects", required=True),), target="text"
+    "revokePrivilegesFromRole": SharedCommand(
+        "Revoke privileges from a role.",
+        (Field("privileges", "objects", required=True),),
+        target="text",
     ),
-    "revokeRolesFromRole": Arguments((Field("roles", "array", required=True),), target="text"),
-    "revokeRolesFromUser": Arguments((Field("roles", "array", required=True),), target="text"),
-    "rolesInfo": Arguments(
+    "revokeRolesFromRole": SharedCommand(
+        "Revoke roles from a role.", (Field("roles", "array", required=True),), target="text"
+    ),
+    "revokeRolesFromUser": SharedCommand(
+        "Revoke roles from a user.", (Field("roles", "array", required=True),), target="text"
+    ),
+    "rolesInfo": SharedCommand(
+        "Describe roles.",
         (
             Field("showAuthenticationRestrictions", "safe bool"),
             Field("showBuiltinRoles", "safe bool"),
             Field("showPrivileges"),
-        )
+        ),
     ),
-    "setIndexCommitQuorum": Arguments(
+    "setIndexCommitQuorum": SharedCommand(
+        "Change the quorum of an index build.",
         (Field("indexNames", "array", required=True), Field("commitQuorum", "any", required=True)),
         target="string",
     ),
-    "update": Arguments(
+    "update": SharedCommand(
+        "Update documents.",
         (
             Field("updates", "objects", required=True),
             Field("ordered", "bool"),
@@ -300,9 +360,10 @@ ARGUMENTS: Final[dict[str, Arguments]] = {
             Field("collectionUUID", "uuid"),
             Field("bypassEmptyTsReplacement", "bool, not null"),
             Field("let", "object"),
-        )
+        ),
     ),
-    "updateRole": Arguments(
+    "updateRole": SharedCommand(
+        "Update a role.",
         (
             Field("privileges", "objects"),
             Field("roles", "array"),
@@ -310,7 +371,8 @@ ARGUMENTS: Final[dict[str, Arguments]] = {
         ),
         target="text",
     ),
-    "updateUser": Arguments(
+    "updateUser": SharedCommand(
+        "Update a user.",
         (
             Field("pwd", "string"),
             Field("customData", "object"),
@@ -321,16 +383,18 @@ ARGUMENTS: Final[dict[str, Arguments]] = {
         ),
         target="text",
     ),
-    "usersInfo": Arguments(
+    "usersInfo": SharedCommand(
+        "Describe users.",
         (
             Field("showAuthenticationRestrictions", "safe bool"),
             Field("showCredentials", "safe bool"),
             Field("showCustomData", "safe bool"),
             Field("showPrivileges", "safe bool"),
             Field("filter", "object"),
-        )
+        ),
     ),
-    "validate": Arguments(
+    "validate": SharedCommand(
+        "Check that a collection's records and indexes agree.",
         tuple(
             Field(name, "truth")
             for name in (

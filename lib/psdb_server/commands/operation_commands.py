@@ -174,6 +174,6 @@ async def kill_op(request: Request) -> Reply:
 
 
 COMMANDS = (
-    Command("currentOp", current_op, admin_only=True, help="List running operations."),
-    Command("killOp", kill_op, admin_only=True, help="Interrupt an operation."),
+    Command("currentOp", current_op, admin_only=True),
+    Command("killOp", kill_op, admin_only=True),
 )

@@ -17,7 +17,7 @@ from msgspec import Struct
 
 from psdb_base.values import Document
 from psdb_server.arguments.fields import Field, FieldSet
-from psdb_server.arguments.shared_commands import ARGUMENTS, Arguments
+from psdb_server.arguments.shared_commands import SHARED_COMMANDS
 from psdb_server.auth.rule_table import rule_of
 from psdb_server.auth.rules import UNDECLARED, Rule
 
@@ -108,7 +108,7 @@ class Command:
     Attributes:
         run: The handler, or None for a MongoDB command that PSDB does not implement.
         fields: The fields other than the generic arguments, in the manual's order. For a command in
-            `ARGUMENTS`, this, `target` and `strict` come from there.
+            `SHARED_COMMANDS`, `fields`, `target`, `strict` and `help` come from that table.
         target: The kind of the first field, a key of `CHECKS`.
         admin_only: Raises Unauthorized (13) on any database other than `admin`.
         writes: Changes data and requires the primary.
@@ -151,9 +151,9 @@ class Command:
     def __post_init__(self) -> None:
         if self.rule is UNDECLARED:
             object.__setattr__(self, "rule", rule_of(self.name))
-        arguments = ARGUMENTS.get(self.name) or Arguments(self.fields, self.target, self.strict)
-        for name, value in arguments._asdict().items():
-            object.__setattr__(self, name, value)
+        if shared := SHARED_COMMANDS.get(self.name):
+            for name, value in shared._asdict().items():
+                object.__setattr__(self, name, value)
         first = Field(self.name, self.target)
         field_set = FieldSet(self.name, (first, *self.fields), strict=self.strict)
         object.__setattr__(self, "field_set", field_set)

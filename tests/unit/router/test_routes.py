@@ -11,6 +11,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_router.catalog.routing_table import RoutingTable
 from psdb_router.catalog.stale_retry import ATTEMPTS_MAX, retry_on_stale
 from psdb_router.commands.routes import ROUTES
+from psdb_router.commands.table import ROUTER_COMMANDS
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 
 
@@ -63,3 +64,9 @@ def test_routing_that_stays_stale_raises_the_last_error() -> None:
     with pytest.raises(MongoError, match="stale"):
         asyncio.run(retry_on_stale(table(), "db.c", work))
     assert work.runs == ATTEMPTS_MAX
+
+
+def test_a_router_describes_each_user_command_as_a_member_does():
+    for table in (ROUTER_COMMANDS, MEMBER_COMMANDS):
+        assert table["createUser"].help == "Create a user."
+        assert table["rolesInfo"].help == "Describe roles."

@@ -7,7 +7,7 @@ import pytest
 from psdb_configsvr.server import CONFIG_COMMANDS
 from psdb_query.stages.table import STAGES
 from psdb_router.commands.table import ROUTER_COMMANDS
-from psdb_server.arguments.shared_commands import ARGUMENTS
+from psdb_server.arguments.shared_commands import SHARED_COMMANDS
 from psdb_server.auth.pipeline_rules import SOURCE_STAGES
 from psdb_server.auth.rule_table import RULES
 from psdb_server.auth.rules import UNDECLARED
@@ -30,4 +30,4 @@ def test_every_source_stage_has_a_rule():
 
 
 def test_a_router_can_validate_every_command_that_it_forwards():
-    assert {name for name, row in ROUTER_COMMANDS.items() if row.forwarded} <= set(ARGUMENTS)
+    assert {name for name, row in ROUTER_COMMANDS.items() if row.forwarded} <= set(SHARED_COMMANDS)

@@ -237,10 +237,10 @@ async def aggregate_on_shards(request: Request[Router]) -> Reply:
 
 
 COMMANDS = (
-    Command("currentOp", current_op, admin_only=True, help="List running operations."),
+    Command("currentOp", current_op, admin_only=True),
     Command("endSessions", end_sessions, api_v1=True, help="End sessions."),
     Command("isdbgrid", is_dbgrid, help="Confirm that this server is a router."),
-    Command("killOp", kill_op, admin_only=True, help="Interrupt an operation."),
+    Command("killOp", kill_op, admin_only=True),
     Command("killSessions", kill_sessions, strict=False, help="Kill sessions' operations."),
     Command(
         "listDatabases",

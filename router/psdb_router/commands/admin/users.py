@@ -39,12 +39,6 @@ _CHANGES: Final = (
 )
 
 COMMANDS = (
-    *(
-        Command(name, on_config, write_concern=True, help="Change users or roles.")
-        for name in _CHANGES
-    ),
-    *(
-        Command(name, on_config, read_concern=True, help="Return information about users or roles.")
-        for name in ("rolesInfo", "usersInfo")
-    ),
+    *(Command(name, on_config, write_concern=True) for name in _CHANGES),
+    *(Command(name, on_config, read_concern=True) for name in ("rolesInfo", "usersInfo")),
 )

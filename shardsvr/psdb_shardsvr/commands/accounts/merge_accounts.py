@@ -64,12 +64,5 @@ def _read(request: Request[Member], ns: str, word: str) -> dict[str, Document]:
 
 
 COMMANDS = (
-    Command(
-        "_mergeAuthzCollections",
-        merge,
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        help="Restore users and roles.",
-    ),
+    Command("_mergeAuthzCollections", merge, admin_only=True, writes=True, write_concern=True),
 )

@@ -250,18 +250,18 @@ def _shown(store: AccountStore, role: Name, args: Document) -> Document | None:
     return row
 
 
-def _change(name: str, run: Handler, text: str) -> Command:
-    return Command(name, run, writes=True, write_concern=True, help=text)
+def _change(name: str, run: Handler) -> Command:
+    return Command(name, run, writes=True, write_concern=True)
 
 
 COMMANDS = (
-    _change("createRole", create_role, "Create a role."),
-    _change("dropAllRolesFromDatabase", drop_all_roles, "Drop all roles of a database."),
-    _change("dropRole", drop_role, "Drop a role."),
-    _change("grantPrivilegesToRole", change_privileges, "Grant privileges to a role."),
-    _change("grantRolesToRole", change_roles, "Grant roles to a role."),
-    _change("revokePrivilegesFromRole", change_privileges, "Revoke privileges from a role."),
-    _change("revokeRolesFromRole", change_roles, "Revoke roles from a role."),
-    Command("rolesInfo", roles_info, read_concern=True, help="Describe roles."),
-    _change("updateRole", update_role, "Update a role."),
+    _change("createRole", create_role),
+    _change("dropAllRolesFromDatabase", drop_all_roles),
+    _change("dropRole", drop_role),
+    _change("grantPrivilegesToRole", change_privileges),
+    _change("grantRolesToRole", change_roles),
+    _change("revokePrivilegesFromRole", change_privileges),
+    _change("revokeRolesFromRole", change_roles),
+    Command("rolesInfo", roles_info, read_concern=True),
+    _change("updateRole", update_role),
 )

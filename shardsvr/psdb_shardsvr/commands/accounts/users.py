@@ -265,29 +265,11 @@ async def _shown(store: AccountStore, document: Document, args: Document) -> Doc
 
 
 COMMANDS = (
-    Command("createUser", create_user, writes=True, write_concern=True, help="Create a user."),
-    Command(
-        "dropAllUsersFromDatabase",
-        drop_all_users,
-        writes=True,
-        write_concern=True,
-        help="Drop all users of a database.",
-    ),
-    Command("dropUser", drop_user, writes=True, write_concern=True, help="Drop a user."),
-    Command(
-        "grantRolesToUser",
-        change_roles,
-        writes=True,
-        write_concern=True,
-        help="Grant roles to a user.",
-    ),
-    Command(
-        "revokeRolesFromUser",
-        change_roles,
-        writes=True,
-        write_concern=True,
-        help="Revoke roles from a user.",
-    ),
-    Command("updateUser", update_user, writes=True, write_concern=True, help="Update a user."),
-    Command("usersInfo", users_info, read_concern=True, help="Describe users."),
+    Command("createUser", create_user, writes=True, write_concern=True),
+    Command("dropAllUsersFromDatabase", drop_all_users, writes=True, write_concern=True),
+    Command("dropUser", drop_user, writes=True, write_concern=True),
+    Command("grantRolesToUser", change_roles, writes=True, write_concern=True),
+    Command("revokeRolesFromUser", change_roles, writes=True, write_concern=True),
+    Command("updateUser", update_user, writes=True, write_concern=True),
+    Command("usersInfo", users_info, read_concern=True),
 )

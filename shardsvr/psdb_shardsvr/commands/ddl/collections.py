@@ -362,38 +362,11 @@ async def list_databases(request: Request[Member]) -> Reply:
 
 
 COMMANDS = (
-    Command(
-        "collMod",
-        coll_mod,
-        writes=True,
-        write_concern=True,
-        api_v1=True,
-        help="Change options of a collection.",
-    ),
-    Command(
-        "create",
-        create,
-        writes=True,
-        write_concern=True,
-        api_v1=True,
-        help="Create a collection or a view.",
-    ),
-    Command("drop", drop, writes=True, write_concern=True, api_v1=True, help="Drop a collection."),
-    Command(
-        "dropDatabase",
-        drop_database,
-        writes=True,
-        write_concern=True,
-        api_v1=True,
-        help="Drop a database.",
-    ),
-    Command(
-        "listCollections",
-        list_collections,
-        api_v1=True,
-        secondary_ok=False,
-        help="List a database's collections.",
-    ),
+    Command("collMod", coll_mod, writes=True, write_concern=True, api_v1=True),
+    Command("create", create, writes=True, write_concern=True, api_v1=True),
+    Command("drop", drop, writes=True, write_concern=True, api_v1=True),
+    Command("dropDatabase", drop_database, writes=True, write_concern=True, api_v1=True),
+    Command("listCollections", list_collections, api_v1=True, secondary_ok=False),
     Command(
         "listDatabases",
         list_databases,
@@ -408,11 +381,6 @@ COMMANDS = (
         help="List databases.",
     ),
     Command(
-        "renameCollection",
-        rename_collection,
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        help="Rename a collection.",
+        "renameCollection", rename_collection, admin_only=True, writes=True, write_concern=True
     ),
 )

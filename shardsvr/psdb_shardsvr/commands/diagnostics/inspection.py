@@ -236,13 +236,11 @@ async def set_index_commit_quorum(request: Request[Member]) -> Reply:
 
 
 COMMANDS = (
-    Command("filemd5", file_md5, help="Return the MD5 hash of a GridFS file."),
+    Command("filemd5", file_md5),
     Command(
         "lockInfo", lock_info, admin_only=True, help="Report held locks and waiting operations."
     ),
-    Command(
-        "setIndexCommitQuorum", set_index_commit_quorum, help="Change the quorum of an index build."
-    ),
+    Command("setIndexCommitQuorum", set_index_commit_quorum),
     Command(
         "validateDBMetadata",
         validate_db_metadata,

@@ -209,19 +209,7 @@ async def _size_of_range(request: Request[Member], collection: Collection) -> tu
 
 
 COMMANDS = (
-    Command(
-        "collStats",
-        coll_stats,
-        secondary_ok=False,
-        help="Report storage statistics for a collection.",
-    ),
-    Command(
-        "dataSize",
-        data_size,
-        secondary_ok=False,
-        help="Report the size of a collection's documents.",
-    ),
-    Command(
-        "dbStats", db_stats, secondary_ok=False, help="Report storage statistics for a database."
-    ),
+    Command("collStats", coll_stats, secondary_ok=False),
+    Command("dataSize", data_size, secondary_ok=False),
+    Command("dbStats", db_stats, secondary_ok=False),
 )

@@ -203,13 +203,7 @@ COMMANDS = (
         target="collection",
         help="Rewrite a collection's data file to reclaim space.",
     ),
-    Command(
-        "convertToCapped",
-        convert_to_capped,
-        writes=True,
-        write_concern=True,
-        help="Convert a collection to a capped collection.",
-    ),
+    Command("convertToCapped", convert_to_capped, writes=True, write_concern=True),
     Command(
         "reIndex",
         re_index,

@@ -239,6 +239,4 @@ async def validate(request: Request[Member]) -> Reply:
     return validation.reply() | {"repairMode": "FixErrors" if args.get("repair") else mode}
 
 
-COMMANDS = (
-    Command("validate", validate, help="Check that a collection's records and indexes agree."),
-)
+COMMANDS = (Command("validate", validate),)

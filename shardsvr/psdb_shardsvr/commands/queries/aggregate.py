@@ -131,6 +131,5 @@ COMMANDS = (
         write_concern=True,
         api_v1=True,
         secondary_ok=False,
-        help="Run an aggregation pipeline.",
     ),
 )

@@ -168,14 +168,6 @@ def _collect(
 
 
 COMMANDS = (
-    Command(
-        "count", count, read_concern=True, api_v1=True, secondary_ok=False, help="Count documents."
-    ),
-    Command(
-        "distinct",
-        distinct,
-        read_concern=True,
-        secondary_ok=False,
-        help="Return the distinct values of a field.",
-    ),
+    Command("count", count, read_concern=True, api_v1=True, secondary_ok=False),
+    Command("distinct", distinct, read_concern=True, secondary_ok=False),
 )

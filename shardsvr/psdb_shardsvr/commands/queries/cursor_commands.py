@@ -103,6 +103,6 @@ async def kill_cursors(request: Request[Member]) -> Reply:
 
 
 COMMANDS = (
-    Command("getMore", get_more, api_v1=True, help="Return the next batch of a cursor."),
-    Command("killCursors", kill_cursors, api_v1=True, help="Close cursors."),
+    Command("getMore", get_more, api_v1=True),
+    Command("killCursors", kill_cursors, api_v1=True),
 )

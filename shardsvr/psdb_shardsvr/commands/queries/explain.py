@@ -222,12 +222,4 @@ _PLANNERS: Final[dict[str, Callable[[Request[Member], Collection], Any]]] = {
     "update": explain_writes.plan_update,
 }
 
-COMMANDS = (
-    Command(
-        "explain",
-        explain,
-        api_v1=True,
-        secondary_ok=False,
-        help="Return the query plan of a command.",
-    ),
-)
+COMMANDS = (Command("explain", explain, api_v1=True, secondary_ok=False),)

@@ -369,8 +369,4 @@ async def first_batch(request: Request[Member], source: Any) -> RawReply:
     return first_reply(request.op, opened.id, batch)
 
 
-COMMANDS = (
-    Command(
-        "find", find, read_concern=True, api_v1=True, secondary_ok=False, help="Find documents."
-    ),
-)
+COMMANDS = (Command("find", find, read_concern=True, api_v1=True, secondary_ok=False),)

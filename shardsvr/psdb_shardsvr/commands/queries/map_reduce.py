@@ -44,12 +44,4 @@ async def _write(source: Aggregation, job: Job, output: Output) -> Reply:
     return await write_results(job, output, source.ports, source.env)
 
 
-COMMANDS = (
-    Command(
-        "mapReduce",
-        map_reduce,
-        read_concern=True,
-        write_concern=True,
-        help="Run map and reduce functions in JavaScript.",
-    ),
-)
+COMMANDS = (Command("mapReduce", map_reduce, read_concern=True, write_concern=True),)

@@ -156,10 +156,8 @@ def describe_cache(collection: Collection) -> list[Document]:
 # These commands declare no fields because MongoDB ignores unknown ones here.
 
 COMMANDS = (
-    Command("planCacheClear", clear, help="Clear cached query plans."),
-    Command("planCacheClearFilters", clear_filter, help="Remove index filters."),
-    Command("planCacheListFilters", list_filters, help="List index filters."),
-    Command(
-        "planCacheSetFilter", set_filters, help="Set the indexes that queries of a shape may use."
-    ),
+    Command("planCacheClear", clear),
+    Command("planCacheClearFilters", clear_filter),
+    Command("planCacheListFilters", list_filters),
+    Command("planCacheSetFilter", set_filters),
 )

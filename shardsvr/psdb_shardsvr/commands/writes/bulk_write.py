@@ -220,6 +220,5 @@ COMMANDS = (
         write_concern=True,
         api_v1=True,
         retryable=True,
-        help="Insert, update and delete over several collections.",
     ),
 )

@@ -106,13 +106,5 @@ async def run_statement(
 
 
 COMMANDS = (
-    Command(
-        "delete",
-        delete,
-        writes=True,
-        write_concern=True,
-        api_v1=True,
-        retryable=True,
-        help="Delete documents.",
-    ),
+    Command("delete", delete, writes=True, write_concern=True, api_v1=True, retryable=True),
 )

@@ -146,6 +146,5 @@ COMMANDS = (
         write_concern=True,
         api_v1=True,
         retryable=True,
-        help="Update or remove one document and return it.",
     ),
 )

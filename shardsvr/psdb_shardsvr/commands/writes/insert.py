@@ -82,13 +82,5 @@ async def _insert_buckets(request: Request[Member], collection: Collection) -> R
 
 
 COMMANDS = (
-    Command(
-        "insert",
-        insert,
-        writes=True,
-        write_concern=True,
-        api_v1=True,
-        retryable=True,
-        help="Insert documents.",
-    ),
+    Command("insert", insert, writes=True, write_concern=True, api_v1=True, retryable=True),
 )

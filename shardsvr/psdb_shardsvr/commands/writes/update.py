@@ -143,13 +143,5 @@ async def run_statement(
 
 
 COMMANDS = (
-    Command(
-        "update",
-        update,
-        writes=True,
-        write_concern=True,
-        api_v1=True,
-        retryable=True,
-        help="Update documents.",
-    ),
+    Command("update", update, writes=True, write_concern=True, api_v1=True, retryable=True),
 )
