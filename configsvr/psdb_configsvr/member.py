@@ -1,4 +1,4 @@
-"""The wiring of the components that a config server adds to a member."""
+"""`ConfigMember`: a member extended with the sharding catalog and the balancer."""
 
 from __future__ import annotations
 

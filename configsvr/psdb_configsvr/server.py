@@ -1,4 +1,4 @@
-"""The config server: a member whose `config` database is the sharding catalog."""
+"""The config server: a `ConfigMember` combined with its command table."""
 
 from __future__ import annotations
 

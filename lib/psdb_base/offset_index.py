@@ -1,4 +1,4 @@
-"""A sparse index from log entry indexes to byte offsets.
+"""A sparse index from log entry indexes to byte offsets. Each (index, offset) pair is a mark.
 
 Marks are added while documents are being written, and they outlive those documents. Individual
 objects would be scattered among the documents on the heap, and Python returns memory to the

@@ -1,4 +1,4 @@
-"""Waiting for a future that must go on when its waiter is cancelled."""
+"""A variant of `asyncio.shield` that does not log the exception of the shielded work."""
 
 from __future__ import annotations
 

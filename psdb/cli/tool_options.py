@@ -24,9 +24,11 @@ def add_tools(commands: Any) -> None:
     _add_backup_and_restore(commands)
     verbose = "print all warnings, and a traceback for an error"
     add_export_flags(
-        _add_tool(commands, "export", "export a collection as JSON, CSV or a workbook", verbose)
+        _add_tool(commands, "export", "export a collection as JSON, CSV, TSV or Excel", verbose)
     )
-    add_import_flags(_add_tool(commands, "import", "import JSON, CSV, TSV or a workbook", verbose))
+    add_import_flags(
+        _add_tool(commands, "import", "import a JSON, CSV, TSV, Excel or ODS file", verbose)
+    )
     _add_sync(commands)
 
 
@@ -88,9 +90,7 @@ def _add_initiate(commands: Any) -> None:
 
 
 def _add_test_server(commands: Any) -> None:
-    parser = _add_tool(
-        commands, "testserver", "start temporary servers for a test run in any language"
-    )
+    parser = _add_tool(commands, "testserver", "start temporary servers for a test suite")
     parser.usage = "psdb testserver [OPTIONS] [-- COMMAND …]"
     topology = parser.add_mutually_exclusive_group()
     topology.add_argument(
@@ -153,7 +153,8 @@ def _add_ping(commands: Any) -> None:
     parser.add_argument(
         "--ready",
         action="store_true",
-        help="also require that a member is primary or secondary, or that a router has a shard",
+        help="fail unless the server can serve clients: a member must be primary or secondary, "
+        "and a router must have a shard",
     )
 
 
@@ -219,7 +220,7 @@ def _add_backup_and_restore(commands: Any) -> None:
     add_tool_flags(backup)
 
     restore = _add_tool(commands, "restore", "restore a backup into a new data directory")
-    restore.add_argument("directory", metavar="DIR", help="directory written by psdb backup")
+    restore.add_argument("directory", metavar="BACKUP", help="directory written by psdb backup")
     restore.add_argument(
         "--dbpath",
         metavar="DIR",

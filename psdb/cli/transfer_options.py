@@ -89,7 +89,8 @@ def add_export_flags(parser: argparse.ArgumentParser) -> None:
     add(
         "--escapeFormulas",
         action="store_true",
-        help="in CSV and TSV, put an apostrophe before text that a spreadsheet would run",
+        help="in CSV and TSV, prefix an apostrophe to text that a spreadsheet would evaluate as "
+        "a formula",
     )
 
 
@@ -128,7 +129,7 @@ def _add_table_flags(parser: argparse.ArgumentParser) -> None:
     add(
         "--headerline",
         action="store_true",
-        help="take field names from the header (the default unless --type or --fields is given)",
+        help="take field names from the header line; implied unless --type or --fields is given",
     )
     add(
         "--skipLines",
@@ -169,8 +170,9 @@ def _add_write_flags(parser: argparse.ArgumentParser) -> None:
     add(
         "--mode",
         choices=("delete", "insert", "merge", "upsert"),
-        help="insert each document, or delete, merge into or replace the existing document that "
-        "matches it (default: upsert with --upsertFields, otherwise insert)",
+        help="how to write each document: insert it, replace its match (upsert), set its fields "
+        "in its match (merge), or delete its match (default: upsert with "
+        "--upsertFields, otherwise insert)",
     )
     add(
         "--upsertFields",

@@ -1,8 +1,8 @@
 """Client workloads for the power failure scenario, and the checks of their results.
 
 Each writer records which of its writes were acknowledged, rejected or left with an unknown outcome,
-and checks every reply as it arrives. `check_all` compares these records with the stored data at the
-end. A broken guarantee raises `Violation`.
+and checks every reply as it arrives. `Worker.check` compares these records with the stored data at
+the end. A broken guarantee raises `Violation`.
 """
 
 from __future__ import annotations

@@ -17,18 +17,18 @@ from psdb_base.certificates import _SHORT_NAMES
 class Authority:
     """A certificate authority that writes its files to a directory."""
 
-    folder: Path
+    directory: Path
     authority: trustme.CA
 
     @classmethod
-    def new(cls, folder: Path, name: str = "ca") -> Authority:
+    def new(cls, directory: Path, name: str = "ca") -> Authority:
         authority = trustme.CA()
-        authority.cert_pem.write_to_path(folder / f"{name}.pem")
-        return cls(folder, authority)
+        authority.cert_pem.write_to_path(directory / f"{name}.pem")
+        return cls(directory, authority)
 
     @property
     def file(self) -> str:
-        return str(self.folder / "ca.pem")
+        return str(self.directory / "ca.pem")
 
     def issue(self, name: str, *, unit: str) -> str:
         """Write a certificate and its private key to one PEM file, and return the path."""
@@ -39,7 +39,7 @@ class Authority:
             organization_name="psdb tests",
             organization_unit_name=unit,
         )
-        path = self.folder / f"{name}.pem"
+        path = self.directory / f"{name}.pem"
         path.write_bytes(
             certificate.private_key_pem.bytes() + certificate.cert_chain_pems[0].bytes()
         )
@@ -66,4 +66,6 @@ class Authority:
             )
             .sign(key, SHA256())
         )
-        (self.folder / f"{name}.pem").write_bytes(key_pem + certificate.public_bytes(Encoding.PEM))
+        (self.directory / f"{name}.pem").write_bytes(
+            key_pem + certificate.public_bytes(Encoding.PEM)
+        )

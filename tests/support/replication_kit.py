@@ -37,8 +37,8 @@ class Replicas:
         hosts: Their addresses.
     """
 
-    def __init__(self, folder: Path, count: int, *flags: str, role: str = "shardsvr") -> None:
-        self.folder = folder
+    def __init__(self, directory: Path, count: int, *flags: str, role: str = "shardsvr") -> None:
+        self.directory = directory
         self.role = role
         self.flags = flags
         self.members: list[Server] = []
@@ -51,7 +51,7 @@ class Replicas:
         """Add a member without starting it, and return its index."""
         number = len(self.members)
         port = free_ports(1)[0]
-        path = self.folder / f"m{number}"
+        path = self.directory / f"m{number}"
         arguments = [self.role, "--dbpath", str(path), "--replSet", "rs0", *self.flags]
         self.members.append(Server(arguments, path, port))
         self.hosts.append(f"127.0.0.1:{port}")

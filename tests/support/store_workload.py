@@ -1,9 +1,9 @@
-"""Power cuts at random points of random workloads.
+"""Crash tests of the storage engine: simulated power failures during random workloads.
 
-One run of a workload is cut at many points: before an operation of the disk, one possible state
-after a power cut is drawn (`SimDisk.crash`). Each such state must open, and hold exactly the state
-at one log index, at or above all that was acknowledged when the power went. Processes are killed
-and restarted in between; disks fill up and fail, which ends the process's writes.
+Before randomly chosen disk operations, `SimDisk.crash` samples a state that a power failure could
+leave. The engine must recover from each such state to exactly the data at one log index, including
+every acknowledged write. The workload also kills and restarts the process, and makes the disk fill
+up or fail.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ INDEXES: list[dict[str, Any]] = [
 
 @dataclass
 class Point:
-    """A state of the disk after a power cut, and what had been acknowledged."""
+    """A state of the disk after a power failure, and the log position acknowledged before it."""
 
     disk: SimDisk
     acknowledged: int
@@ -50,8 +50,8 @@ class Point:
     states: dict[int, State]
 
 
-def check_refusal(error: MongoError) -> None:
-    """Let a refusal pass that is a duplicate's, or of what a prepared transaction changes."""
+def check_expected_error(error: MongoError) -> None:
+    """Reraise any error but a duplicate key or a conflict with a prepared transaction."""
     if error.code not in (11000, Code.WRITE_CONFLICT):
         raise error
 
@@ -88,19 +88,19 @@ class Workload:
             return
         operation = self.rng.choice(operations)
         while len(self.engine.state.prepared) and operation not in (self.write, self.checkpoint):
-            await self.decide()  # which it would wait for
+            await self.decide()  # the operation would wait for a prepared transaction
         if not c.dropped:
             await operation(c)
 
     async def write(self, c: Collection) -> None:
         rng = self.rng
-        for _ in range(rng.randint(1, 3)):  # several units in one turn of the loop
+        for _ in range(rng.randint(1, 3)):  # several units in one event loop iteration
             with self.engine.unit() as unit:
                 for _ in range(rng.randint(1, 4)):
                     try:
                         self.effect(unit, c)
                     except MongoError as error:
-                        check_refusal(error)
+                        check_expected_error(error)
                 session = SessionId(bytes([rng.randrange(3)]) * 16) if rng.random() < 0.3 else None
                 if session is not None:
                     unit.statement(0, {"n": 1})
@@ -112,7 +112,7 @@ class Workload:
             self.acknowledged = end
 
     async def write_alone(self, c: Collection) -> None:
-        """Write as a lane does for one client: statement after statement, each waited for."""
+        """Write as the fast path does for a single client, waiting for each statement."""
         engine = self.engine
 
         def acknowledge(_at: int) -> None:
@@ -133,7 +133,7 @@ class Workload:
             await self.done()
 
     async def prepare(self, c: Collection) -> None:
-        """Prepare a transaction, which nobody sees anything of."""
+        """Prepare a transaction, whose writes stay invisible until it commits."""
         transaction = self.engine.transactions.begin()
         self.serial += 1
         try:
@@ -146,7 +146,7 @@ class Workload:
             session = SessionId(bytes([9 + self.rng.randrange(3)]) * 16)
             await transaction.prepare("commitTransaction", session, self.serial)
         except MongoError as error:
-            check_refusal(error)
+            check_expected_error(error)
             transaction.end()
         await self.done()
 
@@ -157,16 +157,16 @@ class Workload:
                 self.engine.transactions.commit_prepared(prepared, self.engine.clock.tick(), "")
             else:
                 self.engine.transactions.abort_prepared(prepared, "")
-            await self.engine.committed(prepared.index)  # it has no effect before
+            await self.engine.committed(prepared.index)  # a decision takes effect when committed
             await self.done()
             return
 
     def effect(self, unit: Any, c: Collection, *, retry: bool = False) -> None:
-        """Insert, update or delete; with `retry` a duplicate is passed over."""
+        """Insert, update or delete. With `retry`, a duplicate key or a conflict is ignored."""
         try:
             self._effect(unit, c)
         except MongoError as error:
-            check_refusal(error)
+            check_expected_error(error)
             if not retry:
                 raise
 
@@ -224,7 +224,7 @@ class Workload:
         try:
             await self.engine.create_index(c, self.rng.choice(INDEXES))
         except MongoError as error:
-            check_refusal(error)
+            check_expected_error(error)
         await self.done()
 
     async def drop_index(self, c: Collection) -> None:
@@ -243,7 +243,7 @@ class Workload:
 
 
 async def killed(world: World, work: Workload, options: dict[str, Any]) -> World:
-    """Go on with another process after this one was killed; nothing it wrote became durable."""
+    """Kill the process without flushing its writes, and continue in a new one."""
     rng, engine = work.rng, work.engine
     disk: Any = world.disk
     next_life = disk.kill_at(rng.randrange(1, 12))
@@ -271,9 +271,9 @@ async def killed(world: World, work: Workload, options: dict[str, Any]) -> World
 
 
 async def broken(world: World, work: Workload, options: dict[str, Any]) -> World:
-    """Let the disk fill up or fail until writes are refused, then go on with another process.
+    """Fill or fail the disk until writes are rejected, then continue in a new process.
 
-    What was not acknowledged may be lost now, even if it was written: other entries get its place.
+    An unacknowledged entry may be lost even if it was written, and its log index is then reused.
     """
     rng, engine = work.rng, work.engine
     disk: Any = world.disk
@@ -313,7 +313,7 @@ async def broken(world: World, work: Workload, options: dict[str, Any]) -> World
     assert index > work.acknowledged
     if index - 1 in work.states:
         assert state_of(work.engine) == work.states[index - 1]
-    else:  # a catalog change whose answer never came
+    else:  # a catalog change that was never acknowledged
         assert index - 1 == noted + 1
         check_consistent(work.engine)
         work.states[index - 1] = state_of(work.engine)
@@ -325,7 +325,7 @@ async def broken(world: World, work: Workload, options: dict[str, Any]) -> World
 
 
 def workload(seed: int, disk: SimDisk, points: int) -> list[Point]:
-    """Run a workload on `disk`; return states after power cuts."""
+    """Run a workload on `disk`; return the states that power failures could leave."""
     rng = random.Random(seed)
     cuts: list[Point] = []
     current: list[Workload] = []
@@ -370,7 +370,7 @@ def workload(seed: int, disk: SimDisk, points: int) -> list[Point]:
 
 
 def recover(point: Point, seed: int) -> None:
-    """Open what a power cut left and compare it with the expected states."""
+    """Recover the disk state of a power failure and compare it with the expected states."""
     states = point.states
 
     async def scenario(world: World) -> None:
@@ -379,10 +379,10 @@ def recover(point: Point, seed: int) -> None:
         assert index >= point.acknowledged, f"acknowledged writes are lost at {point.operation}"
         if index in states:
             assert state_of(engine) == states[index], f"half a write at {point.operation}"
-        else:  # a catalog change that was answered by the disk's failure
+        else:  # a catalog change that failed with a disk error
             assert index == max(states) + 1, f"unknown entries at {point.operation}"
         check_consistent(engine)
-        # Life goes on, and survives another restart.
+        # The recovered engine accepts writes, which survive another restart.
         c = await engine.create_collection("later", "c", {})
         with engine.unit() as unit:
             unit.insert(c, encode({"_id": 1}))

@@ -1,4 +1,4 @@
-"""The collaborators of the operations that change the sharding catalog."""
+"""`ClusterContext`: the catalog, connections and services that coordinators and balancer use."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """The coordinator that renames a collection when the source or target is tracked in the catalog.
 
-All shards take the critical sections of both names, each with its own id. One log entry moves the
-source's metadata and zones to the new name and removes the target's. Each shard then renames its
-part.
+Every shard enters two critical sections, one for the source and one for the target, which have
+separate ids. One log entry moves the source's metadata and zones to the new name and removes the
+target's. Each shard then renames its local collection.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""Foreign shards, which run another engine: moving whole databases to and from them."""
+"""Moving databases to and from foreign shards, which run MongoDB or another compatible engine."""

@@ -1,4 +1,8 @@
-"""Chunk moves and merges, shared by the chunk commands and the balancer."""
+"""Chunk moves and merges, shared by the chunk commands and the balancer.
+
+The config server only starts a migration. The donor shard runs it (see
+`psdb_shardsvr.migration.donor`).
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Every pipeline stage MongoDB knows by name, with what optimiser, router and server must know.
+"""The table of MongoDB's pipeline stages, with the properties that the optimizer and router use.
 
-Rows are sorted by name. A row without a module is known and not supported: `missing` is its
-answer. A module is imported when a stage of it is first compiled; its `PARSERS` maps the name to
+Rows are sorted by name. A stage without a module is recognized but not supported. A module is
+imported when one of its stages is first compiled; its `PARSERS` maps the stage's name to a function
 `(specification, StageContext) -> list of Stage`.
 """
 
@@ -22,31 +22,34 @@ SEARCH_MISSING: Final = (
         "deployment to enable."
     ),
 )
-"""What MongoDB itself answers for search stages when there is no search server."""
+"""MongoDB's error for a search stage when there is no search server."""
 
 
 class StageDefinition(Struct, frozen=True):
-    """One stage.
+    """The properties of one stage.
 
-    Args:
-        module: Module of this package that parses it; None when PSDB does not have it.
-        on_shard: May run, or run by half, in the part of a pipeline that each shard runs.
-        first_only: Only as the first stage (else 40602).
-        last_only: Only as the last stage (else 40601).
-        source: Makes its documents itself instead of reading the collection.
-        writes: Writes a collection.
+    A number in parentheses is the code of the unnamed error that MongoDB raises for a violation.
+
+    Attributes:
+        module: The module of this package that parses it, or None if PSDB does not support it.
+        on_shard: May run, wholly or partly, in the shard part of a split pipeline.
+        first_only: Must be the first stage (40602).
+        last_only: Must be the last stage (40601).
+        source: Generates documents instead of reading the collection.
+        on_every_shard: Is a source for which every shard generates its own documents.
+        writes: Writes to a collection.
         foreign: Reads or writes other collections.
-        on_every_shard: A source whose documents each shard makes its own of.
-        in_facet: Allowed inside `$facet` (else 40600).
-        in_sub_pipeline: Allowed inside `$lookup` and `$unionWith` (else 51047, 31441).
-        in_view: Allowed in the definition of a view (else 167).
-        in_transaction: Allowed in a transaction (else 263).
-        in_update: Allowed in an update by pipeline.
-        collectionless: Runs with `{aggregate: 1}` and with nothing else.
-        of_database: Runs with `{aggregate: 1}` as well as with a collection.
-        of_change_streams: Only behind `$changeStream` (else 20).
-        api_v1: Belongs to the Stable API, version 1.
-        missing: Code and message answered when there is no module.
+        in_facet: Is allowed in `$facet` (40600).
+        in_sub_pipeline: Is allowed in `$lookup` (51047) and `$unionWith` (31441).
+        in_view: Is allowed in a view definition; otherwise OptionNotSupportedOnView (167).
+        in_transaction: Is allowed in a transaction; otherwise
+            OperationNotSupportedInTransaction (263).
+        in_update: Is allowed in a pipeline-style update.
+        collectionless: Requires `{aggregate: 1}` instead of a collection name.
+        of_database: Accepts both `{aggregate: 1}` and a collection name.
+        of_change_streams: Requires a preceding `$changeStream`; otherwise IllegalOperation (20).
+        api_v1: Belongs to Stable API version 1.
+        missing: The error code and message of a stage without a module.
 
     """
 
@@ -78,7 +81,7 @@ def _server(
     on_every_shard: bool = False,
     api_v1: bool = False,
 ) -> StageDefinition:
-    """Return the row of a stage whose documents the server makes."""
+    """Return the row of a stage whose documents the server generates."""
     return StageDefinition(
         module, on_shard=on_every_shard, first_only=True, source=True, in_facet=False,
         on_every_shard=on_every_shard, in_view=in_view, in_transaction=False,
@@ -91,7 +94,7 @@ def _absent(missing: tuple[int, str] | None = None) -> StageDefinition:
 
 
 def _grouping(module: str, *, on_shard: bool = True) -> StageDefinition:
-    """Return the row of a stage that makes groups."""
+    """Return the row of a grouping stage."""
     return StageDefinition(module, on_shard=on_shard)
 
 
@@ -187,7 +190,8 @@ def stage_name(element: Document) -> str:
 def find_stage(name: str) -> StageDefinition:
     """Return the row of a stage.
 
-    Raises MongoError 40324 for an unknown name; what PSDB does not have gives its own answer.
+    Raises MongoError 40324 for an unknown name. An unsupported stage raises its row's `missing`
+    error, or NotImplemented (238).
     """
     row = STAGES.get(name)
     if row is None:

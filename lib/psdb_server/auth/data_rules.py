@@ -105,7 +105,7 @@ def _coll_mod(request: Request, check: Check) -> None:
 
 
 def _require_view_sources(request: Request, check: Check) -> None:
-    """Demand what a view reads from a user who can read the view, and would thereby gain it."""
+    """Require the privileges of a view's pipeline if the user will be able to read the view."""
     if check.has(collection_of(request), "find"):
         source = request.db, request.args["viewOn"]
         require_pipeline(request, check, source, request.args.get("pipeline", []))

@@ -1,4 +1,4 @@
-"""Index listings and renames, which pipelines and commands both need."""
+"""Listing indexes and renaming tracked collections, for both commands and pipelines."""
 
 from __future__ import annotations
 

@@ -3,7 +3,7 @@
 Requests are relayed without decoding (see `psdb_server.dispatch.templates`). Only the router may
 check privileges and attach shard versions, so this path is limited to unauthenticated clients and
 to messages whose variable bytes are exactly one filter or one statement. A request that the shard
-rejects as stale is retried on the ordinary path.
+rejects as stale is retried on the general path.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ class Relay:
 
     Args:
         error_message: Builds the reply to a request that failed.
-        handle: Answers a message on the ordinary path.
+        handle: Answers a message on the general path.
 
     """
 
@@ -69,7 +69,7 @@ class Relay:
         self._handle = handle
 
     def answer(self, template: RequestTemplate, connection: Connection) -> Answer:
-        """Relay a request, or return None if it must take the ordinary path."""
+        """Relay a request, or return None if it must take the general path."""
         target = self._routing.known(template.db, template.target)
         if (
             type(target) is not Target

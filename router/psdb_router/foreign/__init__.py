@@ -1,1 +1,4 @@
-"""Access to databases on shards that run another engine (moved by `psdb_configsvr.foreign`)."""
+"""Routing to foreign shards, which run MongoDB or another compatible engine instead of PSDB.
+
+`psdb_configsvr.foreign` moves databases to and from such shards.
+"""

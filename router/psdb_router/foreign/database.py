@@ -1,8 +1,10 @@
-"""The channel to a database that lives on another engine, guarded by a lease.
+"""The router's channel to a database on a foreign shard, such as a MongoDB server.
 
-That engine does not check database versions, so the router holds a lease on the database's catalog
-entry (see `psdb_configsvr.foreign.leases`). A write both starts and is acknowledged under a lease.
-A read is answered only if the entry is known to have been unchanged when the read finished.
+A PSDB shard rejects requests for a database that has moved, but a foreign shard does not check
+database versions. The router instead holds a lease from the config server, and the database cannot
+move until the lease expires (see `psdb_configsvr.foreign.leases`). A write needs a lease both when
+it starts and when it is acknowledged. A read's result is returned only if the database's catalog
+entry is known to have been unchanged when the read finished.
 """
 
 from __future__ import annotations

@@ -166,7 +166,7 @@ class CollectionAccess:
 
         A transaction raises LockTimeout (24) after `maxTransactionLockRequestTimeoutMillis`.
         """
-        assert collection.busy is not None, "there is something to wait for"
+        assert collection.busy is not None, "the caller found the collection busy"
         limit = self._parameters["maxTransactionLockRequestTimeoutMillis"]
         if not isinstance(op.snapshot, Transaction) or limit < 0:
             with waiting():

@@ -197,7 +197,7 @@ class Coordinator(Generic[ContextT]):
                     unit.remove(collection, identifier)
             for name, document in changes:
                 collection = engine.collection("config", name)
-                assert collection is not None, "it is made ready first"
+                assert collection is not None, "the collection is created beforehand"
                 unit.put(collection, document)
             unit.commit()
 

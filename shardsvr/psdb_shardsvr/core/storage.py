@@ -1,4 +1,4 @@
-"""The holder of a member's storage engine."""
+"""A stable reference to a member's storage engine, which installing a Raft snapshot replaces."""
 
 from __future__ import annotations
 

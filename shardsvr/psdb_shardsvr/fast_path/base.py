@@ -193,7 +193,7 @@ class FastPathCommand:
         started: float,
         reply: bytes,
     ) -> None:
-        """Update the counters as `Node.finish` does, for the member and an in-process router."""
+        """Update the counters of the member and an in-process router, as the dispatcher does."""
         node, name = self.context.node, template.name
         micros = int((self._now() - started) * 1_000_000)
         for server in self._nodes:

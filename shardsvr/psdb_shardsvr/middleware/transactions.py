@@ -70,7 +70,7 @@ class StatementSteps:
     def has_transactions(self, _template: RequestTemplate, _routed: RoutingMetadata | None) -> bool:
         return self._role.is_replicated or self._identity.shard_name is not None
 
-    def ownership(self, ask: AdmissionCheck) -> AdmissionCheck:
+    def ownership(self, check: AdmissionCheck) -> AdmissionCheck:
         """Wrap the version check so that it fails instead of waiting for a critical section.
 
         Waiting could deadlock: the section's holder may wait for a write that waits for this
@@ -78,7 +78,7 @@ class StatementSteps:
         """
         sections = self._sections
 
-        def ask_at_once(request: Request) -> Awaitable[None] | None:
+        def check_without_waiting(request: Request) -> Awaitable[None] | None:
             if sections.closed and not request.generic.start_transaction:
                 ns = f"{request.db}.{request.target}"
                 if ns in sections.closed or request.db in sections.closed:
@@ -87,9 +87,9 @@ class StatementSteps:
                         f"Unable to acquire IX lock on '{{Collection : {ns}}}': "
                         "its ownership is changing",
                     )
-            return ask(request)
+            return check(request)
 
-        return ask_at_once
+        return check_without_waiting
 
     def with_session(self, run: Run) -> Run:
         """Run a command with its session checked out."""

@@ -1,4 +1,4 @@
-"""The in-memory state of the migrations to and from this shard, and their collaborators."""
+"""The in-memory state of the migrations to and from this shard, and the services that they use."""
 
 from __future__ import annotations
 

@@ -3,7 +3,7 @@
 The coordinator has two phases, each committed to the log before it starts:
 
 - `cloning`: the recipient stores copies under a pending range deletion. A donor that recovers in
-  this phase writes the fence, which aborts the migration.
+  this phase writes the fence (see `outcomes`), which aborts the migration.
 - `section`: the critical section blocks writes and versioned reads of the collection, and the
   commit may have been sent. A donor that recovers re-enters the critical section, writes the fence
   and applies the outcome.

@@ -1,4 +1,8 @@
-"""Fencing of migrations. The config servers decide the outcome of each id exactly once."""
+"""Fencing: a shard asks the config server to abort a migration unless it has committed.
+
+The config server decides the outcome of each migration id exactly once, so a commit that arrives
+after the fence is rejected.
+"""
 
 from __future__ import annotations
 

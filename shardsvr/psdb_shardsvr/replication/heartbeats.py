@@ -37,8 +37,8 @@ class Heartbeats:
         self._log = replica_set.log.bind(component="REPL_HB")
         self.views = replica_set.peer_views
         self._task: asyncio.Task[None] | None = None
-        self._ask_now = asyncio.Event()
-        self._asking: dict[str, asyncio.Task[PeerView]] = {}
+        self._send_now = asyncio.Event()
+        self._in_flight: dict[str, asyncio.Task[PeerView]] = {}
 
     def start(self) -> None:
         self._task = asyncio.get_running_loop().create_task(self._run())
@@ -46,12 +46,12 @@ class Heartbeats:
     def stop(self) -> None:
         if self._task is not None:
             self._task.cancel()
-        for task in self._asking.values():
+        for task in self._in_flight.values():
             task.cancel()
 
-    def ask_now(self) -> None:
+    def send_now(self) -> None:
         """Send heartbeats immediately, because the local state has changed."""
-        self._ask_now.set()
+        self._send_now.set()
 
     def view(self, host: str) -> PeerView:
         """Return the last known status of an address."""
@@ -65,23 +65,23 @@ class Heartbeats:
                 seconds = config.settings["heartbeatIntervalMillis"] / 1000
                 for row in config.members:
                     if row.member_id != self._set.storage.engine.member.id:
-                        self._ask(row.host)
-            self._ask_now.clear()
+                        self._start_send(row.host)
+            self._send_now.clear()
             try:
                 async with asyncio.timeout(seconds):
-                    await self._ask_now.wait()
+                    await self._send_now.wait()
             except TimeoutError:
                 pass
             else:
                 await asyncio.sleep(0.02)  # coalesce triggers that arrive together
 
-    def _ask(self, host: str) -> None:
-        if host not in self._asking:
-            task = asyncio.get_running_loop().create_task(self.ask(host))
-            self._asking[host] = task
-            task.add_done_callback(lambda _: self._asking.pop(host, None))
+    def _start_send(self, host: str) -> None:
+        if host not in self._in_flight:
+            task = asyncio.get_running_loop().create_task(self.send(host))
+            self._in_flight[host] = task
+            task.add_done_callback(lambda _: self._in_flight.pop(host, None))
 
-    async def ask(self, host: str) -> PeerView:
+    async def send(self, host: str) -> PeerView:
         """Send one heartbeat and return the updated view, whose `healthy` shows the result."""
         view = self.view(host)
         config = self._set.config

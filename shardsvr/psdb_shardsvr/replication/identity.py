@@ -33,7 +33,7 @@ async def check(replica_set: ReplicaSet, config: ReplSetConfig) -> None:
     own = config.by_member_id(engine.member.id)
     if own is None:
         return
-    reply = await _ask(replica_set, own.host)
+    reply = await _request(replica_set, own.host)
     if reply.get("memberId") == engine.member.id:
         await _take_new_id(replica_set, own.host)
 
@@ -80,19 +80,19 @@ async def original_of(replica_set: ReplicaSet, host: str) -> MemberConfig | None
         return None
     life = replica_set.life
     if row.member_id != replica_set.storage.engine.member.id:
-        life = str((await _ask(replica_set, row.host)).get("life", ""))
+        life = str((await _request(replica_set, row.host)).get("life", ""))
     return None if view.life == life else row
 
 
 async def part(replica_set: ReplicaSet, host: str) -> None:
     """On the primary, make the member at `host` take a new id, which its reply contains."""
     view = replica_set.heartbeats.view(host)
-    reply = await _ask(replica_set, host, {**describe(replica_set), TAKEN: view.member_id})
+    reply = await _request(replica_set, host, {**describe(replica_set), TAKEN: view.member_id})
     if reply:
         replica_set.heartbeats.take(view, reply)
 
 
-async def _ask(replica_set: ReplicaSet, host: str, status: Document | None = None) -> Document:
+async def _request(replica_set: ReplicaSet, host: str, status: Document | None = None) -> Document:
     """Send a heartbeat to `host`. Return an empty document if there is no reply."""
     heartbeat = {"_replSetHeartbeat": 1, "set": replica_set.name, **(status or {})}
     try:

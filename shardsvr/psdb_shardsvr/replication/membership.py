@@ -97,7 +97,7 @@ async def _with_member_ids(replica_set: ReplicaSet, config: ReplSetConfig) -> Re
     has_data = replica_set.storage.engine.log_end > 0
     rows: list[MemberConfig] = []
     for row in config.members:
-        view = await replica_set.heartbeats.ask(row.host)
+        view = await replica_set.heartbeats.send(row.host)
         if not view.healthy:
             raise MongoError(
                 Code.NODE_NOT_FOUND,
@@ -249,7 +249,7 @@ async def _known_ids(
                 )
             )
             continue
-        view = await replica_set.heartbeats.ask(row.host)
+        view = await replica_set.heartbeats.send(row.host)
         if before is not None and view.healthy and view.member_id == before.member_id:
             rows.append(
                 msgspec.structs.replace(
@@ -314,7 +314,7 @@ async def _check_quorum(replica_set: ReplicaSet, new: ReplSetConfig) -> None:
     """
     own_id = replica_set.storage.engine.member.id
     others = [row for row in new.voters if row.member_id != own_id]
-    views = await asyncio.gather(*(replica_set.heartbeats.ask(row.host) for row in others))
+    views = await asyncio.gather(*(replica_set.heartbeats.send(row.host) for row in others))
     reached, missing = [row.host for row in new.voters if row.member_id == own_id], []
     for row, view in zip(others, views, strict=True):
         if view.healthy and view.member_id == row.member_id:

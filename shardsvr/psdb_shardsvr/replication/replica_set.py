@@ -222,7 +222,7 @@ class ReplicaSet(ReplicaSetState):
             "transition to primary complete; database writes are now permitted",
             term=driver.core.term,
         )
-        self.heartbeats.ask_now()
+        self.heartbeats.send_now()
         self.waiters.wake()
 
     # -- commands --------------------------------------------------------------------------------

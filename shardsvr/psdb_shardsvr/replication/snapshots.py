@@ -109,7 +109,7 @@ class Snapshots:
                     await self._piece(host, number, place, offset, data)
             self._check_term(term)  # the message asserts leadership of this term
             message = self._message(member_id, pinned)
-            await self._ask(
+            await self._request(
                 host,
                 {
                     "_replSetSnapshotEnd": number,
@@ -131,7 +131,7 @@ class Snapshots:
     async def _piece(self, host: str, number: int, file: int, offset: int, data: bytes) -> None:
         driver = self._set.driver
         assert driver is not None
-        await self._ask(
+        await self._request(
             host,
             {
                 "_replSetSnapshot": number,
@@ -142,14 +142,14 @@ class Snapshots:
             },
         )
 
-    async def _ask(self, host: str, command: Document) -> None:
+    async def _request(self, host: str, command: Document) -> None:
         await self._transport.peers.request(host, command, _REPLY_SECONDS)
 
     def _message(self, member_id: str, pinned: snapshot.PinnedSnapshot) -> InstallSnapshot:
         driver = self._set.driver
         assert driver is not None
         membership = membership_of(pinned.manifest)
-        assert membership is not None, "the checkpoint is of the set"
+        assert membership is not None, "the checkpoint has a replica set configuration"
         position = pinned.position
         return InstallSnapshot(
             group=driver.core.group,

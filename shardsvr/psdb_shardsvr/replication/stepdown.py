@@ -51,7 +51,7 @@ async def step_down(
         driver.step_down(ticks, why)
     else:
         driver.core.freeze(ticks)
-    replica_set.heartbeats.ask_now()
+    replica_set.heartbeats.send_now()
 
 
 async def _transfer_within(replica_set: ReplicaSet, term: int, seconds: float) -> bool:

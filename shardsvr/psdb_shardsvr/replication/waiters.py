@@ -24,7 +24,7 @@ class ReplicationWaiters:
         self._set = replica_set
         self._peers = peers
         self._waiting: list[asyncio.Future[None]] = []
-        self._asking: dict[str, asyncio.Future[Document]] = {}
+        self._time_requests: dict[str, asyncio.Future[Document]] = {}
 
     def wake(self) -> None:
         waiting, self._waiting = self._waiting, []
@@ -58,7 +58,7 @@ class ReplicationWaiters:
             leader = self._set.leader
             if not reached and leader is not None and now - last_request > 1.0:
                 last_request = now
-                self._ask_for_time(leader.host, after)
+                self._request_time(leader.host, after)
             try:
                 async with asyncio.timeout(0.5):
                     await self.progress()
@@ -66,15 +66,15 @@ class ReplicationWaiters:
                 pass
             request.op.check()
 
-    def _ask_for_time(self, host: str, after: Timestamp) -> None:
-        if host not in self._asking:
-            ask = self._peers.request(host, {"_replSetAdvance": after}, 5.0)
-            task = asyncio.ensure_future(ask)
-            self._asking[host] = task
-            task.add_done_callback(lambda done: self._asked(host, done))
+    def _request_time(self, host: str, after: Timestamp) -> None:
+        if host not in self._time_requests:
+            request = self._peers.request(host, {"_replSetAdvance": after}, 5.0)
+            task = asyncio.ensure_future(request)
+            self._time_requests[host] = task
+            task.add_done_callback(lambda done: self._on_time_reply(host, done))
 
-    def _asked(self, host: str, done: asyncio.Future[Document]) -> None:
-        del self._asking[host]
+    def _on_time_reply(self, host: str, done: asyncio.Future[Document]) -> None:
+        del self._time_requests[host]
         if not done.cancelled():
             done.exception()  # ignore the error: the waiter retries
 

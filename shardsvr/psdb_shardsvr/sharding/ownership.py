@@ -1,4 +1,4 @@
-"""The chunk ranges and the version that a shard owns of one collection."""
+"""A shard's ownership of one collection: its chunk ranges and its shard version."""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The routing assumptions of one statement on a shard, which are rechecked before its effects."""
+"""The routing metadata under which a statement runs on a shard.
+
+Chunk ownership can change during any `await`, so it is checked again before the statement's
+effects.
+"""
 
 from __future__ import annotations
 

@@ -124,7 +124,7 @@ class TwoPhaseCommit(Coordinator[CommitCoordinators]):
             self.context.transactions.committing.pop(self._session, None)
 
     async def _with_all(
-        self, ask: Callable[[Document], Coroutine[Any, Any, T]], here: Callable[[], T | None]
+        self, send: Callable[[Document], Coroutine[Any, Any, T]], here: Callable[[], T | None]
     ) -> list[T]:
         """Send a request to the other participants while running this shard's part directly.
 
@@ -137,12 +137,12 @@ class TwoPhaseCommit(Coordinator[CommitCoordinators]):
                 context.admission.may_start() and self._session[0] not in context.session_checkout
             )
             answer = here() if is_free else None
-            return await ask(row) if answer is None else answer
+            return await send(row) if answer is None else answer
 
         loop = asyncio.get_running_loop()
         own = [loop.create_task(own_part(row)) for row in self._own]
         try:
-            answers = await _together([ask(row) for row in self._others])
+            answers = await _together([send(row) for row in self._others])
             return answers + [await task for task in own]
         finally:
             for task in own:
@@ -171,7 +171,7 @@ class TwoPhaseCommit(Coordinator[CommitCoordinators]):
     async def _vote(self, participant: Document) -> Timestamp:
         while True:
             try:
-                reply = await self._ask(participant, _PREPARE)
+                reply = await self._send(participant, _PREPARE)
             except MongoError as error:
                 if error.code not in RETRYABLE_CODES:
                     raise error.with_context(f"from shard {participant['shard']}") from error
@@ -202,7 +202,7 @@ class TwoPhaseCommit(Coordinator[CommitCoordinators]):
             )
         else:
             command["commitTimestamp"] = time
-        await self._with_all(lambda row: self._ask(row, command), lambda: self._commit_here(time))
+        await self._with_all(lambda row: self._send(row, command), lambda: self._commit_here(time))
         await self.settled()
         self.respond({})
         # Align to a common deadline, so that concurrent commits remove their documents in one sync.
@@ -216,7 +216,7 @@ class TwoPhaseCommit(Coordinator[CommitCoordinators]):
         engine.transactions.commit_prepared(own, time, "commitTransaction")
         return {}
 
-    async def _ask(self, participant: Document, command: Document) -> Document:
+    async def _send(self, participant: Document, command: Document) -> Document:
         return await self.context.peers.hand_over(participant["host"], command | self._fields)
 
 

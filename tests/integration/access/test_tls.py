@@ -35,7 +35,7 @@ def flags(authority: Authority, mode: str = "requireTLS", *more: str) -> list[st
         "--tlsMode",
         mode,
         "--tlsCertificateKeyFile",
-        str(authority.folder / "server.pem"),
+        str(authority.directory / "server.pem"),
         "--tlsCAFile",
         authority.file,
         *more,
@@ -51,7 +51,7 @@ def client(
         options = {"tls": True, "tlsCAFile": authority.file}
     if shown is not None:
         assert authority is not None
-        options["tlsCertificateKeyFile"] = str(authority.folder / f"{shown}.pem")
+        options["tlsCertificateKeyFile"] = str(authority.directory / f"{shown}.pem")
     return MongoClient(
         server.uri, directConnection=True, serverSelectionTimeoutMS=2000, **options, **more
     )
@@ -228,7 +228,7 @@ def test_tools_connect_and_log_in(secure: Server, authority: Authority, tmp_path
     assert run_psdb("import", "--uri", uri, "-c", "tools", str(document), *tls).returncode == 1
     ada = [
         "--tlsCertificateKeyFile",
-        str(authority.folder / "ada.pem"),
+        str(authority.directory / "ada.pem"),
         "--authenticationMechanism",
         "MONGODB-X509",
     ]
@@ -246,7 +246,7 @@ def test_servers_authenticate_each_other_by_certificate(
     with Cluster(tmp_path / "data", "--shards", "1", "--replicas", "2", *given) as cluster:
         assert cluster.uri.endswith("/?tls=true")
         options = {"tlsCAFile": authority.file, "username": "root", "password": "p"}
-        shown = str(authority.folder / "ada.pem")
+        shown = str(authority.directory / "ada.pem")
         with MongoClient(cluster.uri, tlsCertificateKeyFile=shown, **options) as root:
             root.test.things.insert_one({})
             assert root.test.things.count_documents({}) == 1

@@ -254,7 +254,7 @@ async def _shown(store: AccountStore, document: Document, args: Document) -> Doc
     if not (args.get("showPrivileges") or args.get("showAuthenticationRestrictions")):
         return document
     account = await store.account(Name(document["db"], document["user"]))
-    assert account is not None, "its document is there"
+    assert account is not None, "the user's document exists"
     if args.get("showAuthenticationRestrictions"):
         document["authenticationRestrictions"] = restrictions or []
     return document | {

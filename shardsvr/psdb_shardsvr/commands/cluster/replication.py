@@ -176,7 +176,7 @@ async def freeze(request: Request[Member]) -> Reply:
             "cannot freeze node when primary or running for election. state: Primary",
         )
     driver.core.freeze(round(seconds / TICK_SECONDS))
-    replica_set.heartbeats.ask_now()
+    replica_set.heartbeats.send_now()
     if seconds == 0:
         return {"info": "unfreezing"}
     if seconds == 1:

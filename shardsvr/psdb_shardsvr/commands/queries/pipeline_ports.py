@@ -1,4 +1,4 @@
-"""Construction of the ports for the pipeline of a request."""
+"""Creation of a request's `Ports`, through which its pipeline reads and writes collections."""
 
 from __future__ import annotations
 

@@ -149,7 +149,7 @@ async def _run(request: Request[Member], db: str, command: Document) -> Document
     message = Message(build_op_msg(number, 0, raw), number, 0, OP_MSG, 0, raw)
     message.internal, message.grants = True, request.op.grants
     answer = await request.node.answer(request.connection, message, body)
-    assert type(answer) is bytes, "it was asked for an answer"
+    assert type(answer) is bytes, "the command expects a reply"
     reply: Document = bson_codec.decode(answer[BODY_AT:])
     failure = reply if not reply["ok"] else next(iter(reply.get("writeErrors", ())), None)
     if failure is not None:

@@ -1,4 +1,7 @@
-"""Application of committed log entries, in batches that do not block the event loop."""
+"""The loop that applies committed log entries, in batches that do not block the event loop.
+
+`psdb_store.log.applier` replays each entry's effects.
+"""
 
 from __future__ import annotations
 
