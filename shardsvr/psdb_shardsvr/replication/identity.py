@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from psdb_shardsvr.replication.config import MemberConfig, ReplSetConfig
     from psdb_shardsvr.replication.replica_set import ReplicaSet
 
-_ASK_SECONDS: Final = 1.0
+_REQUEST_SECONDS: Final = 1.0
 TAKEN: Final = "idTaken"
 """The heartbeat field in which a primary reports that the receiver's id is already in use."""
 
@@ -96,6 +96,6 @@ async def _request(replica_set: ReplicaSet, host: str, status: Document | None =
     """Send a heartbeat to `host`. Return an empty document if there is no reply."""
     heartbeat = {"_replSetHeartbeat": 1, "set": replica_set.name, **(status or {})}
     try:
-        return await replica_set.transport.peers.request(host, heartbeat, _ASK_SECONDS)
+        return await replica_set.transport.peers.request(host, heartbeat, _REQUEST_SECONDS)
     except MongoError:
         return {}
