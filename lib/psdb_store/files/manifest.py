@@ -4,7 +4,8 @@
 
 | field | meaning |
 |---|---|
-| `psdb`, `format` | "manifest", 3; 2 while the log entries are in format 1 |
+| `psdb` | "manifest" |
+| `format` | 3, or 2 while the log entries are in format 1 |
 | `entries` | format of the last log entry; absent in format 2 |
 | `index`, `term`, `hash` | log position of the checkpoint |
 | `time` | cluster time of that entry, `{"$timestamp":{"t","i"}}` |

@@ -1,4 +1,4 @@
-"""The member's own catalog: running catalog changes and opening internal collections."""
+"""`LocalCatalog`, which runs DDL on this member and opens the server's internal collections."""
 
 from __future__ import annotations
 

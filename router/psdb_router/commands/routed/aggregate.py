@@ -1,4 +1,4 @@
-"""Decides where `aggregate` and `mapReduce` run: on one shard, or split with the router.
+"""Decides whether `aggregate` and `mapReduce` run on one shard or partly on the router.
 
 The modules that run pipelines on the router are imported on first use, to keep startup fast.
 """
