@@ -110,7 +110,8 @@ def test_missing_fields(db: Any) -> None:
 def test_distinct(db: Any) -> None:
     assert db.zips.distinct("state") == sorted({z["state"] for z in ZIPS})
     codes = {code for z in ZIPS for code in z["area_codes"]}
-    assert db.zips.distinct("area_codes") == sorted(codes)
+    # As in MongoDB, the index has an undefined key for the empty arrays.
+    assert db.zips.distinct("area_codes") == [None, *sorted(codes)]
 
 
 @pytest.mark.parametrize(

@@ -157,7 +157,7 @@ def test_reset_ends_faults_and_drops_databases(replica_set: ReplicaSet, client: 
     killed = replica_set.kill(replica_set.secondaries[0])
     replica_set.delay(20)
     replica_set.reset()
-    assert client.list_database_names() == ["admin", "local"]
+    assert client.list_database_names() == ["admin", "config", "local"]
     assert direct(killed.member).admin.command("ping")["ok"] == 1
     killed.end()  # a second time does nothing
 
