@@ -125,17 +125,19 @@ class _ForkServerClient:
 _fork_server = functools.cache(_ForkServerClient)
 
 
-def _interpreter_settings() -> dict[str, str]:
-    return {name: value for name, value in os.environ.items() if name.startswith("PYTHON")}
+def _inherited_settings() -> tuple[dict[str, str], set[int]]:
+    """Return what a fork takes from the fork server: interpreter settings and CPU affinity."""
+    variables = {name: value for name, value in os.environ.items() if name.startswith("PYTHON")}
+    return variables, os.sched_getaffinity(0) if hasattr(os, "sched_getaffinity") else set()
 
 
-_INITIAL_SETTINGS = _interpreter_settings()
+_INITIAL_SETTINGS = _inherited_settings()
 
 
 def _can_fork() -> bool:
     if WHOLE or "PSDB_COLD_START" in os.environ or "PYTEST_VERSION" not in os.environ:
         return False
-    return _interpreter_settings() == _INITIAL_SETTINGS  # only a new interpreter reads these
+    return _inherited_settings() == _INITIAL_SETTINGS
 
 
 def start_psdb(
