@@ -39,6 +39,7 @@ from psdb_wire.connectors import addresses
 from psdb_wire.frames import BODY_AT, Message, build_op_msg
 from psdb_wire.handshake import Handshake, member_handshake
 from psdb_wire.pool import ConnectionPool
+from psdb_world.futures import shield
 from psdb_world.ports import World
 
 SELECTION_SECONDS: Final = 15.0
@@ -235,7 +236,7 @@ class ReplicaSetShard:
                         return found
                     if self._changed is None:
                         self._changed = asyncio.get_running_loop().create_future()
-                    await asyncio.shield(self._changed)
+                    await shield(self._changed)
         except TimeoutError:
             raise MongoError(
                 Code.FAILED_TO_SATISFY_READ_PREFERENCE,

@@ -73,7 +73,7 @@ CLIENTS = {"psdb/cli/progress.py", "psdb/tools/status.py"} | DASHBOARD | SYNC
 SCRIPTS = {"lib/psdb_world/script_worker/__main__.py"}  # a separate program
 """External clients of running servers, which wait in real time."""
 BANNED_CALLS = {
-    "asyncio.shield": {"router/psdb_router/servers/replica_set.py"},  # see psdb_world.futures
+    "asyncio.shield": set(),  # see psdb_world.futures
     "asyncio.wait": set(),
     "datetime.now": set(),
     "datetime.utcnow": set(),
