@@ -143,11 +143,11 @@ def test_documented_defaults_match_the_code() -> None:
 
 
 def test_every_exit_code_is_described() -> None:
-    from psdb.cli import options, program
+    from psdb.cli import failures, options, program
     from psdb.launch import serve
 
     codes = {0, 1, options.EXIT_BAD_OPTIONS}
-    for module in (program, serve):
+    for module in (failures, program, serve):
         codes |= {
             value
             for name, value in vars(module).items()
