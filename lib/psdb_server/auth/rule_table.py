@@ -76,7 +76,7 @@ RULES: Final[dict[str, Rule]] = {
     "balancerStart": _on(_SETTINGS, "update"),
     "balancerStatus": _on(_SETTINGS, "find"),
     "balancerStop": _on(_SETTINGS, "update"),
-    "buildInfo": PUBLIC,
+    "buildInfo": AUTHENTICATED,
     "bulkWrite": data.BULK_WRITE,
     "checkMetadataConsistency": server.CHECK_METADATA,
     "cleanupOrphaned": server.CLEANUP_ORPHANED,

@@ -15,7 +15,6 @@ from support.servers import RawClient, Server
 
 ALLOWED = (
     "authenticate",
-    "buildInfo",
     "connectionStatus",
     "hello",
     "isMaster",
@@ -28,6 +27,7 @@ ALLOWED = (
 REFUSED = (
     "abortTransaction",
     "aggregate",
+    "buildInfo",
     "createUser",
     "endSessions",
     "features",
