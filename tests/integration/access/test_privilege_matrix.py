@@ -44,6 +44,12 @@ def test_roles_and_commands(guarded, root):
     assert compared > 270
 
 
+def test_no_role_can_pose_as_a_router(root):
+    # MongoDB authorizes first and then rejects the field with BadValue (2).
+    reply = root.x.command("aggregate", "c", pipeline=[], cursor={}, fromRouter=True, check=False)
+    assert reply["code"] == 40415
+
+
 def test_matrix_has_every_built_in_role():
     assert set(matrix.DATABASE_ROLES) == set(OF_EVERY_DATABASE)
     assert set(matrix.ADMIN_ROLES) == set(OF_ADMIN)

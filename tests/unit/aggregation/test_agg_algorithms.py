@@ -105,14 +105,19 @@ def test_top_k_over_many_batches(values: list[Any], direction: int) -> None:
         ({"a": [[1, 2]]}, ["a"], [([1, 2],)]),
         ({"a": [{"x": [1, 2]}, {"x": 3}]}, ["a.x"], [(1,), (2,), (3,)]),
         ({"a": [1, {"x": 2}]}, ["a.x"], [(None,), (2,)]),
-        ({"a": [5, 6]}, ["a.1"], [(6,)]),
-        ({"a": [{"0": 7}]}, ["a.0"], [(7,)]),
+        ({"a": [5, 6]}, ["a.1"], [(6,), (6,)]),  # one key for each element
         ({"a": {"b": {"c": 1}}}, ["a.b.c"], [(1,)]),
         ({"a": 1}, ["a.b"], [(None,)]),
     ],
 )
 def test_key_values(doc: Doc, paths: list[str], expected: list[tuple[Any, ...]]) -> None:
     assert key_values(doc, [tuple(path.split(".")) for path in paths]) == expected
+
+
+def test_a_position_that_is_also_a_field_name_is_ambiguous():
+    with pytest.raises(MongoError) as raised:
+        key_values({"a": [{"0": 7}]}, [("a", "0")])
+    assert raised.value.code == 16746
 
 
 # Keys and sums
