@@ -107,9 +107,9 @@ class Arithmetic(Leaf):
                 f"Failed to apply {self.name} operations to current value "
                 f"({_number_kind(old)}){old}) for document {{{state.id_text}}}",
             )
-        if is_nan(new):  # differs from itself, so MongoDB counts it as a modification
-            return new
-        return old if type(old) is type(new) and order.equal(old, new) else new
+        # NaN differs from itself, so MongoDB counts it as a modification.
+        is_unchanged = type(old) is type(new) and order.equal(old, new) and not is_nan(new)
+        return old if is_unchanged else new
 
     def create(self, _state: UpdateState, _path: Path) -> Any:
         return self.initial
