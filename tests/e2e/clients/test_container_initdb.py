@@ -20,6 +20,7 @@ from psdb.launch.key_file import write_key
 from support.certificates import Authority
 from support.replication_kit import free_ports
 from support.servers import Server
+from support.slices import sample
 from support.waiting import wait_until
 
 ROOT = {"username": "root", "password": "secret"}
@@ -71,7 +72,7 @@ def assert_protected(server: Server) -> None:
 
 
 @pytest.mark.usefixtures("root_user")
-@pytest.mark.parametrize("role", ["", "--shardsvr", "--configsvr"])
+@pytest.mark.parametrize("role", sample(["", "--shardsvr", "--configsvr"]))
 def test_members_with_the_same_initialization_form_a_set(
     tmp_path: Path, key: str, role: str
 ) -> None:
