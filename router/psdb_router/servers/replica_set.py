@@ -371,7 +371,9 @@ async def _unless_woken(wake: asyncio.Event, request: Awaitable[Document]) -> Do
     waker = asyncio.ensure_future(wake.wait())
     done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
-    def finish(_: Any) -> None:
+    def finish(finished: asyncio.Future[Any]) -> None:
+        if not finished.cancelled():
+            finished.exception()  # otherwise asyncio logs it if the monitor stops at this moment
         if not done.done():
             done.set_result(None)
 
