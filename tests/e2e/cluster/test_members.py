@@ -151,7 +151,7 @@ def test_a_second_initiate_is_refused(members: Members) -> None:
 def test_a_restarted_member_catches_up_from_the_log(members: Members, load: Client) -> None:
     server = members.secondary()
     server.kill()
-    load.load.c.insert_many([{"_id": number, "x": "y" * 100} for number in range(LOADED)])
+    _fill(load)
     offset = len(server.log_text())
     server.start()
     wait_until(lambda: members.state(server) == "SECONDARY", "it is a secondary")
@@ -160,6 +160,7 @@ def test_a_restarted_member_catches_up_from_the_log(members: Members, load: Clie
 
 
 def test_a_member_that_lost_its_data_resynchronizes(members: Members, load: Client) -> None:
+    _fill(load)
     server = members.secondary()
     server.kill()
     shutil.rmtree(server.dbpath)
@@ -169,6 +170,11 @@ def test_a_member_that_lost_its_data_resynchronizes(members: Members, load: Clie
     wait_until(lambda: _count(members, server) == LOADED - 10, "it has the documents")
     # It votes again: the set elects with it and one other.
     assert wait_until(lambda: _votes(members) == 3, "it is a voter")
+
+
+def _fill(client: Client) -> None:
+    client.load.c.drop()
+    client.load.c.insert_many([{"_id": number, "x": "y" * 100} for number in range(LOADED)])
 
 
 def _count(members: Members, server: Server) -> int:
