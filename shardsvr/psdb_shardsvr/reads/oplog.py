@@ -149,7 +149,7 @@ class OplogSource:
         found = [held.popleft() for _ in range(min(wanted, len(held)))]
         if self._left is not None:
             self._left -= len(found)
-        self.exhausted = self._left == 0 or (not held and (self._scan.done or not self._tails))
+        self.exhausted = self._left == 0 or (not held and self._scan.done)
         return found
 
     def _shown(self, document: Document) -> bytes:

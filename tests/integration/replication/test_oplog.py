@@ -96,6 +96,17 @@ def test_the_log_is_read_as_far_back_as_it_reaches(source: Client) -> None:
     things.drop()
 
 
+@pytest.mark.parametrize("direction", [1, -1])
+def test_a_cursor_reads_past_the_end_of_a_slice(source: Client, direction: int) -> None:
+    things, start = source.sliced[f"things{direction}"], newest(source)
+    for number in range(600):
+        things.insert_one({"_id": number})
+    query = {"ts": {"$gt": start}, "ns": things.full_name}
+    for batch_size in (0, 1, 1000):
+        cursor = oplog(source).find(query, batch_size=batch_size).sort("$natural", direction)
+        assert [entry["o"]["_id"] for entry in cursor] == list(range(600))[::direction]
+
+
 def test_tailing_returns_each_entry_once(source: Client) -> None:
     things = source.tailed.things
     tail = (
