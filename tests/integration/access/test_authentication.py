@@ -118,6 +118,8 @@ def test_a_router_refuses_users_whose_roles_it_cannot_refresh(tmp_path):
         cluster.signal(f"127.0.0.1:{config['port']}", signal.SIGSTOP)
         try:
             assert root.x.c.find_one() == {"_id": 1}
+            # The request in flight when the router detects the outage fails with code 6.
+            assert root.admin.command("listShards", check=False)["ok"] == 0
             root.admin.command("invalidateUserCache")
             assert code_of(root.x.command, "find", "c") == 133
         finally:
