@@ -311,7 +311,7 @@ def can_take_over(state: State, member: Member) -> bool:
 
 
 def begin_transfer(state: State, to: str) -> None:
-    """Start a transfer: once the target has caught up, tell it to campaign."""
+    """Start a leadership transfer. The target campaigns once it has caught up."""
     state.transferee, state.transfer_ticks, state.transfer_sent = to, 0, False
     _try_transfer(state)
 

@@ -139,7 +139,7 @@ class InstallSnapshot(Message, frozen=True, kw_only=True):
 
 
 class TimeoutNow(Message, frozen=True, kw_only=True):
-    """Tells the target of a leadership transfer to start an election immediately."""
+    """A request that the target of a leadership transfer start an election immediately."""
 
 
 KINDS: dict[str, type[Message]] = {

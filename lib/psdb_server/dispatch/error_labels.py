@@ -1,4 +1,4 @@
-"""Error labels, which tell a driver whether it may retry a write, transaction or change stream.
+"""Error labels, which indicate whether a driver may retry a write, transaction or change stream.
 
 A driver retries a write only after a network error or an error with the `RetryableWriteError`
 label. Both members and routers must add it (the drivers' "Retryable Writes" specification).

@@ -1,4 +1,4 @@
-"""Metadata epochs, which tell the fast path when its cached checks are stale."""
+"""Metadata epochs, which invalidate the fast path's cached checks."""
 
 from __future__ import annotations
 
