@@ -1,12 +1,18 @@
-"""A variant of `asyncio.shield` that does not log the exception of the shielded work."""
+"""Keeps asyncio from logging the exceptions of futures that have lost their waiter."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable
-from typing import TypeVar
+from typing import Any, TypeVar
 
 T = TypeVar("T")
+
+
+def retrieve_error(done: asyncio.Future[Any]) -> None:
+    """Mark a finished future's exception as retrieved, so that asyncio does not log it."""
+    if not done.cancelled():
+        done.exception()
 
 
 def shield(work: Awaitable[T]) -> asyncio.Future[T]:

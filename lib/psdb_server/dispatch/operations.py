@@ -23,7 +23,7 @@ from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_server.auth.secrets import without_secrets
 from psdb_server.diagnostics.counters import Counters
-from psdb_world.futures import shield
+from psdb_world.futures import retrieve_error, shield
 
 
 class Execution(Protocol):
@@ -88,12 +88,6 @@ STEPS_MAX: Final = 2_000_000
 
 
 _NO_COMMAND: Final[Document] = {}
-
-
-def _retrieve_exception(done: asyncio.Future[Any]) -> None:
-    """Retrieve the exception of an abandoned future, so that asyncio does not log it."""
-    if not done.cancelled():
-        done.exception()
 
 
 class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
@@ -235,7 +229,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
                     self.check()
         finally:
             if not done.done():
-                done.add_done_callback(_retrieve_exception)
+                done.add_done_callback(retrieve_error)
             del done  # avoid a reference cycle through the exception's traceback
 
     async def wait(self, work: Coroutine[Any, Any, T]) -> T:

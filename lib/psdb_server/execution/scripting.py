@@ -27,7 +27,7 @@ from psdb_query import steps
 from psdb_query.context import Env
 from psdb_query.scripts.values import from_script, function_result, to_script
 from psdb_server.dispatch.operations import Operation
-from psdb_world.futures import shield
+from psdb_world.futures import retrieve_error, shield
 from psdb_world.ports import ScriptHost, ScriptSlot
 
 T = TypeVar("T")
@@ -126,8 +126,7 @@ class Scripts:
         self._release(host, slot, done)
 
     def _release(self, host: ScriptHost, slot: ScriptSlot, done: asyncio.Future[Any]) -> None:
-        if not done.cancelled():
-            done.exception()  # retrieve it, so that asyncio does not log it
+        retrieve_error(done)
         self._slot = None
         host.release(slot)
 

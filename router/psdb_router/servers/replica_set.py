@@ -39,7 +39,7 @@ from psdb_wire.connectors import addresses
 from psdb_wire.frames import BODY_AT, Message, build_op_msg
 from psdb_wire.handshake import Handshake, member_handshake
 from psdb_wire.pool import ConnectionPool
-from psdb_world.futures import shield
+from psdb_world.futures import retrieve_error, shield
 from psdb_world.ports import World
 
 SELECTION_SECONDS: Final = 15.0
@@ -372,8 +372,7 @@ async def _unless_woken(wake: asyncio.Event, request: Awaitable[Document]) -> Do
     done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     def finish(finished: asyncio.Future[Any]) -> None:
-        if not finished.cancelled():
-            finished.exception()  # otherwise asyncio logs it if the monitor stops at this moment
+        retrieve_error(finished)  # the monitor may stop before it reads the result
         if not done.done():
             done.set_result(None)
 

@@ -15,9 +15,9 @@ from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog.collections import VIEW_DEPTH_MAX, not_on_view
 from psdb_shardsvr.concurrency.write_timeout import waiting
 from psdb_shardsvr.core.storage import Storage
-from psdb_shardsvr.core.tasks import BackgroundTasks, retrieve_error
+from psdb_shardsvr.core.tasks import BackgroundTasks
 from psdb_store.records.collection import Collection
-from psdb_world.futures import shield
+from psdb_world.futures import retrieve_error, shield
 
 T = TypeVar("T")
 _LIMITS_SECONDS: Final = 0.1

@@ -11,8 +11,8 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_server.dispatch.command import Reply, Request
 from psdb_shardsvr.coordination.coordinator import Kind
-from psdb_shardsvr.core.tasks import retrieve_error
 from psdb_shardsvr.member import Member
+from psdb_world.futures import retrieve_error
 
 _CLIENT_SECONDS: Final = 20.0
 """How long a client waits for an operation whose participants may be unreachable."""

@@ -14,6 +14,7 @@ from typing import Any, Final, TypeVar
 
 from psdb_server.dispatch.operations import shutting_down
 from psdb_shardsvr.core.tasks import BackgroundTasks
+from psdb_world.futures import retrieve_error
 
 T = TypeVar("T")
 _COMMIT_SECONDS: Final = 0.5
@@ -58,7 +59,7 @@ class WriteTimeout:
             raise
         if not task.done():
             task.remove_done_callback(self._end)
-            task.add_done_callback(_forget)
+            task.add_done_callback(retrieve_error)  # the client gets a write concern error
             raise WriteTimeoutError
         if task.cancelled():
             raise shutting_down()
@@ -114,9 +115,3 @@ def waiting() -> _Wait:
     """Count the enclosed block against the current command's `wtimeout`, if it has one."""
     timeout = _current.get()
     return _UNTIMED if timeout is None else _Wait(timeout)
-
-
-def _forget(task: asyncio.Task[Any]) -> None:
-    """Discard the result: the client has already received a write concern error."""
-    if not task.cancelled():
-        task.exception()

@@ -40,9 +40,3 @@ def _start(work: Coroutine[Any, Any, T], tasks: list[asyncio.Task[Any]]) -> asyn
     tasks.append(task)
     task.add_done_callback(tasks.remove)
     return task
-
-
-def retrieve_error(task: asyncio.Task[Any]) -> None:
-    """Mark a task's exception as retrieved, for tasks that may have no waiter."""
-    if not task.cancelled():
-        task.exception()

@@ -15,6 +15,7 @@ from psdb_shardsvr.replication.config import MemberConfig
 from psdb_shardsvr.replication.links import Peers
 from psdb_shardsvr.replication.set_state import ReplicaSetState
 from psdb_shardsvr.replication.states import stepped_down
+from psdb_world.futures import retrieve_error
 
 
 class ReplicationWaiters:
@@ -75,8 +76,7 @@ class ReplicationWaiters:
 
     def _on_time_reply(self, host: str, done: asyncio.Future[Document]) -> None:
         del self._time_requests[host]
-        if not done.cancelled():
-            done.exception()  # ignore the error: the waiter retries
+        retrieve_error(done)  # the waiter retries
 
     def check_term(self, term: int) -> None:
         """Raise InterruptedDueToReplStateChange (11602) unless this member still leads `term`."""

@@ -35,8 +35,8 @@ from psdb_shardsvr.concurrency.write_admission import WriteAdmission
 from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase, PrimaryOnlyService
 from psdb_shardsvr.core.peers import ClusterPeers
 from psdb_shardsvr.core.shard_identity import ShardIdentity
-from psdb_shardsvr.core.tasks import retrieve_error
 from psdb_shardsvr.transactions.sessions import Transactions
+from psdb_world.futures import retrieve_error
 from psdb_world.hybrid_clock import int_to_timestamp
 
 T = TypeVar("T")
