@@ -1,0 +1,1 @@
+"""Search indexes and their queries: `$vectorSearch`, `$search` and `$searchMeta`."""

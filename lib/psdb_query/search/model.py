@@ -1,0 +1,127 @@
+"""The interfaces between the server and the two search engines, vector and full-text.
+
+An engine does no I/O. The server passes it each document under a key, the record id, and fetches
+the documents of the hits itself. Every call is synchronous, so the contents of an index cannot
+change during a search.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Set
+from typing import Any, Protocol
+
+from msgspec import Struct
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+
+
+def search_error(message: str) -> MongoError:
+    """Return UnknownError (8), the code of nearly every error of MongoDB's search process."""
+    return MongoError(Code.UNKNOWN_ERROR, message)
+
+
+class Contents(Protocol):
+    """The derived data of one search index."""
+
+    def put(self, key: int, document: Document) -> None:
+        """Index a document, replacing any earlier one with this key. No document is rejected."""
+        ...
+
+    def remove(self, key: int) -> None:
+        """Remove a document. An unknown key is ignored."""
+        ...
+
+    def load_synonyms(self, name: str, documents: list[Document]) -> None:
+        """Replace a synonym mapping with the documents of its source collection."""
+        ...
+
+    @property
+    def size_bytes(self) -> int:
+        """The estimated memory use."""
+        ...
+
+
+class Definition(Protocol):
+    """A validated index definition."""
+
+    @property
+    def normalized(self) -> Document:
+        """The definition as `$listSearchIndexes` shows it. It is itself a valid definition."""
+        ...
+
+    @property
+    def synonym_sources(self) -> Mapping[str, str]:
+        """The source collection of each synonym mapping, by the name of the mapping."""
+        ...
+
+    def create_contents(self) -> Contents:
+        """Return empty contents."""
+        ...
+
+
+class Scope(Struct, frozen=True):
+    """The circumstances of one search.
+
+    Attributes:
+        excluded: The keys of orphaned documents, which appear in no hit, count or facet.
+        shard: The name of the shard if a router merges the results, or "". Keys are unique only
+            within a shard, so the name is the last tiebreaker of the result order.
+        limit: The number of hits that the pipeline is expected to read, if known. It is a hint:
+            the server may read more.
+    """
+
+    excluded: Set[int] = frozenset()
+    shard: str = ""
+    limit: int | None = None
+
+
+class Hit(Struct, frozen=True, gc=False):
+    """A matching document."""
+
+    key: int
+    score: float
+
+
+class Results(Protocol):
+    """The outcome of one search. It remains usable after the contents of the index change."""
+
+    def hits(self) -> Iterator[Hit]:
+        """Yield the hits in result order."""
+        ...
+
+    def present(self, hit: Hit, document: Document) -> tuple[Document, dict[str, Any]]:
+        """Return the output document of a hit, and its metadata by `$meta` keyword.
+
+        `document` is the current version, which may be newer than the indexed one. It must not be
+        modified.
+        """
+        ...
+
+    def merge_key(self, hit: Hit) -> bytes:
+        """Return a key whose ascending order is the result order, across all shards."""
+        ...
+
+    def summary(self) -> Document:
+        """Return this shard's counts and facets as BSON values, for `Query.combine`."""
+        ...
+
+
+class Query(Protocol):
+    """A parsed search stage, validated as far as is possible without its index."""
+
+    @property
+    def index(self) -> str:
+        """The name of the index."""
+        ...
+
+    def search(self, contents: Any, scope: Scope) -> Results:
+        """Search contents that were created by the same engine."""
+        ...
+
+    def combine(self, summaries: list[Document]) -> Document:
+        """Return the result of `$searchMeta`, or `$$SEARCH_META`, from each shard's summary.
+
+        The list is empty if the index does not exist.
+        """
+        ...
