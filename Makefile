@@ -29,7 +29,7 @@ help:
 	@echo "make lint         check style, import layers and types"
 	@echo "make format       format the code and apply safe lint fixes"
 	@echo "make docs         regenerate the reference pages and build the manual in site/"
-	@echo "make bench        benchmark against a null server, or another checkout (AGAINST=PATH)"
+	@echo "make bench        compare with MongoDB, or with another checkout (AGAINST=PATH)"
 	@echo "make bench-scale  benchmark sharded clusters and write docs/reference/scale.md"
 	@echo "make lock         regenerate requirements.lock"
 	@echo "make clean        remove .venv, caches and build output, but not psdb-data"
@@ -91,7 +91,7 @@ lint: install
 	$(BIN)/mypy
 
 bench: install
-	$(BIN)/python bench/run.py $(if $(AGAINST),--against $(AGAINST))
+	$(BIN)/python $(if $(AGAINST),bench/against.py $(AGAINST),bench/versus.py) $(ARGS)
 
 bench-scale: install
 	$(BIN)/python bench/scale.py

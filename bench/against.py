@@ -1,5 +1,8 @@
 """A/B benchmark of two checkouts, with confidence intervals.
 
+    git worktree add --detach /tmp/old COMMIT && make -C /tmp/old install
+    make bench AGAINST=/tmp/old
+
 Both servers run at the same time and are measured in alternating rounds, so machine noise affects
 them equally. Each round yields two means: the client's latency, and the server's CPU time, which is
 much less sensitive to other load. Where possible, the client is pinned to its own core.
@@ -12,19 +15,23 @@ running the same code can differ slightly, so repeat a run before trusting one o
 
 from __future__ import annotations
 
+import argparse
 import os
 import random
 import statistics
+import sys
 import tempfile
-import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-from sides import Side, timed
+ROOT = Path(__file__).resolve().parents[1]
+sys.path.insert(0, str(ROOT / "tests"))
 
-from support.servers import Server
+from sides import Side, cpu_seconds, timed  # noqa: E402
+
+from support.servers import Server  # noqa: E402
 
 OPERATIONS = {"ping": 200, "find_one": 200, "insert_one": 100, "update_one": 100, "insert_many": 2}
 """Calls per round."""
@@ -63,14 +70,6 @@ def ratio_of(old: list[float], new: list[float]) -> Ratio:
     drawn = sorted(ratio(rng.choices(pairs, k=len(pairs))) for _ in range(DRAWS))
     outside = int(DRAWS * (1 - LEVEL) / 2)
     return Ratio(ratio(pairs), drawn[outside], drawn[-1 - outside])
-
-
-def cpu_seconds(pid: int) -> float:
-    """Return the CPU time of a process, or 0 if the platform does not report it."""
-    try:  # Linux: the clock ID of another process, as clock_getcpuclockid computes it
-        return time.clock_gettime(~pid << 3 | 2)
-    except (AttributeError, OSError, OverflowError):
-        return 0.0
 
 
 @contextmanager
@@ -147,3 +146,17 @@ def compare(old_tree: Path, new_tree: Path, rounds: int = ROUNDS) -> dict[str, d
             middle = f"{statistics.median(old_times):9.1f} {statistics.median(new_times):9.1f}"
             print(f"{label:12} {middle}  {ratio}")
     return found
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("checkout", type=Path, help="another checkout, with its own .venv")
+    parser.add_argument("--rounds", type=int, default=ROUNDS)
+    options = parser.parse_args()
+    compare(options.checkout.resolve(), ROOT, options.rounds)
+
+
+if __name__ == "__main__":
+    main()

@@ -28,7 +28,7 @@ from pymongo import InsertOne, WriteConcern
 ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT / "tests")]
 
-from against import cpu_seconds  # noqa: E402
+from sides import cpu_seconds  # noqa: E402
 
 from e2e.cluster.up import Cluster  # noqa: E402
 

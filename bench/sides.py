@@ -1,4 +1,4 @@
-"""The driver operations and the timer that the benchmarks share."""
+"""The driver operations and the timers that the benchmarks share."""
 
 from __future__ import annotations
 
@@ -18,6 +18,14 @@ def timed(work: Callable[[], Any], count: int) -> float:
     for _ in range(count):
         work()
     return (time.perf_counter() - begin) / count * 1e6
+
+
+def cpu_seconds(pid: int) -> float:
+    """Return the CPU time of a process, or 0 if the platform does not report it."""
+    try:  # Linux: the clock ID of another process, as clock_getcpuclockid computes it
+        return time.clock_gettime(~pid << 3 | 2)
+    except (AttributeError, OSError, OverflowError):
+        return 0.0
 
 
 class Side:
@@ -47,9 +55,6 @@ class Side:
     def update_one(self) -> None:
         self.next_point = (self.next_point + 1) % POINTS
         self.db.points.update_one({"_id": self.next_point}, {"$inc": {"n": 1}})
-
-    def insert_5000(self) -> None:
-        self.insert_many(5000)
 
     def insert_many(self, count: int = 1000) -> None:
         first = self.next_id

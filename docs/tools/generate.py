@@ -51,6 +51,7 @@ def pages(answers: compatibility.Answers) -> dict[Path, str]:
         REFERENCE / "compatibility.md": compatibility.page(compatibility.build(answers)),
         REFERENCE / "performance.md": performance.page(),
         REFERENCE / "python-api.md": python_reference.page(),
+        ROOT / "docs/pictures/versus.svg": performance.chart(),
         README: performance.with_headline(README.read_text("utf-8"), performance.headline()),
     }
 

@@ -1,4 +1,4 @@
-"""`bench/run.py --against`: detects regressions without false alarms."""
+"""`bench/against.py`: detects regressions without false alarms."""
 
 from __future__ import annotations
 
