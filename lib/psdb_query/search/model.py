@@ -1,19 +1,24 @@
 """The interfaces between the server and the two search engines, vector and full-text.
 
 An engine does no I/O. The server passes it each document under a key, the record id, and fetches
-the documents of the hits itself. Every call is synchronous, so the contents of an index cannot
-change during a search.
+the documents of the hits itself. A long search is a generator, so that the server can run other
+tasks at each `yield`. Those tasks may change the contents of the index.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Set
-from typing import Any, Protocol
+from collections.abc import Generator, Iterator, Mapping
+from collections.abc import Set as AbstractSet
+from typing import Any, Protocol, TypeAlias, TypeVar
 
 from msgspec import Struct
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
+
+T = TypeVar("T")
+Steps: TypeAlias = Generator[None, None, T]
+"""A computation that yields after every few milliseconds of work, and returns its result."""
 
 
 def search_error(message: str) -> MongoError:
@@ -71,16 +76,17 @@ class Scope(Struct, frozen=True):
             the server may read more.
     """
 
-    excluded: Set[int] = frozenset()
+    excluded: AbstractSet[int] = frozenset()
     shard: str = ""
     limit: int | None = None
 
 
 class Hit(Struct, frozen=True, gc=False):
-    """A matching document."""
+    """A match. `part` identifies an embedded document if the search returns those."""
 
     key: int
     score: float
+    part: int = 0
 
 
 class Results(Protocol):
@@ -90,11 +96,11 @@ class Results(Protocol):
         """Yield the hits in result order."""
         ...
 
-    def present(self, hit: Hit, document: Document) -> tuple[Document, dict[str, Any]]:
+    def present(self, hit: Hit, document: Document) -> tuple[Document, dict[str, Any]] | None:
         """Return the output document of a hit, and its metadata by `$meta` keyword.
 
         `document` is the current version, which may be newer than the indexed one. It must not be
-        modified.
+        modified. None means that the matching embedded document no longer exists.
         """
         ...
 
@@ -102,7 +108,7 @@ class Results(Protocol):
         """Return a key whose ascending order is the result order, across all shards."""
         ...
 
-    def summary(self) -> Document:
+    def summary(self) -> Steps[Document]:
         """Return this shard's counts and facets as BSON values, for `Query.combine`."""
         ...
 
@@ -115,7 +121,7 @@ class Query(Protocol):
         """The name of the index."""
         ...
 
-    def search(self, contents: Any, scope: Scope) -> Results:
+    def search(self, contents: Any, scope: Scope) -> Steps[Results]:
         """Search contents that were created by the same engine."""
         ...
 
