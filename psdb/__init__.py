@@ -1,5 +1,54 @@
-"""PSDB's top layer: the command line, the server launcher, tools and test support."""
+"""PSDB's top layer: the embedded mode, the command line, the launcher, tools and test support."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
 
 from psdb_base.version import PSDB_VERSION as __version__
 
-__all__ = ["__version__"]
+if TYPE_CHECKING:
+    from _typeshed import StrPath
+
+    from psdb.embedded.async_client import PendingClient
+    from psdb.embedded.client import EmbeddedClient
+
+# Without `open`, so that `from psdb import *` does not replace the built-in function.
+__all__ = ["OpenError", "__version__", "open_async"]
+
+
+class OpenError(RuntimeError):
+    """A data directory could not be opened. The message gives the reason."""
+
+
+def open(path: StrPath | None = None, **options: Any) -> EmbeddedClient:  # noqa: A001
+    """Open the database in a directory, and return a `pymongo.MongoClient` for it.
+
+    The first client of a directory starts a server in a child process. Further clients, in any
+    process of the same user, share that server. It stops when the last of them is closed or its
+    process ends. The client's `psdb_uri` attribute is a connection string for other drivers.
+
+    Args:
+        path: The data directory, which is created if necessary. Without it, the database is
+            temporary and is removed when the client is closed.
+        options: Keyword arguments for `MongoClient`, such as `tz_aware=True`.
+
+    Raises:
+        OpenError: The directory is inaccessible, damaged, or in use by another kind of server.
+    """
+    from psdb.embedded.lease import acquire
+
+    # The driver is imported while the server starts.
+    lease = acquire(path, meanwhile=lambda: __import__("psdb.embedded.client"))
+    from psdb.embedded.client import EmbeddedClient
+
+    return EmbeddedClient(lease, options)
+
+
+def open_async(path: StrPath | None = None, **options: Any) -> PendingClient:
+    """Open a database as `open` does, for a `pymongo.AsyncMongoClient`.
+
+    Use the result with `await` or `async with`. Requires PyMongo 4.9 or newer.
+    """
+    from psdb.embedded.async_client import PendingClient
+
+    return PendingClient(path, options)

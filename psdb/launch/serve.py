@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from msgspec.structs import replace
 
@@ -45,6 +45,9 @@ _TRIM_SECONDS: Final = 2.0
 _TRIMS_PER_COLLECTION: Final = 10
 _SERVICES: Final = {"router": "R", "shardsvr": "S", "configsvr": "S"}
 
+Host: TypeAlias = Callable[[Node, int, asyncio.Event], Awaitable[None]]
+"""Runs while a node listens on a port, and returns once the event that stops the server is set."""
+
 
 class _Servers(NamedTuple):
     """The nodes in this process. Only the first one accepts connections."""
@@ -58,8 +61,11 @@ class _Servers(NamedTuple):
             node.host = f"localhost:{port}"
 
 
-def serve(options: argparse.Namespace, document: Document) -> int:
-    """Run a server until it receives a stop signal or `shutdown`, and return the exit code."""
+def serve(options: argparse.Namespace, document: Document, host: Host | None = None) -> int:
+    """Run a server until it receives a stop signal or `shutdown`, and return the exit code.
+
+    A `host` takes the place of the ready message and the dashboard.
+    """
     if getattr(options, "dbpath", None):
         options.dbpath = str(Path(options.dbpath).absolute())
     stdout = Output(sys.stdout.fileno()) if sys.stdout is not None else None
@@ -84,7 +90,7 @@ def serve(options: argparse.Namespace, document: Document) -> int:
             from psdb_world.faults import with_faults
 
             world = with_faults(world)
-        return _run(_serve(options, document, world, log, stdout))
+        return _run(_serve(options, document, world, log, host or partial(_host, options, stdout)))
     except (KeyFileError, TlsError) as error:
         sys.stderr.write(f"Error: {error}\n")
         return EXIT_FAILED
@@ -103,11 +109,7 @@ def _run(work: Coroutine[Any, Any, int]) -> int:
 
 
 async def _serve(
-    options: argparse.Namespace,
-    document: Document,
-    world: World,
-    output: RealLog,
-    stdout: Output | None,
+    options: argparse.Namespace, document: Document, world: World, output: RealLog, host: Host
 ) -> int:
     limit = descriptors.raise_limit()
     FILES.fill()
@@ -152,14 +154,25 @@ async def _serve(
         return EXIT_CANNOT_LISTEN
     servers.set_port(port)
     _announce(log, options, port)
-    if options.command == "up" and stdout is not None:
-        suffix = "" if world.tls is None or world.tls.accepts_plaintext else "/?tls=true"
-        stdout.write(f"PSDB is ready: mongodb://127.0.0.1:{port}{suffix}")
     trimming = asyncio.create_task(_trim_memory(world))
     with logging_stalls(world, servers.nodes):
-        await dashboard.serve_until(stopped, options, f"127.0.0.1:{port}")
+        await host(front, port, stopped)
     trimming.cancel()
     return await _stop(servers, log)
+
+
+async def _host(
+    options: argparse.Namespace,
+    stdout: Output | None,
+    front: Node,
+    port: int,
+    stopped: asyncio.Event,
+) -> None:
+    if options.command == "up" and stdout is not None:
+        tls = front.world.tls
+        suffix = "" if tls is None or tls.accepts_plaintext else "/?tls=true"
+        stdout.write(f"PSDB is ready: mongodb://127.0.0.1:{port}{suffix}")
+    await dashboard.serve_until(stopped, options, f"127.0.0.1:{port}")
 
 
 def _prepare_directory(options: argparse.Namespace) -> None:

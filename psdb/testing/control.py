@@ -18,17 +18,8 @@ import tempfile
 import threading
 from typing import Any, Final
 
-_INHERITED: Final = frozenset(
-    {
-        "PYTHONDONTWRITEBYTECODE",
-        "PYTHONHOME",
-        "PYTHONNOUSERSITE",
-        "PYTHONPATH",
-        "PYTHONPYCACHEPREFIX",
-        "PYTHONUSERBASE",
-    }
-)
-"""The `PYTHON*` variables that servers inherit. Others (-O, -W) apply to the tests only."""
+from psdb.launch.environment import server_environment
+
 _READ_BYTES: Final = 65536
 
 
@@ -38,16 +29,6 @@ class DeploymentError(RuntimeError):
 
 class GoneError(DeploymentError):
     """The test server has exited, and its deployments have stopped with it."""
-
-
-def _environment() -> dict[str, str]:
-    """Return the environment for the test server, without coverage and interpreter settings."""
-    return {
-        name: value
-        for name, value in os.environ.items()
-        if not name.startswith(("COV_CORE_", "COVERAGE_PROCESS_"))
-        and (name in _INHERITED or not name.startswith("PYTHON"))
-    }
 
 
 class _TestServer:
@@ -68,7 +49,7 @@ class _TestServer:
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=self._errors,
-            env=_environment(),
+            env=server_environment(),
             start_new_session=True,
         )
         atexit.register(self.close)

@@ -80,7 +80,7 @@ class Router(Node):
         self.operations.cancels_on_kill = True
         self._foreign_writes: dict[bytes, int] = {}
         self.routing = routing = RoutingTable(config, connect, self._foreign_database)
-        self.accounts: RoutedAccounts = RoutedAccounts(config, world.clock, self.parameters)
+        self.accounts = RoutedAccounts(config, world.clock, self.parameters)
         self.contexts = QueryContexts(world.random, self.scripts, self.moment)
         self.owners = CursorOwners(world.clock)
         self.forwarder = Forwarder(routing, self.owners)

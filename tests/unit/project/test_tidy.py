@@ -20,6 +20,7 @@ PRAGMA = re.compile(r"  # (type: ignore|noqa).*")
 REAL_WORLD = {
     "lib/psdb_world/descriptors.py",
     "lib/psdb_world/faults.py",
+    "lib/psdb_world/file_lock.py",
     "lib/psdb_world/heaps.py",
     "lib/psdb_world/keepalive.py",
     "lib/psdb_world/lifeline.py",
@@ -31,6 +32,8 @@ REAL_WORLD = {
     "lib/psdb_world/worker.py",
 }
 PROCESS = {
+    "lib/psdb_world/detached.py",
+    "psdb/launch/environment.py",
     "lib/psdb_server/diagnostics/host_info.py",
     "lib/psdb_server/diagnostics/process_info.py",
     "psdb/launch/fork_server.py",
@@ -50,6 +53,8 @@ TESTS = {  # They run servers for users' tests, in a temporary directory.
     "psdb/testserver/run.py",
     "psdb/testserver/service.py",
 }
+EMBEDDED = {f"psdb/embedded/{name}.py" for name in ("__main__", "lease", "leases", "server")}
+"""They manage a server process for an application, outside the database itself."""
 DASHBOARD = {
     f"psdb/dashboard/{name}.py"
     for name in ("command", "server_monitor", "sessions", "cluster_monitor")
@@ -69,7 +74,7 @@ SYNC = {
     )
 }
 """A client of two deployments, with its own threads and directory."""
-CLIENTS = {"psdb/cli/progress.py", "psdb/tools/status.py"} | DASHBOARD | SYNC
+CLIENTS = {"psdb/cli/progress.py", "psdb/tools/status.py"} | DASHBOARD | EMBEDDED | SYNC
 SCRIPTS = {"lib/psdb_world/script_worker/__main__.py"}  # a separate program
 """External clients of running servers, which wait in real time."""
 BANNED_CALLS = {
@@ -102,17 +107,21 @@ BANNED_IMPORTS = {
     | SCRIPTS
     | SYNC
     | TESTS
+    | EMBEDDED
     | {"psdb/launch/first_user.py", "psdb/cli/options.py", "psdb/cli/argument_types.py"},
     "pickle": set(),
     "random": {"lib/psdb_world/ports.py"},
     "secrets": REAL_WORLD | SYNC,
-    "shutil": REAL_WORLD | TESTS | {"psdb/launch/fork_server.py"},
-    "socket": REAL_WORLD | PROCESS | TESTS,
-    "subprocess": PROCESS | TESTS | {"lib/psdb_world/javascript.py"},
+    "shutil": REAL_WORLD | TESTS | EMBEDDED | {"psdb/launch/fork_server.py"},
+    "socket": REAL_WORLD | PROCESS | TESTS | EMBEDDED,
+    "subprocess": PROCESS | TESTS | EMBEDDED | {"lib/psdb_world/javascript.py"},
     "tempfile": TESTS
+    | EMBEDDED
     | {"psdb/dashboard/web.py"}
     | {f"psdb/tools/transfer/{name}.py" for name in ("output_file", "spool", "workbook_writer")},
-    "threading": (REAL_WORLD | SCRIPTS | TESTS | DASHBOARD | SYNC | {"psdb/container/initdb.py"}),
+    "threading": (
+        REAL_WORLD | SCRIPTS | TESTS | EMBEDDED | DASHBOARD | SYNC | {"psdb/container/initdb.py"}
+    ),
     "time": REAL_WORLD | CLIENTS | SCRIPTS,
     "uuid": set(),
 }

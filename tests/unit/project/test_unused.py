@@ -16,8 +16,14 @@ LOOK_UPS = {"_bounded", "_lazy", "_unbounded", "attrgetter", "cast", "getattr", 
 """Code that refers to names as strings."""
 TABLES = {"psdb_base.codes"}
 """Whole lists of MongoDB's."""
-PUBLIC = {"psdb.pytest_plugin", "psdb.testing.deployments"}
-"""The API for users' tests."""
+PUBLIC = {
+    "psdb",
+    "psdb.embedded.async_client",
+    "psdb.embedded.client",
+    "psdb.pytest_plugin",
+    "psdb.testing.deployments",
+}
+"""The API for applications and their tests."""
 KEPT = {
     # asyncio and ctypes call these.
     "_asyncio_future_blocking",

@@ -1,0 +1,59 @@
+"""The files that the embedded server adds to a data directory, and the messages of a lease."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Final, NamedTuple
+
+LOCK: Final = "embedded.lock"
+"""Locked from the start of the server process until it has released the data files."""
+ENDPOINT: Final = "embedded.json"
+"""The `Endpoint`. Only the owner can read it, and it exists only while leases are granted."""
+LOG: Final = "embedded.log"
+PREVIOUS_LOG: Final = "embedded.previous.log"
+
+HOST: Final = "127.0.0.1"
+USER: Final = "__psdb_owner"
+USER_DATABASE: Final = "admin"
+
+READY: Final = b"ready\n"
+"""The last output of a server that has started. Any other output is an error message."""
+RELEASE: Final = b"r"
+STOPPING: Final = b"s"
+"""The reply to the last `RELEASE`. The connection then stays open until the server exits."""
+
+
+class Endpoint(NamedTuple):
+    """How to reach a running server. All secrets are random, and valid only for that process.
+
+    Attributes:
+        lease_request: What a client sends to `lease_port`.
+        lease_reply: What the server answers. Another program on that port cannot know it.
+    """
+
+    pid: int
+    port: int
+    password: str
+    lease_port: int
+    lease_request: str
+    lease_reply: str
+
+    @property
+    def uri(self) -> str:
+        return (
+            f"mongodb://{USER}:{self.password}@{HOST}:{self.port}/"
+            f"?authSource={USER_DATABASE}&authMechanism=SCRAM-SHA-256"
+        )
+
+    def encode(self) -> bytes:
+        return f"{json.dumps({**self._asdict(), 'uri': self.uri}, indent=1)}\n".encode()
+
+    @classmethod
+    def read(cls, directory: Path) -> Endpoint | None:
+        """Return the published endpoint, or None if there is no complete one."""
+        try:
+            fields = json.loads((directory / ENDPOINT).read_bytes())
+            return cls(*(fields[name] for name in cls._fields))
+        except (OSError, ValueError, KeyError, TypeError):
+            return None

@@ -1,0 +1,159 @@
+"""The client's side of a lease: finding or starting the server of a directory, and releasing it."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from psdb import OpenError
+from psdb.embedded.directory import HOST, LOCK, READY, RELEASE, STOPPING, Endpoint
+from psdb.launch.environment import server_environment
+from psdb_world.detached import start_detached
+from psdb_world.file_lock import lock_file
+
+if TYPE_CHECKING:
+    from _typeshed import StrPath
+
+_WAIT_SECONDS: Final = 300.0
+"""The time that a server of another process may take to recover its data, or to stop."""
+_HANDSHAKE_SECONDS: Final = 5.0
+_POLL_SECONDS: Final = 0.01
+
+_children: dict[int, subprocess.Popen[bytes]] = {}
+"""The running servers that this process started, by process id."""
+
+
+class Lease:
+    """A connection that keeps a server running until it is released or this process ends."""
+
+    def __init__(
+        self, connection: socket.socket, endpoint: Endpoint, directory: Path, *, temporary: bool
+    ) -> None:
+        self.uri = endpoint.uri
+        self.directory = directory
+        self._connection = connection
+        self._server_pid = endpoint.pid
+        self._temporary = temporary
+        self._holder = os.getpid()
+
+    def release(self) -> None:
+        """Release the lease. If it is the last one, wait until the server has exited."""
+        with self._connection as connection:
+            if self._holder != os.getpid():
+                return  # a forked process must not end the lease of its parent
+            with suppress(OSError):  # the server has been killed
+                connection.settimeout(_WAIT_SECONDS)
+                connection.sendall(RELEASE)
+                if connection.recv(1) != STOPPING:
+                    return
+                connection.recv(1)
+            self._wait_for_exit()
+
+    def _wait_for_exit(self) -> None:
+        if child := _children.get(self._server_pid):
+            with suppress(subprocess.TimeoutExpired):
+                child.wait(_HANDSHAKE_SECONDS)
+        if self._temporary:
+            shutil.rmtree(self.directory, ignore_errors=True)
+
+
+def acquire(path: StrPath | None, meanwhile: Callable[[], object] = lambda: None) -> Lease:
+    """Return a lease on the server of a directory, starting the server if none is running.
+
+    Args:
+        path: The data directory, or None for a new temporary one.
+        meanwhile: Work to do while a new server starts.
+    """
+    if path is not None and not os.fspath(path):
+        raise OpenError("the path is empty; omit it to open a temporary database")
+    try:
+        directory = Path(tempfile.mkdtemp(prefix="psdb-") if path is None else path).absolute()
+        directory.mkdir(0o700, parents=True, exist_ok=True)
+        return _acquire(directory, meanwhile, temporary=path is None)
+    except OSError as error:
+        where = "a temporary database" if path is None else path
+        raise OpenError(f"cannot open {where}: {error.strerror or error}") from error
+
+
+def _acquire(directory: Path, meanwhile: Callable[[], object], *, temporary: bool) -> Lease:
+    deadline = time.monotonic() + _WAIT_SECONDS
+    while True:
+        if _has_server(directory):
+            lease = _connect(directory, temporary=temporary)
+        else:
+            lease = _start(directory, meanwhile, temporary=temporary)
+        if lease is not None:
+            return lease
+        if time.monotonic() > deadline:
+            raise OpenError(
+                f"cannot open {directory}: its server does not respond; "
+                f"{directory / LOCK} contains the process id"
+            )
+        time.sleep(_POLL_SECONDS)
+
+
+def _has_server(directory: Path) -> bool:
+    """Return whether a server is starting, running or stopping."""
+    try:
+        lock_file(str(directory / LOCK))()
+    except BlockingIOError:
+        return True
+    return False
+
+
+def _connect(directory: Path, *, temporary: bool) -> Lease | None:
+    """Request a lease. Returns None if the server is still starting or already stopping."""
+    endpoint = Endpoint.read(directory)
+    if endpoint is None:
+        return None
+    connection, expected = socket.socket(), endpoint.lease_reply.encode()
+    with suppress(OSError):
+        connection.settimeout(_HANDSHAKE_SECONDS)
+        connection.connect((HOST, endpoint.lease_port))
+        connection.sendall(endpoint.lease_request.encode())
+        with connection.makefile("rb") as replies:
+            if replies.read(len(expected)) == expected:
+                return Lease(connection, endpoint, directory, temporary=temporary)
+    connection.close()
+    return None
+
+
+def _start(directory: Path, meanwhile: Callable[[], object], *, temporary: bool) -> Lease | None:
+    """Start a server and request a lease. Returns None if another process was faster."""
+    arguments = [sys.executable, "-P", "-m", "psdb.embedded", str(directory)]
+    child = start_detached(arguments + ["--temporary"] * temporary, server_environment())
+    assert child.stdin is not None
+    assert child.stdout is not None
+    _children[child.pid] = child
+    threading.Thread(target=_reap, args=(child,), name="psdb-reaper", daemon=True).start()
+    # The server treats its stdin as a first lease, so it stops if this process fails here.
+    with child.stdin, child.stdout:
+        meanwhile()
+        lines = []
+        for line in child.stdout:
+            if line.endswith(READY):
+                lease = _connect(directory, temporary=temporary)
+                with suppress(OSError):
+                    child.stdin.write(RELEASE)  # a forked process may keep the pipe open
+                return lease
+            lines.append(line.decode(errors="replace").strip())
+    if child.wait() == 0:
+        return None
+    reason = "\n".join(lines).removeprefix("psdb: ").removeprefix("Error: ")
+    raise OpenError(f"cannot open {directory}: {reason or f'exit code {child.returncode}'}")
+
+
+def _reap(child: subprocess.Popen[bytes]) -> None:
+    """Collect a server's exit status, because a client in another process may be its last."""
+    child.wait()
+    _children.pop(child.pid, None)

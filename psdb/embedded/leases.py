@@ -1,0 +1,83 @@
+"""The server's side of leases: granting them, and stopping when the last one ends."""
+
+from __future__ import annotations
+
+import asyncio
+import hmac
+import os
+import socket
+import sys
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+from psdb.embedded.directory import HOST, STOPPING
+
+_HANDSHAKE_SECONDS: Final = 10.0
+_ACCEPT_RETRY_SECONDS: Final = 0.1
+
+
+class Leases:
+    """Counts the clients of the server. The process that started it holds the first lease.
+
+    Args:
+        request: What a client must send to obtain a lease.
+        reply: What it receives in return.
+        stop: Called when the last lease ends.
+    """
+
+    def __init__(self, request: str, reply: str, stop: Callable[[], None]) -> None:
+        self._request, self._reply, self._stop = request.encode(), reply.encode(), stop
+        self._loop = asyncio.get_running_loop()
+        self._count = 1
+        self._listener = socket.create_server((HOST, 0))
+        self._listener.setblocking(False)
+        self.port: int = self._listener.getsockname()[1]
+
+    async def serve(self) -> None:
+        """Grant leases until canceled."""
+        threading.Thread(target=self._watch_parent, name="first-lease", daemon=True).start()
+        with self._listener:
+            async with asyncio.TaskGroup() as tasks:
+                while True:
+                    try:
+                        connection, _address = await self._loop.sock_accept(self._listener)
+                    except OSError:  # for example, no descriptor is available
+                        await asyncio.sleep(_ACCEPT_RETRY_SECONDS)
+                    else:
+                        tasks.create_task(self._hold(connection))
+
+    def _watch_parent(self) -> None:
+        os.read(sys.stdin.fileno(), 1)
+        with suppress(RuntimeError):  # the loop has ended
+            self._loop.call_soon_threadsafe(self._end_lease)
+
+    def _end_lease(self) -> None:
+        self._count -= 1
+        if not self._count:
+            self._stop()
+
+    async def _hold(self, connection: socket.socket) -> None:
+        with connection, suppress(OSError):
+            connection.setblocking(False)
+            if not await self._is_authentic(connection) or not self._count:
+                return
+            self._count += 1
+            try:
+                await self._loop.sock_sendall(connection, self._reply)
+                await self._loop.sock_recv(connection, 1)
+            finally:
+                self._end_lease()
+            if not self._count:
+                connection.send(STOPPING)
+                connection.detach()  # the client learns of the exit when the system closes it
+
+    async def _is_authentic(self, connection: socket.socket) -> bool:
+        received = b""
+        async with asyncio.timeout(_HANDSHAKE_SECONDS):
+            while missing := len(self._request) - len(received):
+                if not (data := await self._loop.sock_recv(connection, missing)):
+                    return False
+                received += data
+        return hmac.compare_digest(received, self._request)

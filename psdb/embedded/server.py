@@ -1,0 +1,62 @@
+"""The embedded server: `psdb up` with an owner's credential, for as long as it has leases."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from psdb.cli.options import as_document, parse
+from psdb.embedded import directory as files
+from psdb.embedded.leases import Leases
+from psdb.launch.serve import serve
+from psdb_server.auth.accounts import Name
+from psdb_server.auth.ephemeral import WithEphemeralUser
+from psdb_server.node import Node
+from psdb_store.files.durable import replace_file
+from psdb_world.real import RealDisk
+
+_SECRET_BYTES: Final = 32
+
+
+def run(directory: Path, *, temporary: bool) -> int:
+    """Serve a directory whose lock this process holds, and return the exit code."""
+    with suppress(OSError):
+        (directory / files.LOG).replace(directory / files.PREVIOUS_LOG)
+    arguments = ["up", f"--dbpath={directory}", f"--logpath={directory / files.LOG}"]
+    arguments += ["--port=0", f"--bind_ip={files.HOST}", "--quiet", "--auth"]
+    arguments += ["--setParameter", "enableLocalhostAuthBypass=false"]
+    if temporary:  # the data does not outlive the process
+        arguments += ["--durability", "none"]
+    options = parse(arguments)
+    return serve(options, as_document(options, arguments), partial(_serve_leases, directory))
+
+
+async def _serve_leases(directory: Path, router: Node, port: int, stopped: asyncio.Event) -> None:
+    """Admit the directory's owner, and return when the server should stop."""
+    secrets = router.world.secrets
+    password, request, reply = (secrets(_SECRET_BYTES).hex() for _ in range(3))
+    owner = Name(files.USER_DATABASE, files.USER)
+    router.accounts = WithEphemeralUser(router.accounts, owner, password, secrets)
+    leases = Leases(request, reply, stopped.set)
+    endpoint = files.Endpoint(os.getpid(), port, password, leases.port, request, reply)
+    published = directory / files.ENDPOINT
+    replace_file(RealDisk(durable=False), published.as_posix(), endpoint.encode())
+    granting = asyncio.create_task(leases.serve())
+    _report_ready(directory / files.LOG)
+    await stopped.wait()
+    with suppress(OSError):
+        published.unlink()
+    granting.cancel()
+
+
+def _report_ready(log: Path) -> None:
+    """Tell the parent that leases are granted, and send all later output to the log."""
+    with suppress(OSError):  # the parent has exited
+        os.write(1, files.READY)
+    with log.open("ab") as file:
+        for descriptor in (1, 2):
+            os.dup2(file.fileno(), descriptor)

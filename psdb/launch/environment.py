@@ -1,0 +1,28 @@
+"""The environment of the servers that an application or a test starts."""
+
+from __future__ import annotations
+
+import os
+from typing import Final
+
+_INHERITED: Final = frozenset(
+    {
+        "PYTHONDONTWRITEBYTECODE",
+        "PYTHONHOME",
+        "PYTHONNOUSERSITE",
+        "PYTHONPATH",
+        "PYTHONPYCACHEPREFIX",
+        "PYTHONUSERBASE",
+    }
+)
+"""The `PYTHON*` variables that servers inherit. Others (-O, -W) apply to the application only."""
+
+
+def server_environment() -> dict[str, str]:
+    """Return this process's environment without its coverage and interpreter settings."""
+    return {
+        name: value
+        for name, value in os.environ.items()
+        if not name.startswith(("COV_CORE_", "COVERAGE_PROCESS_", "MONGO_INITDB_ROOT_"))
+        and (name in _INHERITED or not name.startswith("PYTHON"))
+    }
