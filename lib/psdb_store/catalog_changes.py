@@ -35,7 +35,7 @@ from psdb_store.indexes.kinds import make_index
 from psdb_store.indexes.specifications import is_true, same_or_conflict
 from psdb_store.latch import Latch
 from psdb_store.records.catalog import ID_INDEX_SPEC, attach_index, make_collection
-from psdb_store.records.collection import Collection
+from psdb_store.records.collection import Collection, join_options
 
 if TYPE_CHECKING:
     from psdb_store.engine import Engine
@@ -207,12 +207,26 @@ class CatalogChanges:
                 return False
             change: Document = {
                 "collMod": c.name,
-                "options": options,
+                "options": join_options(options, c.search_indexes),
                 "before": old,
                 "asked": requested,
             }
             await self._log([(c, change)], [c])
         return True
+
+    async def set_search_indexes(
+        self, c: Collection, ns: str, edit: Callable[[Document | None], Document | None]
+    ) -> None:
+        """Replace a collection's search index definitions with `edit(current)`, unless it is None.
+
+        Writers and transactions are not affected, so the change waits for neither.
+        """
+        async with self.lock:
+            self._check(c, ns)
+            edited = edit(c.search_indexes)
+            if edited is not None:
+                options = join_options(c.options, edited)
+                await self._log([(c, {"collMod": c.name, "options": options, "search": True})], [])
 
     # -- indexes ---------------------------------------------------------------------------------
 

@@ -237,6 +237,20 @@ class Engine:
         """Replace a collection's options (`collMod`); return False if they changed meanwhile."""
         return self._changes.set_options(c, c.ns, c.options, options, requested or {})
 
+    def set_search_indexes(
+        self, c: Collection, edit: Callable[[Document | None], Document | None]
+    ) -> Change:
+        """Change the definitions of search indexes; see `CatalogChanges.set_search_indexes`."""
+        return self._changes.set_search_indexes(c, c.ns, edit)
+
+    def adopt_search_indexes(self, c: Collection, offered: Document) -> Change:
+        """Adopt another shard's search index definitions, unless the local ones are as recent."""
+
+        def newer(current: Document | None) -> Document | None:
+            return offered if current is None or current["revision"] < offered["revision"] else None
+
+        return self.set_search_indexes(c, newer)
+
     def create_index(
         self,
         c: Collection,

@@ -9,6 +9,7 @@ A catalog change is a `c` effect in an entry of kind `catalogue`. Its `o` field 
 | `{dropDatabase: 1}` | ends an entry that dropped all collections of a database |
 | `{renameCollection: ns, to: ns, uuid?}` | renames; the UUID changes between databases |
 | `{collMod: name, options, before, asked?}` | replaces the options; `before` has the old ones |
+| `{collMod: name, options, search: true}` | replaces the option `searchIndexes` |
 | `{collMod: name, index, spec, before, options, asked?}` | replaces an index's specification |
 | `{createIndexes: name, spec}` | adds a finished index |
 | `{dropIndexes: name, index, spec}` | drops an index |
@@ -32,7 +33,7 @@ from psdb_store.files.data_file import DataFile
 from psdb_store.indexes.collations import compile_collation
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.indexes.kinds import make_index
-from psdb_store.records.collection import Collection
+from psdb_store.records.collection import Collection, split_options
 from psdb_store.records.record import DOCUMENT_CACHE
 from psdb_store.records.sessions import SessionTable
 
@@ -48,6 +49,8 @@ class Catalog:
         discarded: Data files of dropped collections, to be removed after the next checkpoint.
         on_namespace_removed: Called with the old namespace of a collection that is dropped or
             renamed.
+        on_search_change: Called with a collection that has search indexes when their definitions
+            change or it is dropped.
     """
 
     def __init__(self, sessions: SessionTable) -> None:
@@ -56,6 +59,7 @@ class Catalog:
         self.by_uuid: dict[bytes, Collection] = {}
         self.discarded: list[DataFile] = []
         self.on_namespace_removed: Callable[[str], None] = lambda _: None
+        self.on_search_change: Callable[[Collection], None] = lambda _: None
 
     def all(self) -> list[Collection]:
         """Return all persistent collections and views."""
@@ -97,6 +101,8 @@ class Catalog:
         self._remove(c)
         c.dropped = True
         c.dirty.clear()
+        if c.search_indexes is not None:
+            self.on_search_change(c)
         DOCUMENT_CACHE.clear_if_stale(c.count)
         if c.data is not None:
             c.data.cached_file.drop()
@@ -114,7 +120,9 @@ class Catalog:
         if "index" in change:
             c.indexes[change["index"]].update_spec(change["spec"])
         else:
-            c.options = change["options"]
+            c.options, c.search_indexes = split_options(change["options"])
+            if c.search_indexes is not None:
+                self.on_search_change(c)
 
     def _create_index(self, _ns: str, uuid: bytes, change: Document, wall_ms: int) -> None:
         c = self.by_uuid[uuid]
@@ -169,7 +177,7 @@ def collection_fields(c: Collection, fragment: Callable[[Document], Any]) -> dic
     return {
         "ns": c.ns,
         "uuid": c.uuid.hex(),
-        "options": fragment(c.options),
+        "options": fragment(c.stored_options),
         "indexes": [fragment(index.spec) for index in c.indexes.values()],
         "nextRid": c.next_rid,
         "count": c.count,

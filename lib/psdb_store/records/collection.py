@@ -11,8 +11,8 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Awaitable, Iterator, MutableMapping
-from typing import TYPE_CHECKING, Any
+from collections.abc import Awaitable, Callable, Iterator, MutableMapping
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import orjson
 from bson.binary import Binary
@@ -32,6 +32,11 @@ if TYPE_CHECKING:
 __all__ = ["Collection", "IdIndex", "Index", "Record"]
 
 _ORDER_SLACK = 1024
+SEARCH_OPTION: Final = "searchIndexes"
+"""The stored option that holds the definitions of a collection's search indexes."""
+
+Observer: TypeAlias = Callable[[int, Record | None], None]
+"""Receives the id and the new version of each changed record; None marks a deletion."""
 
 
 class Collection:
@@ -40,6 +45,8 @@ class Collection:
     Attributes:
         uuid: A subtype 4 binary. It changes if the collection is dropped and recreated.
         options: The options given to `create` and `collMod`.
+        search_indexes: The definitions of its search indexes, as `{revision, indexes}`, or None.
+        observers: Notified of every change to its records, including an undo.
         indexes: The ready indexes by name, `_id_` first.
         building: The indexes being built. Writes maintain them too.
         secondary: The ready and building indexes other than `_id_`.
@@ -70,7 +77,8 @@ class Collection:
         options: Document,
         collation: order.Collation | None = None,
     ) -> None:
-        self.options = options
+        self.options, self.search_indexes = split_options(options)
+        self.observers: tuple[Observer, ...] = ()
         self.collation = collation
         self.is_timeseries = "timeseries" in options
         self.is_clustered = "clusteredIndex" in options
@@ -120,6 +128,11 @@ class Collection:
     def collection(self) -> Collection:
         """The collection itself, so that it can serve as its own latest `State`."""
         return self
+
+    @property
+    def stored_options(self) -> Document:
+        """The options as they are logged, saved and copied to other shards."""
+        return join_options(self.options, self.search_indexes)
 
     @property
     def is_view(self) -> bool:
@@ -281,6 +294,8 @@ class Collection:
         self.records[rid] = record
         self._link(id_key, rid)
         self.dirty[rid] = unsaved
+        for observer in self.observers:
+            observer(rid, record)
         self.count += 1
         self.data_size_bytes += len(record.raw)
 
@@ -293,6 +308,9 @@ class Collection:
         self.records.update(zip(rids, records, strict=True))
         self.dirty.update(zip(rids, lines, strict=True))
         self.ids.update(ids)
+        for observer in self.observers:
+            for record in records:
+                observer(record.rid, record)
         if self.scan_cache is not None:
             self.scan_cache.invalidate(self.next_rid)  # later blocks are still empty
         index = self.id_index
@@ -311,6 +329,8 @@ class Collection:
         if self.scan_cache is not None:
             self.scan_cache.replaced(record)
         self.dirty[record.rid] = record
+        for observer in self.observers:
+            observer(record.rid, record)
         self.data_size_bytes += len(record.raw) - len(old.raw)
 
     def mark_deleted(self, record: Record, id_key: bytes, at: int) -> None:
@@ -335,6 +355,8 @@ class Collection:
 
     def _unlink(self, id_key: bytes, rid: int) -> None:
         del self.ids[id_key]
+        for observer in self.observers:
+            observer(rid, None)
         if self.scan_cache is not None:
             self.scan_cache.invalidate(rid)
         index = self.id_index
@@ -381,6 +403,8 @@ class Collection:
         self.records[rid] = record
         self._link(id_key, rid)
         self.dirty[rid] = record
+        for observer in self.observers:
+            observer(rid, record)
         self.count += 1
         self.data_size_bytes += len(record.raw)
 
@@ -414,6 +438,22 @@ class Collection:
         """Recompute `secondary` after a change to `indexes` or `building`."""
         ready = [index for name, index in self.indexes.items() if name != "_id_"]
         self.secondary = ready + list(self.building.values())
+
+
+def join_options(options: Document, search_indexes: Document | None) -> Document:
+    """Return the stored form of a collection's options and search indexes.
+
+    As an option, the definitions are preserved by members that run a release without search.
+    """
+    return options if search_indexes is None else {**options, SEARCH_OPTION: search_indexes}
+
+
+def split_options(stored: Document) -> tuple[Document, Document | None]:
+    """Return the options and the search indexes of a stored form; the inverse of `join_options`."""
+    if SEARCH_OPTION not in stored:
+        return stored, None
+    options = dict(stored)
+    return options, options.pop(SEARCH_OPTION)
 
 
 def _shrink(table: dict[Any, Any]) -> None:

@@ -76,7 +76,7 @@ async def _clone(op: Operation, send: Send, identifier: Any, collection: Collect
             "id": identifier,
             "ns": collection.ns,
             "uuid": collection.uuid,
-            "options": collection.options,
+            "options": collection.stored_options,
             "indexes": [index.spec for name, index in collection.indexes.items() if name != "_id_"],
         }
     )

@@ -104,6 +104,7 @@ class MigrationSource(SectionHolder):
         self.result = {"counts": self.counts}
         self._part: MigratingRange
         self._at = 0
+        self._search_indexes: Document | None = None
         self._unpin: Callable[[], None] | None = None
 
     async def run(self) -> None:
@@ -239,6 +240,7 @@ class MigrationSource(SectionHolder):
 
     async def _start_recipient(self, part: MigratingRange) -> None:
         collection, own = part.collection, part.own
+        self._search_indexes = collection.search_indexes
         indexes = [index.spec for name, index in collection.indexes.items() if name != "_id_"]
         await self._to_recipient(
             {
@@ -246,7 +248,7 @@ class MigrationSource(SectionHolder):
                 "id": self.id,
                 "ns": self.ns,
                 "uuid": collection.uuid,
-                "options": collection.options,
+                "options": collection.stored_options,
                 "indexes": indexes,
                 "key": own.pattern.spec,
                 "range": self.document["range"],
@@ -323,6 +325,11 @@ class MigrationSource(SectionHolder):
                 await self._send(copies, removed, sessions)
                 self.counts["catchup"] += len(copies) + len(removed)
             await self.op.checkpoint(len(entries))
+        if part.collection.search_indexes is not self._search_indexes:
+            raise MongoError(
+                Code.CONFLICTING_OPERATION_IN_PROGRESS,
+                f"the search indexes of {self.ns} changed during the migration",
+            )
 
     def _changes(
         self, part: MigratingRange, entries: list[LogEntry]

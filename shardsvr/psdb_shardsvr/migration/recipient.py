@@ -25,7 +25,7 @@ from psdb_shardsvr.migration.context import IncomingMigration, Migrations
 from psdb_shardsvr.migration.copies import Copies, insert_copies
 from psdb_shardsvr.sharding import documents as names
 from psdb_shardsvr.sharding.state import ShardingState
-from psdb_store.records.collection import Collection
+from psdb_store.records.collection import Collection, split_options
 from psdb_store.transactions.write_intents import IntentConflictError
 
 UNKNOWN_MIGRATION: Final = Code.COMMAND_FAILED
@@ -128,6 +128,7 @@ async def make_collection(
 ) -> Collection:
     """Create the local part of a collection with the UUID, options and indexes of the donor's."""
     db, _, name = ns.partition(".")
+    options, search_indexes = split_options(options)
     collection: Collection | None = storage.engine.collection(db, name)
     if collection is not None and bytes(collection.uuid) != bytes(uuid):
         if collection.count:
@@ -142,6 +143,8 @@ async def make_collection(
         )
     for spec in indexes:
         await catalog.change(storage.engine.create_index(collection, spec))
+    if search_indexes is not None:
+        await catalog.change(storage.engine.adopt_search_indexes(collection, search_indexes))
     return collection
 
 

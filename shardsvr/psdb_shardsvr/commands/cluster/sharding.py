@@ -229,7 +229,7 @@ async def describe_part(request: Request[Member]) -> Reply:
     return {
         "exists": True,
         "uuid": collection.uuid,
-        "options": collection.options,
+        "options": collection.stored_options,
         "indexes": [index.spec for index in collection.indexes.values()],
         "multikey": multikey,
         "count": Int64(collection.count),

@@ -145,6 +145,8 @@ def _command(effect: Effect, shown: Document) -> Document:
     shape = _COMMANDS.get(verb)
     if shape is None:  # MongoDB has no equivalent
         return _note(verb)
+    if change.get("search"):  # MongoDB's search indexes are not in the oplog
+        return _note("search indexes changed")
     shown["ns"] = f"{effect.ns.partition('.')[0]}.$cmd"
     return shown | shape(change)
 
