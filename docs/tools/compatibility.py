@@ -1,6 +1,6 @@
 """The page of supported features, generated from the code's tables and from a running server.
 
-`catalog.json` lists the features of MongoDB 8.2. The status of each comes from a command or
+`catalog.json` lists the features of MongoDB 8.3. The status of each comes from a command or
 operator table, from a probe (`probes.py`), or from `UNPROBED`. A name that is in a table and not in
 the catalog is an error, so a new feature cannot go undocumented.
 """
@@ -293,7 +293,7 @@ UNLISTED: Final = {
 
 @dataclass
 class Entry:
-    """A feature. `state` is yes, partly, no, or beyond (not in MongoDB 8.2 Community Server)."""
+    """A feature. `state` is yes, partly, no, or beyond (not in MongoDB 8.3 Community Server)."""
 
     name: str
     state: str
@@ -382,7 +382,7 @@ def build(answers: Answers) -> list[Section]:
         if table is not None:
             inside = {name for names in listed["groups"].values() for name in names}
             section.groups["beyond"] += [
-                Entry(name, "beyond", "newer than 8.2; supported")
+                Entry(name, "beyond", "newer than 8.3; supported")
                 for name, has in table.items()
                 if has
                 and name not in inside
@@ -451,7 +451,7 @@ def _check_names(catalog: Mapping[str, Any], known: Mapping[str, Mapping[str, bo
 
 HEAD: Final = """# Supported features
 
-This page lists the features of MongoDB 8.2 Community Server and their status in PSDB. `make docs`
+This page lists the features of MongoDB 8.3 Community Server and their status in PSDB. `make docs`
 generates it from the code and from a running server. See also
 [Differences from MongoDB](differences.md).
 
@@ -491,7 +491,7 @@ def _section_text(section: Section) -> str:
         parts.append(_table("Unsupported", "Note", missing))
     beyond = [f"{code(entry.name)} ({entry.note})" for _group, entry in section.of("beyond")]
     if beyond:
-        parts.append(f"Not part of MongoDB 8.2 Community Server: {', '.join(beyond)}.\n")
+        parts.append(f"Not part of MongoDB 8.3 Community Server: {', '.join(beyond)}.\n")
     return "\n".join(parts)
 
 

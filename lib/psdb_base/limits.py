@@ -40,9 +40,9 @@ YIELD_BYTES: Final = 1024 * 1024
 """Work that encodes documents also yields after this many bytes."""
 
 WIRE_VERSION_MIN: Final = 0
-WIRE_VERSION_MAX: Final = 27
-"""MongoDB 8.2."""
-MONGODB_VERSION: Final = "8.2.0"
-MONGODB_VERSION_ARRAY: Final = (8, 2, 0, 0)
+WIRE_VERSION_MAX: Final = 28
+"""MongoDB 8.3."""
+MONGODB_VERSION: Final = "8.3.0"
+MONGODB_VERSION_ARRAY: Final = (8, 3, 0, 0)
 PROFILING_MODES: Final = ("off", "slowOp", "all")
 """`operationProfiling.mode` by profiling level."""

@@ -71,7 +71,7 @@ PARAMETERS: Final[dict[str, Parameter]] = {
     "enableLocalhostAuthBypass": Parameter(True, "bool", at_runtime=False),
     "enableTestCommands": Parameter(False, "bool", at_runtime=False),
     "featureCompatibilityVersion": Parameter(
-        {"version": "8.2"}, "object", at_startup=False, at_runtime=False
+        {"version": "8.3"}, "object", at_startup=False, at_runtime=False
     ),
     "flowControlTargetLagSeconds": Parameter(10, "int", above=0, idle=_NO_LAG),
     "flowControlWarnThresholdSeconds": Parameter(10, "int", least=0, idle=_NO_LAG),

@@ -1,6 +1,6 @@
 """The registry of MongoDB's accumulators, with the module that implements each.
 
-None marks an accumulator that MongoDB added after 8.2. Each module defines `ACCUMULATORS`, a sorted
+None marks an accumulator that MongoDB added after 8.3. Each module defines `ACCUMULATORS`, a sorted
 dict from name to `compile(argument, context) -> Accumulator`.
 """
 

@@ -279,7 +279,7 @@
     printjsononeline: quiet, gc: quiet, sleep: (ms) => { sleepFor(Number(ms) || 0); },
     HexData: (subtype, text) => new BinData(subtype, fromHex(String(text))),
     MD5: (text) => new BinData(5, fromHex(String(text))),
-    hex_md5: (text) => md5Of(String(text)), version: () => "8.2.0",
+    hex_md5: (text) => md5Of(String(text)), version: () => "8.3.0",
     isNumber: (value) => typeof value === "number" || value instanceof NumberLong,
     isString: (value) => typeof value === "string",
   })) define(name, value);

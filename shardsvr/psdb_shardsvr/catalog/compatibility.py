@@ -13,7 +13,8 @@ from psdb_shardsvr.core.shard_identity import VERSION_COLLECTION
 from psdb_store.engine import Engine
 
 IDENTITY: Final = "featureCompatibilityVersion"
-VERSIONS: Final = ("8.0", "8.2")
+VERSIONS: Final = ("8.0", "8.2", "8.3")
+LATEST: Final = VERSIONS[-1]
 
 
 async def ensure(engine: Engine) -> None:
@@ -35,4 +36,4 @@ def version_of(engine: Engine) -> str:
     collection = engine.collection("admin", VERSION_COLLECTION)
     record = None if collection is None else collection.by_id(order.key(IDENTITY))
     stored = None if record is None else record.document().get("version")
-    return str(stored) if stored in VERSIONS else VERSIONS[-1]
+    return str(stored) if stored in VERSIONS else LATEST

@@ -101,7 +101,7 @@ def test_shell_helpers(server: Server) -> None:
         "objects": 1,
         "count": 1,
         "stages": ["SINGLE_SHARD", "COLLSCAN"],
-        "version": "8.2.0",
+        "version": "8.3.0",
         "hello": [1, "isdbgrid"],
         "up": True,
         "operations": True,
@@ -121,7 +121,7 @@ def test_interactive_start(server: Server) -> None:
     )
     assert done.returncode == 0, done.stdout + done.stderr
     assert "mongos" in done.stdout
-    assert "8.2.0" in done.stdout
+    assert "8.3.0" in done.stdout
 
 
 def test_errors_reach_the_shell(server: Server) -> None:

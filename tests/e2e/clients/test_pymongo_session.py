@@ -40,10 +40,10 @@ def test_presents_itself_as_mongos(client: MongoClient) -> None:
     hello = client.admin.command("hello")
     assert hello["msg"] == "isdbgrid"
     assert hello["isWritablePrimary"] is True
-    assert hello["maxWireVersion"] == 27
+    assert hello["maxWireVersion"] == 28
     assert hello["logicalSessionTimeoutMinutes"] == 30
     assert client.is_mongos
-    assert client.server_info()["version"].startswith("8.2")
+    assert client.server_info()["version"].startswith("8.3")
 
 
 def test_insert_and_find_one(db: Database) -> None:

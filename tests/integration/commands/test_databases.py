@@ -18,7 +18,7 @@ def test_admin_and_config_always_exist(client: Any, db: Any) -> None:
 
 def test_compatibility_version_is_kept(client: Any) -> None:
     document = client.admin["system.version"].find_one({"_id": "featureCompatibilityVersion"})
-    assert document == {"_id": "featureCompatibilityVersion", "version": "8.2"}
+    assert document == {"_id": "featureCompatibilityVersion", "version": "8.3"}
 
 
 NO_NAMES = ("", " ", "$", "a b", "a/b", "a.b", "..", "a\\b", 'a"b', "a\0b", "a" * 64, "é" * 32)

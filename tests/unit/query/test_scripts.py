@@ -165,7 +165,7 @@ CALLS: list[tuple[str, str, Any, Any]] = [
         '{ "a" : [ 1, "x", null ] }',
     ),
     ("$where", "function(v) { return tojsononeline(v); }", {"a": 1}, '{ "a" : 1 }'),
-    ("$where", "function(v) { return version(); }", None, "8.2.0"),
+    ("$where", "function(v) { return version(); }", None, "8.3.0"),
     ("$where", "function(v) { print(v); printjson(v); gc(); return 1; }", None, 1.0),
     ("$where", "function(v) { sleep(1); return 1; }", None, 1.0),
     ("mapReduce", "function(v) { return Array.sum(v); }", [1, 2, 3.5], 6.5),

@@ -189,7 +189,7 @@ async def set_user_write_block_mode(request: Request[Member]) -> Reply:
 
 
 async def set_feature_compatibility_version(request: Request[Member]) -> Reply:
-    """Store the feature compatibility version."""
+    """Store the feature compatibility version. Every change starts or ends at the latest one."""
     if request.target not in compatibility.VERSIONS:
         raise MongoError(
             4926900,
@@ -205,6 +205,13 @@ async def set_feature_compatibility_version(request: Request[Member]) -> Reply:
         )
     member = request.node
     collection = await member.catalog.for_write("admin", VERSION_COLLECTION)
+    current = compatibility.version_of(member.engine)
+    if current != request.target and compatibility.LATEST not in (current, request.target):
+        raise MongoError(
+            5147403,
+            f"cannot set featureCompatibilityVersion to '{request.target}' while "
+            f"featureCompatibilityVersion is '{current}'",
+        )
     with member.engine.unit() as unit:
         unit.put(collection, {"_id": compatibility.IDENTITY, "version": request.target})
         unit.commit()
