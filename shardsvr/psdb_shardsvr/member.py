@@ -7,6 +7,7 @@ methods are the hooks of `Node` and of replication, which delegate to the compon
 from __future__ import annotations
 
 from collections.abc import Callable
+from copy import copy
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -24,6 +25,7 @@ from psdb_shardsvr.auth.store import AccountStore
 from psdb_shardsvr.catalog import compatibility
 from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
+from psdb_shardsvr.catalog.local_database import LocalDatabase
 from psdb_shardsvr.catalog.settings import Settings
 from psdb_shardsvr.change_streams.stream import ChangeStreams
 from psdb_shardsvr.concurrency.fsync_lock import FsyncLock
@@ -138,6 +140,7 @@ class Member(Node):
             )
         self.replication: ReplicationRole = self.replica_set or ReplicationRole()
         self.write_admission = WriteAdmission(self.replication, self.storage, self.fsync_lock)
+        self.local_database = LocalDatabase(world, self.storage, self._view_on)
         self._wire_sharding()
         self._wire_transactions()
         self._wire_maintenance()
@@ -152,13 +155,6 @@ class Member(Node):
         )
         self.versions = ShardVersionCheck(
             self.sharding, self.storage, self.replication, self.identity
-        )
-        self.collections = CollectionAccess(
-            self.storage,
-            self.catalog,
-            self.parameters,
-            self.versions.check_snapshot_time,
-            world.log,
         )
         self.coordinators = PrimaryOnlyService(
             self.storage, self.catalog, self.operations, world, log, self.tasks
@@ -222,6 +218,13 @@ class Member(Node):
         )
 
     def _wire_statements(self) -> None:
+        self.collections = CollectionAccess(
+            self.storage,
+            self.catalog,
+            self.parameters,
+            self.versions.check_snapshot_time,
+            self.world.log,
+        )
         storage, collections, contexts = self.storage, self.collections, self.contexts
         versions, sections = self.versions, self.sharding.sections
         self.preparer = DocumentPreparer(self.clock, self.world.random)
@@ -244,6 +247,17 @@ class Member(Node):
             versions,
             self._output_stages,
         )
+
+    def _view_on(self, storage: Storage) -> Member:
+        """Return this member as a standalone server on another storage, for `LocalDatabase`."""
+        view = copy(self)
+        view.storage, view.clock = storage, storage.engine.clock
+        view.replica_set, view.replication = None, ReplicationRole()
+        view.catalog = LocalCatalog(storage, self.tasks)
+        view.write_admission = WriteAdmission(view.replication, storage, self.fsync_lock)
+        view._wire_statements()  # noqa: SLF001 -- a copy of this object
+        self.spawn(TtlMonitor(self.world, self.parameters, storage, view.write_admission).run())
+        return view
 
     def _output_stages(self) -> OutputStages:
         from psdb_shardsvr.pipelines.output import OutputStages
@@ -270,6 +284,7 @@ class Member(Node):
             self.settings,
             self.sharding.sections,
             self._epoch,
+            self.local_database,
         )
         snapshots = SnapshotReads(storage, self.history, role, self.identity)
         self.read_concern = ReadConcernLayer(storage, replica_set, snapshots)
@@ -292,7 +307,7 @@ class Member(Node):
             self.world.clock,
             self._epoch,
         )
-        stack = command_stack(admissions, self.read_concern, self.write_layers)
+        stack = command_stack(admissions, self.read_concern, self.write_layers, self.local_database)
         in_transactions = transaction_stack(admissions, statements, self.write_layers)
         self.compose(stack, in_transactions)
         self._fast_path = FastPathContext(
@@ -367,6 +382,7 @@ class Member(Node):
         await self.storage.open(self.world, self.clock)
         spill.sweep(self.world, self.storage.dbpath)
         if self.replica_set is not None:
+            await self.local_database.start()
             await lifecycle.start(self.replica_set)
         else:
             await self.on_step_up()
@@ -472,6 +488,7 @@ class Member(Node):
         await self.tasks.stop()
         self.change_streams.close()
         await self.peers.close()
+        await self.local_database.close()
         await self.storage.engine.close()
 
     def slow_fields(self, op: Operation) -> Document:

@@ -95,9 +95,11 @@ class CollectionAccess:
     def state_of(self, op: Operation, collection: Collection) -> State:
         """Return the state of a collection that an operation reads: latest, committed or snapshot.
 
-        Virtual collections have no committed state, so they show the latest one.
+        Virtual and unreplicated collections have no committed state, so they show the latest one.
         """
         self.check_granted(op, collection.db, collection.name, Access.READ)
+        if self._storage.holder(collection.db, collection.name) is not self._storage:
+            return collection
         if op.snapshot is not None:
             self._check_snapshot(collection, op.snapshot.view.at)
             state: State = op.snapshot.state(collection)
@@ -109,7 +111,7 @@ class CollectionAccess:
     def latest(self, op: Operation, db: str, name: str) -> Collection | None:
         """Return a collection of the current catalog, ignoring the operation's transaction."""
         self.check_granted(op, db, name, Access.METADATA)
-        return self._storage.engine.collection(db, name)
+        return self._storage.collection(db, name)
 
     def by_uuid(self, op: Operation, uuid: bytes) -> Collection | None:
         found = self._storage.engine.catalog.by_uuid.get(uuid)
@@ -117,7 +119,7 @@ class CollectionAccess:
 
     def of_database(self, op: Operation, db: str) -> list[Collection]:
         self.check_granted(op, db, "", Access.METADATA)
-        return self._storage.engine.collections(db)
+        return self._storage.collections(db)
 
     async def create(self, op: Operation, db: str, name: str, options: Document) -> Collection:
         """Create a collection outside a transaction. Raises NamespaceExists (48) if it exists."""
@@ -186,12 +188,11 @@ class CollectionAccess:
         """Raise CollectionUUIDMismatch (361) unless `wanted` is None or the UUID."""
         if wanted is None:
             return
-        engine = self._storage.engine
         found = self.latest(op, db, name)
         if found is not None and not found.is_view and bytes(found.uuid) == bytes(wanted):
             return
         actual = next(
-            (c.name for c in engine.collections(db) if bytes(c.uuid) == bytes(wanted)), None
+            (c.name for c in self._storage.collections(db) if bytes(c.uuid) == bytes(wanted)), None
         )
         raise MongoError(
             Code.COLLECTION_UUID_MISMATCH,

@@ -131,7 +131,7 @@ class LocalCatalog:
                 return name, pipeline, collation
             name = current.options["viewOn"]
             pipeline = [*upgraded(current.options.get("pipeline", [])), *pipeline]
-            current = self._storage.engine.collection(db, name)
+            current = self._storage.collection(db, name)
         raise MongoError(
             Code.VIEW_DEPTH_LIMIT_EXCEEDED,
             f"View depth too deep or view cycle detected; maximum depth is {VIEW_DEPTH_MAX}",

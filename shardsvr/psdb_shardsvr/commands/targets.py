@@ -39,7 +39,7 @@ def name_of(request: Request[Member]) -> str:
 def _check_buckets(request: Request[Member], name: str) -> None:
     """Raise CommandNotSupported (115) for the buckets namespace of a time series collection."""
     db = request.db
-    collection = request.node.storage.engine.collection(db, name.removeprefix(BUCKETS))
+    collection = request.node.storage.collection(db, name.removeprefix(BUCKETS))
     if collection is not None and collection.is_timeseries:
         raise MongoError(
             Code.COMMAND_NOT_SUPPORTED,

@@ -24,6 +24,8 @@ write block
 
 The middleware around a write, outermost first:
 
+local database
+    Runs a write to `local` on a replica set member's unreplicated engine, under the fsync lock.
 settle
     Delays every reply (success, no-op, error or retry) until the log is committed up to its end at
     execution time, so that no reply depends on a write that may be rolled back.

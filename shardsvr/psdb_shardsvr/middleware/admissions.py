@@ -13,6 +13,7 @@ from psdb_base.shard_versions import RoutingMetadata
 from psdb_query.numeric import clamp_to_long
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.templates import RequestTemplate
+from psdb_shardsvr.catalog.local_database import LocalDatabase
 from psdb_shardsvr.catalog.settings import DEFAULT_MAX_TIME, WRITE_BLOCK, Settings, default_concern
 from psdb_shardsvr.core.metadata_epoch import MetadataEpoch
 from psdb_shardsvr.core.storage import Storage
@@ -43,6 +44,7 @@ class Admissions:
         settings: Settings,
         sections: CriticalSections,
         epoch: MetadataEpoch,
+        local: LocalDatabase,
     ) -> None:
         self._storage = storage
         self._replica_set = replica_set
@@ -52,12 +54,15 @@ class Admissions:
         self._settings = settings
         self._sections = sections
         self._epoch = epoch
+        self._local = local
         self.is_replicated = replica_set is not None
 
     def primary(self, request: Request) -> Awaitable[None] | None:
         replica_set = self._replica_set
         assert replica_set is not None
-        return None if replica_set.admits(request.db) else replica_set.admit(request)
+        if replica_set.admits(request.db) or self._local.takes(request):
+            return None
+        return replica_set.admit(request)
 
     def is_stable_primary(self, template: RequestTemplate) -> bool:
         return self._replica_set is None or self._replica_set.admits(template.db)

@@ -9,6 +9,7 @@ from __future__ import annotations
 from psdb_server.arguments.generic import WITH_RAW_DATA
 from psdb_server.dispatch.command import Command
 from psdb_server.sessions.transactions import ENDING
+from psdb_shardsvr.catalog.local_database import LocalDatabase, uses_engine
 from psdb_shardsvr.middleware.admissions import Admissions
 from psdb_shardsvr.middleware.no_op import (
     DeclaredAdmission,
@@ -59,7 +60,7 @@ def _is_statement(command: Command) -> bool:
 
 
 def command_stack(
-    admissions: Admissions, reads: ReadConcernLayer, writes: WriteLayers
+    admissions: Admissions, reads: ReadConcernLayer, writes: WriteLayers, local: LocalDatabase
 ) -> DeclaredStack:
     """Return the stack of commands outside transactions."""
     unset = NoOp(per_epoch=admissions.has_no_settings)
@@ -71,6 +72,12 @@ def command_stack(
         )
         if admissions.is_replicated
         else ()
+    )
+    unreplicated = DeclaredMiddleware(
+        "local database",
+        local.diverted(writes.under_fsync_lock),
+        lambda command: admissions.is_replicated and uses_engine(command),
+        no_op=NoOp(because="the fast path does not serve `local`"),
     )
     return DeclaredStack(
         (
@@ -108,6 +115,7 @@ def command_stack(
                 _reads_at_levels,
                 no_op=NoOp(because="a template has no level"),
             ),
+            unreplicated,
             DeclaredMiddleware("settle", writes.settled, _writes, no_op=unset),
             DeclaredMiddleware(
                 "fsync lock",

@@ -255,7 +255,7 @@ class ReplicaSet(ReplicaSetState):
                 if not self.is_primary:
                     raise not_primary()
             return
-        if command.secondary_ok or self.is_primary:
+        if command.secondary_ok or self.is_primary or request.db == "local":
             return
         if self.state != states.SECONDARY:
             raise MongoError(

@@ -169,6 +169,26 @@ class TransactionWriter(Writer):
         return self.all_or_nothing
 
 
+class RefusingWriter(Writer):
+    """Fails each statement of a retryable write to a collection that is not replicated."""
+
+    __slots__ = ("_ns",)
+    retryable = True
+
+    def __init__(self, engine: Engine, request: Request) -> None:
+        super().__init__(engine, request.command.name)
+        self._ns = request.op.ns
+
+    def result(self, index: int) -> Document | None:  # noqa: ARG002 -- no statement may run
+        raise MongoError(
+            Code.ILLEGAL_OPERATION,
+            f"retryable writes is not supported for unreplicated ns: {self._ns}",
+        )
+
+    def fresh_numbers(self, first: int, count: int) -> Sequence[int] | None:  # noqa: ARG002
+        return None
+
+
 class WriterFactory:
     """Chooses the kind of `Writer` that a command needs."""
 
@@ -183,4 +203,6 @@ class WriterFactory:
         txn_number = request.generic.txn_number
         if txn_number is None or request.generic.lsid is None:
             return Writer(self._storage.engine, request.command.name)
+        if self._storage.is_unreplicated:
+            return RefusingWriter(self._storage.engine, request)
         return RetryableWriter(self._storage.engine, self._transactions, request, txn_number)

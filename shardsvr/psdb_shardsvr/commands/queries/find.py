@@ -312,7 +312,7 @@ def _open_tail(request: Request[Member], collection: Collection) -> TailSource:
     _context, env, chosen, _sorter, projection = compile_find(request, collection)
     member = request.node
     source = TailSource(
-        member.storage,
+        member.storage.holder(collection.db, collection.name),
         member.world.clock,
         member.collections.state_of(request.op, collection),
         collection,

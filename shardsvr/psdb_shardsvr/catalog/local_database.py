@@ -1,0 +1,150 @@
+"""The `local` database of a replica set member, which is durable but not replicated.
+
+Its collections live in a second storage engine, in the subdirectory `local`, which the first
+write creates. Reads find them through `Storage.collection`. A command that changes them runs on a
+view of the member whose components are wired to that engine, in any replica set state.
+
+A collection of `local` that is in the replicated engine (written by version 0.1.0, or by a
+standalone server that later joined a set) stays there, on every member, until it is dropped.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from psdb_base.errors import Code, MongoError
+from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.middleware import Run
+from psdb_server.node import Node
+from psdb_shardsvr.core.storage import Storage
+from psdb_shardsvr.replication.oplog.local_collections import VIRTUAL
+from psdb_world.hybrid_clock import HybridClock
+from psdb_world.ports import World
+
+LOCAL: Final = "local"
+_USE_FILES: Final = ("compact", "validate")
+"""Commands that do not write, but work on the files of their collection's engine."""
+_LOG_BYTES: Final = 1024 * 1024
+"""Log that is kept after a checkpoint. Nothing reads it."""
+
+
+def uses_engine(command: Command) -> bool:
+    """Return whether a command must run on the engine that holds its collection."""
+    return command.writes or command.name in _USE_FILES
+
+
+def _namespaces(request: Request) -> list[Any]:
+    """Return the namespaces that a command changes. They are not validated yet."""
+    name, target = request.command.name, request.target
+    if name == "renameCollection":
+        return [target, request.args["to"]]
+    if name in ("applyOps", "bulkWrite"):
+        rows = target if name == "applyOps" else request.args.get("nsInfo")
+        rows = rows if type(rows) is list else []
+        return [row.get("ns") for row in rows if type(row) is dict and row.get("op") != "n"]
+    return [f"{request.db}.{target}"] if request.db == LOCAL and type(target) is str else []
+
+
+class LocalDatabase:
+    """Opens the unreplicated engine, and runs commands on it.
+
+    Args:
+        view_on: Returns a view of the member that works on another storage.
+    """
+
+    def __init__(self, world: World, storage: Storage, view_on: Callable[[Storage], Node]) -> None:
+        self._world = world
+        self._storage = storage
+        self._view_on = view_on
+        self._view: Node | None = None
+        self._opening = asyncio.Lock()
+        self._path = f"{storage.dbpath}/{LOCAL}"
+
+    async def start(self) -> None:
+        """Recover the engine, if anything was ever written to it."""
+        if self._world.disk.exists(self._path):
+            await self._open()
+
+    async def close(self) -> None:
+        async with self._opening:
+            if self._storage.unreplicated is not None:
+                await self._storage.unreplicated.engine.close()
+
+    async def _open(self) -> Node:
+        async with self._opening:
+            if self._view is None:
+                storage = Storage(self._path, is_unreplicated=True)
+                storage.options = replace(
+                    self._storage.options,
+                    alone=True,
+                    oplog_bytes=_LOG_BYTES,
+                    oplog_retention_ms=0,
+                    history_ms=0,
+                    gc_freeze=False,
+                    on_loading=None,
+                )
+                # It has its own clock, so that its writes do not advance the cluster time.
+                await storage.open(self._world, HybridClock(self._world.clock))
+                self._storage.unreplicated = storage
+                self._view = self._view_on(storage)
+            return self._view
+
+    def takes(self, request: Request) -> bool:
+        """Return whether a command runs on the unreplicated engine.
+
+        Raises IllegalOperation (20) if it changes both replicated and unreplicated collections.
+        """
+        if request.db not in (LOCAL, "admin") or not uses_engine(request.command):
+            return False
+        namespaces = _namespaces(request)
+        unreplicated = set(map(self._is_unreplicated, namespaces))
+        if len(unreplicated) < 2:
+            return True in unreplicated
+        if request.command.name == "renameCollection":
+            raise MongoError(
+                Code.ILLEGAL_OPERATION,
+                "Cannot rename collections across a replicated and an unreplicated database",
+            )
+        raise MongoError(
+            Code.ILLEGAL_OPERATION,
+            f"{request.command.name} cannot change both replicated and unreplicated collections",
+        )
+
+    def _is_unreplicated(self, ns: Any) -> bool:
+        db, _, name = str(ns).partition(".")
+        if db != LOCAL or name in VIRTUAL:
+            return False
+        storage = self._storage
+        return storage.holder(db, name) is not storage or storage.collection(db, name) is None
+
+    def diverted(self, under_fsync_lock: Callable[[Run], Run]) -> Callable[[Run], Run]:
+        """Return the middleware that sends the commands which `takes` selects to this engine."""
+
+        async def run_here(request: Request) -> Reply:
+            view, handler = await self._open(), request.command.run
+            storage = self._storage.unreplicated
+            assert handler is not None
+            assert storage is not None
+            try:
+                reply: Reply = await handler(replace(request, node=view))
+            except MongoError:
+                await storage.engine.committed(storage.engine.log_end)
+                raise
+            await storage.engine.committed(storage.engine.log_end)
+            return reply
+
+        locked = under_fsync_lock(run_here)
+
+        def wrap(run: Run) -> Run:
+            def divert(request: Request) -> Coroutine[Any, Any, Reply]:
+                if not self.takes(request):
+                    return run(request)
+                return locked(request) if request.command.writes else run_here(request)
+
+            return divert
+
+        return wrap
