@@ -10,24 +10,28 @@ import re
 from collections.abc import Callable
 from itertools import zip_longest
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
+from psdb.cli.compatibility_flags import WITHOUT_EFFECT
 from psdb.cli.messages import print_error
 from psdb.cli.server_options import DEFAULT_PORTS
 from psdb.cli.tls_options import CONFIG_FLAGS, CONFIG_SWITCHES
 from psdb.tools.transfer.text_encoding import detect_encoding
+
+Rule: TypeAlias = Callable[[Any, str], list[str]]
+"""Converts an option's value to flags, given the subcommand."""
 
 
 class ConfigError(Exception):
     """The configuration file is unreadable or contains an unsupported option."""
 
 
-def _flag(name: str) -> Callable[[Any, str], list[str]]:
+def flag(name: str) -> Rule:
     """Return a rule that passes the option's value to the flag."""
     return lambda value, _command: [f"{name}={_text(value)}"]
 
 
-def _switch(name: str, on: object) -> Callable[[Any, str], list[str]]:
+def switch(name: str, on: object) -> Rule:
     """Return a rule that sets the flag if the boolean option equals `on`."""
 
     def rule(value: Any, _command: str) -> list[str]:
@@ -38,7 +42,7 @@ def _switch(name: str, on: object) -> Callable[[Any, str], list[str]]:
     return rule
 
 
-def _only(*allowed: object) -> Callable[[Any, str], list[str]]:
+def _only(*allowed: object) -> Rule:
     """Return a rule that accepts only the values that describe what PSDB always does."""
 
     def rule(value: Any, _command: str) -> list[str]:
@@ -88,58 +92,49 @@ def _text(value: Any) -> str:
     return str(value)
 
 
-OPTIONS: Final[dict[str, Callable[[Any, str], list[str]]]] = (
+OPTIONS: Final[dict[str, Rule]] = (
     {
-        "net.bindIp": _flag("--bind_ip"),
-        "net.bindIpAll": _switch("--bind_ip_all", True),
-        "net.compression.compressors": _flag("--networkMessageCompressors"),
-        "net.maxIncomingConnections": _flag("--maxConns"),
-        "net.sharedPort": _flag("--sharedPort"),
-        "net.metricsPort": _flag("--metricsPort"),
-        "net.port": _flag("--port"),
-        "net.tls.mode": _flag("--tlsMode"),
+        "net.bindIp": flag("--bind_ip"),
+        "net.bindIpAll": switch("--bind_ip_all", True),
+        "net.compression.compressors": flag("--networkMessageCompressors"),
+        "net.maxIncomingConnections": flag("--maxConns"),
+        "net.sharedPort": flag("--sharedPort"),
+        "net.metricsPort": flag("--metricsPort"),
+        "net.port": flag("--port"),
+        "net.unixDomainSocket.enabled": _only(False),
+        "net.tls.mode": flag("--tlsMode"),
         "operationProfiling.mode": _mode,
-        "operationProfiling.slowOpSampleRate": _flag("--slowOpSampleRate"),
-        "operationProfiling.slowOpThresholdMs": _flag("--slowms"),
+        "operationProfiling.slowOpSampleRate": flag("--slowOpSampleRate"),
+        "operationProfiling.slowOpThresholdMs": flag("--slowms"),
         "processManagement.fork": _only(False),
-        "replication.oplogSizeMB": _flag("--oplogSize"),
+        "replication.enableMajorityReadConcern": _only(True),
+        "replication.oplogSizeMB": flag("--oplogSize"),
+        "replication.replSet": _set_name,
         "replication.replSetName": _set_name,
         "security.authorization": _authorization,
-        "security.clusterAuthMode": _flag("--clusterAuthMode"),
-        "security.keyFile": _flag("--keyFile"),
-        "security.javascriptEnabled": _switch("--noscripting", False),
-        "security.transitionToAuth": _switch("--transitionToAuth", True),
+        "security.clusterAuthMode": flag("--clusterAuthMode"),
+        "security.keyFile": flag("--keyFile"),
+        "security.javascriptEnabled": switch("--noscripting", False),
+        "security.transitionToAuth": switch("--transitionToAuth", True),
         "sharding.clusterRole": _role,
-        "sharding.configDB": _flag("--configdb"),
-        "storage.cacheSizeMB": _flag("--cacheSizeMB"),
-        "storage.dbPath": _flag("--dbpath"),
-        "storage.durability": _flag("--durability"),
-        "storage.oplogMinRetentionHours": _flag("--oplogMinRetentionHours"),
-        "storage.wiredTiger.engineConfig.cacheSizeGB": _flag("--wiredTigerCacheSizeGB"),
+        "sharding.configDB": flag("--configdb"),
+        "storage.cacheSizeMB": flag("--cacheSizeMB"),
+        "storage.dbPath": flag("--dbpath"),
+        "storage.durability": flag("--durability"),
+        "storage.oplogMinRetentionHours": flag("--oplogMinRetentionHours"),
+        "storage.wiredTiger.engineConfig.cacheSizeGB": flag("--wiredTigerCacheSizeGB"),
         "systemLog.destination": _only("file"),
         "systemLog.logAppend": _only(True),
-        "systemLog.path": _flag("--logpath"),
-        "systemLog.quiet": _switch("--quiet", True),
+        "systemLog.logRotate": _only("rename"),
+        "systemLog.path": flag("--logpath"),
+        "systemLog.quiet": switch("--quiet", True),
+        "systemLog.timeStampFormat": _only("iso8601-utc"),
         "systemLog.verbosity": _verbosity,
     }
-    | {name: _flag(flag) for name, flag in CONFIG_FLAGS.items()}
-    | {name: _switch(flag, True) for name, flag in CONFIG_SWITCHES.items()}
+    | {name: flag(spelling) for name, spelling in CONFIG_FLAGS.items()}
+    | {name: switch(spelling, True) for name, spelling in CONFIG_SWITCHES.items()}
 )
 """Maps the dotted name of an option to the rule that converts it to flags."""
-
-_WITHOUT_EFFECT: Final = {
-    "processManagement.timeZoneInfo": "PSDB bundles a time zone database",
-    "storage.directoryPerDB": "PSDB always uses one directory per database",
-    "storage.engine": "PSDB has one storage engine",
-    "storage.journal.commitIntervalMs": "PSDB syncs the journal before it acknowledges a write",
-    "storage.journal.enabled": "the journal is always on",
-    "storage.syncPeriodSecs": "PSDB schedules checkpoints itself",
-    "storage.wiredTiger.collectionConfig.blockCompressor": "data files are uncompressed JSON lines",
-    "storage.wiredTiger.engineConfig.directoryForIndexes": "indexes are kept in memory",
-    "storage.wiredTiger.engineConfig.journalCompressor": "the journal is uncompressed JSON lines",
-    "storage.wiredTiger.indexConfig.prefixCompression": "indexes are kept in memory",
-}
-"""Common options that are accepted with a notice, and the reason why each has no effect."""
 
 
 def expanded(argv: list[str]) -> list[str]:
@@ -213,17 +208,17 @@ def _load(path: str) -> dict[str, Any]:
     return dict(_flattened(content))
 
 
-def flags_of(path: str, command: str) -> list[str]:
+def flags_of(path: str, command: str, rules: dict[str, Rule] = OPTIONS) -> list[str]:
     flags: list[str] = []
     for name, value in _load(path).items():
-        rule = OPTIONS.get(name)
+        rule = rules.get(name)
         parameter = name.removeprefix("setParameter.")
         try:
             if rule is not None:
                 flags += rule(value, command)
-            elif name in _WITHOUT_EFFECT:
-                print_error(f"{path}: '{name}' has no effect: {_WITHOUT_EFFECT[name]}")
-            elif value is None and any(known.startswith(f"{name}.") for known in OPTIONS):
+            elif name in WITHOUT_EFFECT:
+                print_error(f"{path}: '{name}' has no effect: {WITHOUT_EFFECT[name][1]}")
+            elif value is None and any(known.startswith(f"{name}.") for known in rules):
                 continue  # a section whose options are all commented out
             elif parameter != name:
                 flags.append(f"--setParameter={parameter}={_text(value)}")

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from psdb.launch.layout import Shape
 
 
-class _Parser(argparse.ArgumentParser):
+class Parser(argparse.ArgumentParser):
     def error(self, message: str) -> NoReturn:
         """Exit as mongod does: with one line and no usage text."""
         self.exit(EXIT_BAD_OPTIONS, f"Error parsing command line: {message}\n")
@@ -34,7 +34,7 @@ def build_parser() -> argparse.ArgumentParser:
     """Return the parser. It is cached so that the fork server builds it once for all children."""
     from psdb_base.version import PSDB_VERSION
 
-    parser = _Parser(
+    parser = Parser(
         prog="psdb",
         allow_abbrev=False,
         description="A MongoDB-compatible sharded document database.",
@@ -59,6 +59,8 @@ def parse(argv: list[str]) -> argparse.Namespace:
             options.auth = options.auth or options.first_user is not None
         if options.command in DEFAULT_PORTS:
             options.tls = tls_options.tls_options(options)
+            if getattr(options, "notablescan", False):
+                options.parameters = {"notablescan": "true", **(options.parameters or {})}
             _check_security(options)
             _check_topology(options)
     except (ConfigError, ValueError) as error:
@@ -67,7 +69,9 @@ def parse(argv: list[str]) -> argparse.Namespace:
 
 
 def _check_security(options: argparse.Namespace) -> None:
-    """Raise ValueError if the servers would be unable to authenticate to each other."""
+    """Raise ValueError if the flags conflict, or leave the servers unable to authenticate."""
+    if options.auth and options.noauth:
+        raise ValueError("--noauth cannot be used when authentication is enabled")
     mode = "keyFile" if options.tls is None else options.tls.membership
     generates_key = options.command == "up"
     if mode in ("sendKeyFile", "sendX509") and not options.keyFile and not generates_key:

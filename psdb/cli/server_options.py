@@ -6,50 +6,10 @@ import argparse
 from typing import Any, Final
 
 from psdb.cli import argument_types as types
-from psdb.cli import tls_options
+from psdb.cli import compatibility_flags, tls_options
 from psdb_base.limits import CONNECTIONS_MAX
 
 DEFAULT_PORTS: Final = {"up": 27017, "router": 27017, "shardsvr": 27018, "configsvr": 27019}
-_UNSUPPORTED_FLAGS: Final = (
-    "--auditDestination",
-    "--auditFilter",
-    "--auditFormat",
-    "--auditPath",
-    "--clusterIpSourceAllowlist",
-    "--configsvrMode",
-    "--cpu",
-    "--directoryperdb",
-    "--enableMajorityReadConcern",
-    "--filePermissions",
-    "--fork",
-    "--install",
-    "--ipv6",
-    "--journal",
-    "--journalCommitInterval",
-    "--logappend",
-    "--logRotate",
-    "--nojournal",
-    "--noauth",
-    "--notablescan",
-    "--nounixsocket",
-    "--objcheck",
-    "--pidfilepath",
-    "--redactClientLogData",
-    "--repair",
-    "--sslMode",
-    "--storageEngine",
-    "--syslog",
-    "--timeStampFormat",
-    "--timeZoneInfo",
-    "--tlsCertificateSelector",
-    "--tlsClusterAuthX509Attributes",
-    "--tlsClusterAuthX509ExtensionValue",
-    "--tlsClusterCertificateSelector",
-    "--tlsFIPSMode",
-    "--tlsLogVersions",
-    "--unixSocketPrefix",
-    "--upgrade",
-)
 STORAGE_FLAGS: Final = (
     "cacheSizeMB",
     "durability",
@@ -80,7 +40,11 @@ def add_servers(commands: Any) -> None:
         member = _add_server(commands, name, summary)
         _add_storage(member, "/data/db")
         member.add_argument(
-            "--replSet", metavar="NAME", default="", help="name of this server's replica set"
+            "--replSet",
+            "--replSetName",
+            metavar="NAME",
+            default="",
+            help="name of this server's replica set",
         )
         member.add_argument(f"--{name}", action="store_true", help=argparse.SUPPRESS)
 
@@ -163,8 +127,8 @@ def _add_server(commands: Any, name: str, summary: str) -> argparse.ArgumentPars
     add_set_parameter(parser)
     parser.add_argument("--supervised", action="store_true", help=argparse.SUPPRESS)
     parser.add_argument("--faults", action="store_true", help=argparse.SUPPRESS)
-    for flag in _UNSUPPORTED_FLAGS:
-        parser.add_argument(flag, action=types.RejectUnsupported, nargs="?", help=argparse.SUPPRESS)
+    parser.set_defaults(rotates_log=False)
+    compatibility_flags.add_flags(parser)
     _add_network(parser, DEFAULT_PORTS[name])
     _add_logging(parser)
     _add_security(parser)
@@ -287,6 +251,11 @@ def _add_storage(parser: argparse.ArgumentParser, dbpath: str) -> None:
         choices=(0, 1, 2),
         metavar="LEVEL",
         help="default profiler level: 0 off, 1 slow operations, 2 all operations (default: 0)",
+    )
+    group.add_argument(
+        "--notablescan",
+        action="store_true",
+        help="reject queries that would scan a whole collection (the notablescan parameter)",
     )
     group.add_argument(
         "--durability",

@@ -17,6 +17,8 @@ def add_tools(commands: Any) -> None:
     """Add the tool subcommands to the result of `add_subparsers`."""
     _add_initiate(commands)
     _add_test_server(commands)
+    link = _add_tool(commands, "link", "write mongod and mongos launchers that start PSDB")
+    link.add_argument("directory", metavar="DIR", help="where to write them; created if necessary")
     _add_ping(commands)
     _add_status(commands)
     _add_seeds(_add_tool(commands, "shell", "query and modify data interactively"), "the server")
@@ -135,8 +137,8 @@ def _add_test_server(commands: Any) -> None:
         "program",
         nargs="*",
         metavar="COMMAND",
-        help="command to run with MONGODB_URI set; when it exits, the servers stop and their data "
-        "is deleted",
+        help="command to run with MONGODB_URI and MONGOMS_SYSTEM_BINARY set; when it exits, the "
+        "servers stop and their data is deleted",
     )
 
 

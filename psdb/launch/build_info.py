@@ -1,0 +1,17 @@
+"""The build information that `mongod --version` prints and that a server logs at startup."""
+
+from __future__ import annotations
+
+from psdb_base.limits import MONGODB_VERSION
+from psdb_base.values import Document
+from psdb_base.version import PSDB_VERSION
+
+
+def build_info() -> Document:
+    return {
+        "version": MONGODB_VERSION,
+        "gitVersion": "psdb",
+        "modules": [],
+        "allocator": "python",
+        "psdb": {"version": PSDB_VERSION},
+    }

@@ -1,0 +1,1 @@
+"""The `mongod` and `mongos` launchers, for tools that expect MongoDB's programs."""

@@ -1,0 +1,42 @@
+"""The `psdb link` command: writes the launchers, which are shell scripts."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from pathlib import Path
+from typing import Final
+
+from psdb.cli.messages import print_line
+
+PROGRAMS: Final = ("mongod", "mongos")
+_HEADER: Final = "#!/bin/sh\n# Written by `psdb link`.\n"
+
+
+def link(directory: Path) -> int:
+    """Write the launchers, print their paths, and return the exit code."""
+    for path in write_launchers(directory):
+        print_line(str(path))
+    return 0
+
+
+def write_launchers(directory: Path) -> list[Path]:
+    """Write or update the launchers. Raises ValueError instead of replacing another program."""
+    if sys.platform == "win32":
+        raise ValueError("the launchers are shell scripts, which Windows cannot run; use WSL")
+    paths = [directory.absolute() / program for program in PROGRAMS]
+    for path in paths:
+        if path.is_symlink() or (path.exists() and not _is_launcher(path)):
+            raise ValueError(f"{path} already exists; remove it, or choose another directory")
+    directory.mkdir(parents=True, exist_ok=True)
+    for path in paths:
+        # `exec` keeps the process id, to which the calling tool sends its signals.
+        command = shlex.join([sys.executable, "-P", "-m", "psdb.mongod", path.name])
+        path.write_text(f'{_HEADER}exec {command} "$@"\n', encoding="utf-8")
+        path.chmod(0o755)
+    return paths
+
+
+def _is_launcher(path: Path) -> bool:
+    with path.open("rb") as file:
+        return file.read(len(_HEADER)) == _HEADER.encode()
