@@ -61,12 +61,9 @@ PARTIAL: Final[dict[str, dict[str, str]]] = {
         "collMod": "index options: `hidden`, `expireAfterSeconds`, `prepareUnique`, `unique`",
         "analyzeShardKey": "routers only",
         "configureQueryAnalyzer": "routers only",
-        "createSearchIndexes": "fails as on a server without Atlas Search",
-        "dropSearchIndex": "fails as on a server without Atlas Search",
         "getParameter": "the [listed parameters](parameters.md) only",
         "setQuerySettings": "`queryFramework` has no effect",
         "setParameter": "the [listed parameters](parameters.md) only",
-        "updateSearchIndex": "fails as on a server without Atlas Search",
     },
     "expressions": {"$meta": "`indexKey` not for multikey indexes"},
     "index_options": {

@@ -4,17 +4,22 @@ from __future__ import annotations
 
 import importlib
 from collections.abc import Iterable
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast
+
+from msgspec.structs import replace
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import PIPELINE_STAGES_MAX
 from psdb_base.values import Document
 from psdb_query.context import CompileContext
 from psdb_query.sizes import GUARDED_STAGES
-from psdb_query.stages.meta import asks_for
+from psdb_query.stages.meta import SEARCH_META, asks_for
 from psdb_query.stages.model import SUB_PIPELINE_DEPTH_MAX, Stage, StageContext, Transform
 from psdb_query.stages.pipeline import Pipeline, needed_paths
 from psdb_query.stages.table import STAGES, find_stage, stage_name
+
+if TYPE_CHECKING:
+    from psdb_query.stages.search import SearchStage
 
 _PLACE_ERRORS: Final = {
     "$facet": (40600, "{name} is not allowed to be used within a $facet stage"),
@@ -69,8 +74,9 @@ def compile_pipeline(
             Code.MAX_SUB_PIPELINE_DEPTH_EXCEEDED,
             f"Maximum number of nested sub-pipelines exceeded. Limit is {SUB_PIPELINE_DEPTH_MAX}",
         )
-    context = StageContext(ctx, database, collection, place, depth, compile_pipeline)
     elements = _elements(spec)
+    ctx = _scope_search_meta(ctx, elements, place)
+    context = StageContext(ctx, database, collection, place, depth, compile_pipeline)
     stages = [stage for element in elements for stage in _parse_stage(element, context)]
     _check_places(elements, context)
     _check_text(stages)
@@ -83,9 +89,20 @@ def compile_pipeline(
         if place not in _CLASSIC_ENGINE_PLACES:
             sbe.emulate(stages)
     _check_near(stages)
+    if stages and STAGES[stages[0].name].searches:
+        cast("SearchStage", stages[0]).precede(stages[1:], elements[1:])
     _enable_expansion_checks(stages, depth)
     _enable_metadata(stages, elements)
     return Pipeline(tuple(stages), tuple(elements), needed_paths(stages), context)
+
+
+def _scope_search_meta(ctx: CompileContext, elements: list[Document], place: str) -> CompileContext:
+    """Make `$$SEARCH_META` visible after a `$search`, but not in pipelines on other documents."""
+    if elements and "$search" in elements[0]:
+        return ctx.binding(SEARCH_META)
+    if SEARCH_META in ctx.variables and place in ("$lookup", "$unionWith"):
+        return replace(ctx, variables=ctx.variables - {SEARCH_META})
+    return ctx
 
 
 def _enable_expansion_checks(stages: list[Stage], depth: int) -> None:
@@ -154,7 +171,7 @@ def _allowed(name: str, place: str) -> bool:
     row = STAGES[name]
     allowed = {
         "$facet": row.in_facet,
-        "$lookup": row.in_sub_pipeline,
+        "$lookup": row.in_sub_pipeline and row.in_lookup,
         "$unionWith": row.in_sub_pipeline,
         "update": row.in_update,
         "view": row.in_view,

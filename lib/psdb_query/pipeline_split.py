@@ -11,6 +11,7 @@ router, because shards do not route requests.
 | `$limit` | limit | limit |
 | `$sample` | sample with random keys | select by random key |
 | `$geoNear` | sort by distance | merge by distance |
+| a search stage | search, without orphans | merge the hits by score, and add up counts and facets |
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from typing import Any
 from msgspec import Struct
 
 from psdb_base.values import Document
-from psdb_query.context import Env
+from psdb_query.context import DEFAULT_CONTEXT, Env
 from psdb_query.sorting import Sorter, compile_sort
 from psdb_query.stages.geo_near import GeoNearStage
 from psdb_query.stages.group import GroupStage
@@ -32,6 +33,8 @@ from psdb_query.stages.model import Stage, close
 from psdb_query.stages.pipeline import Pipeline, needed_paths
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.projection import PARSERS as PROJECTIONS
+from psdb_query.stages.search import SearchStage
+from psdb_query.stages.search_merge import MERGE_ORDER, split_search
 from psdb_query.stages.slicing import LimitStage, SampleStage
 from psdb_query.stages.sort import SortStage
 from psdb_query.stages.table import STAGES
@@ -71,6 +74,10 @@ class SplitPipeline(Struct, frozen=True):
 def split_pipeline(pipeline: Pipeline) -> SplitPipeline:
     """Split a compiled, optimized pipeline for a sharded collection."""
     stages = list(pipeline.stages)
+    if isinstance(search := pipeline.source_stage, SearchStage):
+        on_shards, merging = split_search(search)
+        sorter = compile_sort(MERGE_ORDER, DEFAULT_CONTEXT)
+        return _make_split(pipeline, [on_shards], [*merging, *stages[1:]], sorter)
     if _needs_scores(pipeline):
         score_stages = PROJECTIONS["$addFields"](
             {SCORE_FIELD: {"$meta": "textScore"}}, pipeline.context

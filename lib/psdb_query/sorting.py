@@ -34,9 +34,15 @@ from psdb_query.numeric import clamp_to_long, is_number
 
 __all__ = ["SortPart", "Sorter", "compile_sort", "key_values"]
 
-META_SORTS: Final = ("geoNearDistance", "randVal", "score", "textScore")
+META_SORTS: Final = (
+    "geoNearDistance",
+    "randVal",
+    "score",
+    "searchScore",
+    "textScore",
+    "vectorSearchScore",
+)
 """The metadata that a `$meta` sort key may name. These keys always sort in descending order."""
-_SEARCH_SORTS: Final = ("searchScore", "vectorSearchScore")
 
 _NO_ENV: Final[Env] = {}
 
@@ -100,12 +106,6 @@ def _compile_meta(value: Document, ctx: CompileContext) -> SortPart:
             Code.FAILED_TO_PARSE, "Cannot have additional keys in a $meta sort specification"
         )
     kind = value["$meta"]
-    if kind in _SEARCH_SORTS:
-        raise MongoError(
-            Code.QUERY_FEATURE_NOT_ALLOWED,
-            "sorting by searchScore or vectorSearchScore is not allowed in the current "
-            "feature compatibility version",
-        )
     if kind not in META_SORTS:
         raise MongoError(31138, f"Illegal $meta sort: $meta: {text_of(kind)}")
     expr = compile_expression(value, ctx)

@@ -96,6 +96,7 @@ PARAMETERS: Final[dict[str, Parameter]] = {
     "reshardingMinimumOperationDurationMillis": Parameter(0, "int", least=0),
     "scramIterationCount": Parameter(10_000, "int", least=5000),
     "scramSHA256IterationCount": Parameter(15_000, "int", least=5000),
+    "searchVisibilityDelayMillis": Parameter(0, "int", least=0),
     "slowMS": Parameter(100, "int", at_startup=False, at_runtime=False, least=0),
     "syncdelay": Parameter(60.0, "double", least=0, most=3600, idle=_DURABLE),
     "tlsMode": Parameter("disabled", "tls mode", at_startup=False),

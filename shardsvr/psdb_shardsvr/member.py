@@ -61,6 +61,7 @@ from psdb_shardsvr.replication import lifecycle, stepdown, transport
 from psdb_shardsvr.replication import status as replication_status
 from psdb_shardsvr.replication.oplog import periodic_noops
 from psdb_shardsvr.replication.replica_set import ReplicaSet
+from psdb_shardsvr.search.registry import SearchIndexes
 from psdb_shardsvr.sharding import config_servers
 from psdb_shardsvr.sharding.documents import Records
 from psdb_shardsvr.sharding.state import ShardingState
@@ -132,6 +133,9 @@ class Member(Node):
         self.accounts: AccountStore = AccountStore(self.storage, self.catalog)
         self.backups = Backups()
         self.change_streams = ChangeStreams(self.storage, self.settings, world.clock)
+        self.search_indexes = SearchIndexes(
+            world.clock, self.parameters, self.operations, self.tasks
+        )
         self.replica_set: ReplicaSet | None = None
         name = options.get("replication", {}).get("replSetName")
         if name:
@@ -414,6 +418,7 @@ class Member(Node):
     def _attach_engine(self, engine: Engine) -> None:
         engine.writer.shard_key = self.sharding.shard_key
         self.change_streams.follow(engine)
+        self.search_indexes.follow(engine)
 
     async def parameter(self, name: str) -> Any:
         """Return a value for `getParameter`. The feature compatibility version is stored data."""

@@ -377,7 +377,9 @@ def _variable_path(name: str, parts: tuple[str, ...]) -> Expr:
 
 def _system_variable(name: str, parts: tuple[str, ...]) -> Expr:
     if not table.SYSTEM_VARIABLES[name]:
-        raise MongoError(Code.NOT_IMPLEMENTED, f"The variable '$${name}' is not supported")
+        raise MongoError(
+            6347902, f"Can't access $${name} without a $search stage earlier in the pipeline"
+        )
 
     def read(_doc: Any, env: Env) -> Any:
         if name not in env:

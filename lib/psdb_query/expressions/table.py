@@ -195,4 +195,4 @@ SYSTEM_VARIABLES: Final[dict[str, bool]] = {
     "SEARCH_META": False,
     "USER_ROLES": True,
 }
-"""The system variables that any expression may reference, and whether PSDB supports each."""
+"""The system variables of expressions, and whether each is available without a `$search` stage."""

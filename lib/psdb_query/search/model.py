@@ -30,11 +30,18 @@ class Contents(Protocol):
     """The derived data of one search index."""
 
     def put(self, key: int, document: Document) -> None:
-        """Index a document, replacing any earlier one with this key. No document is rejected."""
+        """Index a document, replacing any earlier one with this key. No document is rejected.
+
+        The caller must not modify the document afterward.
+        """
         ...
 
     def remove(self, key: int) -> None:
         """Remove a document. An unknown key is ignored."""
+        ...
+
+    def settle(self) -> Steps[None]:
+        """Do the work that `put` and `remove` have deferred. Several tasks may run this at once."""
         ...
 
     def load_synonyms(self, name: str, documents: list[Document]) -> None:
@@ -130,4 +137,34 @@ class Query(Protocol):
 
         The list is empty if the index does not exist.
         """
+        ...
+
+
+class SearchSource(Protocol):
+    """A collection as the server presents it to one search."""
+
+    async def open(
+        self,
+        name: str,
+        index_type: str,
+        *,
+        limit: int | None,
+        is_partial: bool,
+        synonyms: bool | Mapping[str, list[Document]],
+    ) -> tuple[Contents, Scope] | None:
+        """Bring an index up to date and return its contents, or None if it does not exist.
+
+        Args:
+            limit: See `Scope`.
+            is_partial: Whether a router merges the results.
+            synonyms: Whether the search needs the synonym mappings, or their documents by name.
+        """
+        ...
+
+    def fetch(self, keys: list[int]) -> list[Document | None]:
+        """Return the current documents, with None for each one that is deleted or orphaned."""
+        ...
+
+    def key_of(self, identifier: Any) -> int | None:
+        """Return the key of the document with this `_id`."""
         ...

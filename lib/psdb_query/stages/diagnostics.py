@@ -166,8 +166,18 @@ def _parse_query_settings(spec: Any, context: StageContext) -> list[Stage]:
     return [ServerStage("$querySettings", options, context)]
 
 
-LOCAL_ONLY: Final = frozenset({"$currentOp", "$listLocalSessions", "$planCacheStats"})
-"""Stages that report current in-memory state and support only read concern `local`."""
+LOCAL_ONLY: Final = frozenset(
+    {
+        "$currentOp",
+        "$listLocalSessions",
+        "$listSearchIndexes",
+        "$planCacheStats",
+        "$search",
+        "$searchMeta",
+        "$vectorSearch",
+    }
+)
+"""Stages that read current in-memory state and support only read concern `local`."""
 
 
 def check_read_concern(pipeline: list[Any], level: str | None) -> None:

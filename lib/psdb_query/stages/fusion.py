@@ -22,9 +22,9 @@ from psdb_query.stages.specs import read_object
 
 _RANK_CONSTANT: Final = 60
 _SELECTION_STAGES: Final = frozenset({"$geoNear", "$limit", "$match", "$sample", "$skip", "$sort"})
+_SEARCH_STAGES: Final = frozenset({"$search", "$vectorSearch"})
 _FIELDS: Final = {"combination": ("object",), "input": ("object",), "scoreDetails": ("bool",)}
 _METHODS: Final = {"avg": "average", "expression": "custom expression"}
-_INPUT_DETAILS: Final = {"$ifNull": [{"$meta": "scoreDetails"}, []]}
 
 
 class FusionKind(Struct, frozen=True):
@@ -47,10 +47,10 @@ class FusionKind(Struct, frozen=True):
 
 
 _RANKS: Final = FusionKind(
-    "$rankFusion", frozenset({"$geoNear", "$sort"}), 9834300, 10473002, 9191103, 9191100
+    "$rankFusion", _SEARCH_STAGES | {"$geoNear", "$sort"}, 9834300, 10473002, 9191103, 9191100
 )
 _SCORES: Final = FusionKind(
-    "$scoreFusion", frozenset({"$score"}), 9402503, 10473003, 9402502, 9402500
+    "$scoreFusion", _SEARCH_STAGES | {"$score"}, 9402503, 10473003, 9402502, 9402500
 )
 
 
@@ -76,11 +76,7 @@ def _check_search(kind: FusionKind, search: Any) -> None:
             raise MongoError(kind.nested_code, f"{kind.name} input pipeline has a nested {name}.")
         if name == "$score" and kind is _RANKS:
             raise MongoError(10614800, f"{kind.name} input pipelines must not contain {name}.")
-        options = set(spec) if name == "$geoNear" and type(spec) is dict else set()
-        if name not in _SELECTION_STAGES | kind.ranking_stages or options & {
-            "distanceField",
-            "includeLocs",
-        }:
+        if name not in _SELECTION_STAGES | kind.ranking_stages or _modifies(name, spec):
             raise MongoError(
                 kind.modifying_code,
                 f"{name} is not a selection stage because it modifies or transforms the input "
@@ -89,6 +85,15 @@ def _check_search(kind: FusionKind, search: Any) -> None:
     if kind.ranking_stages.isdisjoint(name for name, _ in stages):
         needed = " or ".join(sorted(kind.ranking_stages))
         raise MongoError(kind.unranked_code, f"All subpipelines to {kind.name} must have {needed}.")
+
+
+def _modifies(name: str, spec: Any) -> bool:
+    """Return whether the options of a selection stage make it change its documents."""
+    if type(spec) is not dict:
+        return False
+    if name == "$geoNear":
+        return "distanceField" in spec or "includeLocs" in spec
+    return name == "$search" and spec.get("returnStoredSource") is True
 
 
 def _weights(kind: FusionKind, searches: Document, given: Document) -> dict[str, float]:
@@ -165,13 +170,25 @@ def _expand(
     )
 
 
+def _details(search: list[Document]) -> Document | None:
+    """Return the expression for the score details of an input pipeline, if it produces any."""
+    specs = [spec for stage in search for spec in stage.values() if type(spec) is dict]
+    if not any(spec.get("scoreDetails") is True for spec in specs):
+        return None
+    return {"$ifNull": [{"$meta": "scoreDetails"}, []]}
+
+
 def _rank_input(name: str, search: list[Document], weight: float) -> InputPipeline:
     # Sorts are stable, so sorting by a constant preserves the order of the documents.
     number = {"sortBy": {"same": 1}, "output": {"rank": {"$documentNumber": {}}}}
+    wrapper: Document = {"doc": "$$ROOT", "same": 0, "input": _details(search) or {}}
+    details: Document = {"inputPipelineName": name, "rank": "$rank", "weight": weight}
+    if not _SEARCH_STAGES.isdisjoint(search[0]):
+        wrapper["raw"], details["value"] = {"$meta": "score"}, "$raw"
     return InputPipeline(
-        [*search, {"$replaceWith": {"doc": "$$ROOT", "same": 0}}, {"$setWindowFields": number}],
+        [*search, {"$replaceWith": wrapper}, {"$setWindowFields": number}],
         {"$multiply": [{"$divide": [1, {"$add": ["$rank", _RANK_CONSTANT]}]}, weight]},
-        {"inputPipelineName": name, "rank": "$rank", "weight": weight, "details": []},
+        {**details, "details": {"$ifNull": ["$input.details", []]}},
         {"inputPipelineName": name, "rank": "NA"},
     )
 
@@ -198,7 +215,7 @@ def _parse_rank_fusion(spec: Any, context: StageContext) -> list[Stage]:
 def _score_input(
     name: str, search: list[Document], weight: float, normalize: Document
 ) -> InputPipeline:
-    wrapper = {"doc": "$$ROOT", "raw": {"$meta": "score"}, "details": _INPUT_DETAILS}
+    wrapper = {"doc": "$$ROOT", "raw": {"$meta": "score"}, "details": _details(search) or []}
     score = {"$multiply": ["$score", weight]}
     absent = {"inputPipelineName": name, "inputPipelineRawScore": 0, "weight": weight, "value": 0}
     details = {**absent, "inputPipelineRawScore": "$raw", "value": score, "details": "$details"}

@@ -7,6 +7,7 @@
 - An uncorrelated sub-pipeline, which uses no `let` variable, runs once.
 - For a correlated sub-pipeline, the result of the stages before the first use of a variable is
   cached. If it exceeds the memory limit, the whole sub-pipeline runs for each document.
+- A correlated search runs for each document, because a cache would lose its metadata.
 
 If the first correlated stage is a `$match` whose `$expr` equates a foreign path with a local value,
 the cached documents are hashed on that path, or an index on it is used.
@@ -52,6 +53,9 @@ class Join(ABC):
 
 
 def plan_join(stage: LookupStage, run: Run) -> Join:
+    if stage.pipeline is not None and stage.pipeline.is_search:
+        if stage.equality is not None or first_correlated(stage) is not None:
+            return SearchJoin(stage, run)
     if stage.equality is not None:
         if not stage.collection:
             return DocumentsJoin(stage, run)
@@ -325,6 +329,33 @@ class UncorrelatedJoin(Join):
             source = run_foreign(self._stage, self._run, self._stage.pipeline, envs[0])
             self._found = await collect(source) or []
         return [self._found for _ in batch]
+
+
+class SearchJoin(Join):
+    """Runs a sub-pipeline that begins with a search. An equality condition filters the hits."""
+
+    def __init__(self, stage: LookupStage, run: Run) -> None:
+        self._stage = stage
+        self._run = run
+
+    async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
+        results = []
+        for doc, env in zip(batch, envs, strict=True):
+            await self._run.ports.checkpoint(1)
+            bound = self._stage.bind(doc, env)
+            source = run_foreign(self._stage, self._run, self._pipeline_for(doc), bound)
+            results.append(await collect(source) or [])
+        return results
+
+    def _pipeline_for(self, doc: Document) -> Pipeline:
+        stage = self._stage
+        assert stage.pipeline is not None
+        if stage.equality is None:
+            return stage.pipeline
+        local, foreign = stage.equality
+        equal = [{foreign: {"$eq": value}} for value in local_values(doc, paths.split(local))]
+        search, *rest = stage.pipeline.spec
+        return compile_slice(stage, [search, {"$match": {"$or": equal}}, *rest])
 
 
 class CorrelatedJoin(Join):

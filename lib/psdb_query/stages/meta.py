@@ -18,6 +18,8 @@ from psdb_query.context import Env
 META: Final = "META"
 """The environment key for the current document's metadata, such as `{"textScore": 1.5}`."""
 
+SEARCH_META: Final = "SEARCH_META"
+"""The variable that holds the counts and facets of a leading `$search`."""
 
 SCORE_FIELD: Final = "__psdbTextScore"
 """The temporary field in which a shard sends a document's text score to the router."""
@@ -89,3 +91,24 @@ def asks_for_score(spec: Any) -> bool:
 def asks_for(spec: Any, keyword: str) -> bool:
     """Return whether a specification may read the metadata `keyword`."""
     return repr({"$meta": keyword}) in repr(spec)
+
+
+def wanted_meta(spec: Any) -> frozenset[str]:
+    """Return the kinds of metadata that a pipeline requests, excluding its sub-pipelines."""
+    if isinstance(spec, dict):
+        kinds = {spec["$meta"]} if type(spec.get("$meta")) is str else set()
+        inner = (value for name, value in spec.items() if name not in _OTHER_DOCUMENTS)
+        return frozenset(kinds).union(*map(wanted_meta, inner))
+    if isinstance(spec, (list, tuple)):
+        return frozenset().union(*map(wanted_meta, spec))
+    return frozenset()
+
+
+_OTHER_DOCUMENTS: Final = (
+    "$const",
+    "$literal",
+    "$lookup",
+    "$rankFusion",
+    "$scoreFusion",
+    "$unionWith",
+)

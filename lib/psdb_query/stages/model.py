@@ -119,15 +119,24 @@ class Stage:
             inclusion projection. No other input field reaches later stages.
         sets_metadata: Whether a `$sort` or `$sample` records its key for `$meta`. That is costly,
             so the compiler enables it only if the pipeline reads the key.
+        binds_variables: Whether it may define variables for the later stages. Such a stage comes
+            first, and implements `begin` instead of `run`.
     """
 
     name: str = ""
     reads: frozenset[str] = NOTHING
     reads_exhaustive: bool = False
     sets_metadata: bool = False
+    binds_variables: bool = False
 
     def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
         """Consume the batches of `source` and yield the output batches."""
+        raise NotImplementedError
+
+    async def begin(
+        self, source: AsyncIterator[Batch], run: Run
+    ) -> tuple[AsyncIterator[Batch], Run]:
+        """Return the output batches, and the context in which the later stages run."""
         raise NotImplementedError
 
     def serialize(self) -> Document:

@@ -46,6 +46,11 @@ class Pipeline(Struct, frozen=True):
         first = self.stages[0] if self.stages else None
         return first if first is not None and STAGES[first.name].source else None
 
+    @property
+    def is_search(self) -> bool:
+        """Whether the first stage reads a search index."""
+        return bool(self.stages) and STAGES[self.stages[0].name].searches
+
     async def run(
         self, source: AsyncIterator[Batch], run: Run, *, skip_stages: int = 0
     ) -> AsyncIterator[Batch]:
@@ -55,11 +60,15 @@ class Pipeline(Struct, frozen=True):
         """
         streams = [source]
         stages = self.stages[skip_stages:]
-        last_limit = max((at for at, s in enumerate(stages) if s.name == "$limit"), default=0)
-        limited = replace(run, limited=True) if last_limit else run
-        for at, stage in enumerate(stages):
-            streams.append(stage.run(streams[-1], limited if at < last_limit else run))
         try:
+            if stages and stages[0].binds_variables:
+                output, run = await stages[0].begin(source, run)
+                streams.append(output)
+                stages = stages[1:]
+            last_limit = max((at for at, s in enumerate(stages) if s.name == "$limit"), default=0)
+            limited = replace(run, limited=True) if last_limit else run
+            for at, stage in enumerate(stages):
+                streams.append(stage.run(streams[-1], limited if at < last_limit else run))
             async for batch in streams[-1]:
                 yield batch
         finally:

@@ -16,6 +16,7 @@ from psdb_base.values import Document
 from psdb_query.context import Collation, Env
 
 if TYPE_CHECKING:
+    from psdb_query.search.model import SearchSource
     from psdb_query.stages.output import MergeKey, MergeTarget, OutTarget
     from psdb_query.stages.pipeline import Pipeline
 
@@ -101,6 +102,10 @@ class PipelinePorts(MergePorts, Protocol):
 
     async def out(self, target: OutTarget, batches: AsyncIterator[Batch]) -> None:
         """Collect the documents, then atomically replace the target collection with them."""
+        ...
+
+    def search_source(self, database: str, collection: str) -> SearchSource | None:
+        """Open a collection for a search stage. Returns None if it does not exist."""
         ...
 
     def geo_key(self, database: str, collection: str, key: str | None) -> str:

@@ -37,10 +37,12 @@ class StageDefinition(Struct, frozen=True):
         last_only: Must be the last stage (40601).
         source: Generates documents instead of reading the collection.
         on_every_shard: Is a source for which every shard generates its own documents.
+        searches: Is a source that reads the collection's documents through a search index.
         writes: Writes to a collection.
         foreign: Reads or writes other collections.
         in_facet: Is allowed in `$facet` (40600).
         in_sub_pipeline: Is allowed in `$lookup` (51047) and `$unionWith` (31441).
+        in_lookup: Is allowed in `$lookup`, if `in_sub_pipeline` is set too.
         in_view: Is allowed in a view definition; otherwise OptionNotSupportedOnView (167).
         in_transaction: Is allowed in a transaction; otherwise
             OperationNotSupportedInTransaction (263).
@@ -59,10 +61,12 @@ class StageDefinition(Struct, frozen=True):
     last_only: bool = False
     source: bool = False
     on_every_shard: bool = False
+    searches: bool = False
     writes: bool = False
     foreign: bool = False
     in_facet: bool = True
     in_sub_pipeline: bool = True
+    in_lookup: bool = True
     in_view: bool = True
     in_transaction: bool = True
     in_update: bool = False
@@ -86,6 +90,14 @@ def _server(
         module, on_shard=on_every_shard, first_only=True, source=True, in_facet=False,
         on_every_shard=on_every_shard, in_view=in_view, in_transaction=False,
         collectionless=collectionless, api_v1=api_v1,
+    )  # fmt: skip
+
+
+def _search(*, in_lookup: bool = True) -> StageDefinition:
+    """Return the row of a search stage."""
+    return StageDefinition(
+        "search", first_only=True, source=True, on_every_shard=True, searches=True,
+        in_facet=False, in_lookup=in_lookup, in_transaction=False, api_v1=False,
     )  # fmt: skip
 
 
@@ -174,7 +186,7 @@ STAGES: Final[dict[str, StageDefinition]] = {
     "$unionWith": StageDefinition("union_with", on_shard=False, foreign=True, in_transaction=False),
     "$unset": StageDefinition("projection", in_update=True),
     "$unwind": StageDefinition("unwind"),
-    "$vectorSearch": _absent(SEARCH_MISSING),
+    "$vectorSearch": _search(in_lookup=False),
 }  # fmt: skip
 
 

@@ -13,7 +13,7 @@ from bson.binary import Binary
 from psdb_base.errors import Code, MongoError
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH
 from psdb_server.arguments.collection_options import COLL_MOD, CREATE
-from psdb_server.arguments.fields import CHECKS, Field, type_name
+from psdb_server.arguments.fields import CHECKS, Field, FieldSet, type_name
 
 
 class SharedCommand(NamedTuple):
@@ -23,6 +23,21 @@ class SharedCommand(NamedTuple):
     fields: tuple[Field, ...]
     target: str = "any"
     strict: bool = True
+
+
+_SEARCH_INDEX: Final = (Field("id", "string"), Field("name", "string"))
+_NEW_SEARCH_INDEX: Final = FieldSet(
+    "createSearchIndexes.indexes",
+    (
+        Field("name", "string"),
+        Field("type", "string"),
+        Field("definition", "object", required=True),
+    ),
+)
+
+
+def _search_indexes(value: Any, path: str) -> Any:
+    return [_NEW_SEARCH_INDEX.parse(index) for index in CHECKS["objects"](value, path)]
 
 
 def _flag_or_uuid(value: Any, path: str) -> Any:
@@ -122,6 +137,11 @@ SHARED_COMMANDS: Final[dict[str, SharedCommand]] = {
         ),
         target="text",
     ),
+    "createSearchIndexes": SharedCommand(
+        "Create search indexes.",
+        (Field("indexes", _search_indexes, required=True),),
+        target="string",
+    ),
     "createUser": SharedCommand(
         "Create a user.",
         (
@@ -183,6 +203,7 @@ SHARED_COMMANDS: Final[dict[str, SharedCommand]] = {
         "Drop indexes.", (Field("index", required=True), Field("collectionUUID", "uuid"))
     ),
     "dropRole": SharedCommand("Drop a role.", (), target="text"),
+    "dropSearchIndex": SharedCommand("Drop a search index.", _SEARCH_INDEX, target="string"),
     "dropUser": SharedCommand("Drop a user.", (), target="text"),
     "explain": SharedCommand(
         "Return the query plan of a command.", (Field("verbosity", "string"),), target="object"
@@ -288,6 +309,7 @@ SHARED_COMMANDS: Final[dict[str, SharedCommand]] = {
             Field("isTimeseriesNamespace", "bool"),
         ),
     ),
+    "listSearchIndexes": SharedCommand("List search indexes.", _SEARCH_INDEX, target="string"),
     "mapReduce": SharedCommand(
         "Run map and reduce functions in JavaScript.",
         (
@@ -370,6 +392,11 @@ SHARED_COMMANDS: Final[dict[str, SharedCommand]] = {
             Field("authenticationRestrictions", "array"),
         ),
         target="text",
+    ),
+    "updateSearchIndex": SharedCommand(
+        "Replace the definition of a search index.",
+        (*_SEARCH_INDEX, Field("definition", "object", required=True)),
+        target="string",
     ),
     "updateUser": SharedCommand(
         "Update a user.",

@@ -22,7 +22,7 @@ def require_pipeline(request: Request, check: Check, source: Resource, pipeline:
     """Demand the privileges of a pipeline over a collection, or over a database if it has none."""
     for use in stage_uses(pipeline, *source):
         resource = use.db, use.collection
-        if use.stage is None:
+        if use.stage is None or STAGES[use.stage].searches:
             check.require(resource, "find")
         elif STAGES[use.stage].writes:
             require_output(request, check, resource, *_output_actions(use))
@@ -104,6 +104,7 @@ SOURCE_STAGES: Final[dict[str, _StageRule]] = {
     "$listClusterCatalog": _cluster_catalog,
     "$listLocalSessions": _sessions,
     "$listSampledQueries": _on_cluster("listSampledQueries"),
+    "$listSearchIndexes": _on_collection("listSearchIndexes"),
     "$listSessions": _sessions,
     "$planCacheStats": _on_collection("planCacheRead"),
     "$querySettings": _on_cluster("querySettings"),

@@ -14,7 +14,6 @@ from psdb_server.commands import (
     info,
     operation_commands,
     parameters,
-    search_indexes,
     session_commands,
     status,
 )
@@ -95,7 +94,6 @@ COMMON: Final = (
     *info.COMMANDS,
     *operation_commands.COMMANDS,
     *parameters.COMMANDS,
-    *search_indexes.COMMANDS,
     *session_commands.COMMANDS,
     *status.COMMANDS,
 )

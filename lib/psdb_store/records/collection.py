@@ -277,6 +277,9 @@ class Collection:
 
     # -- changing records ------------------------------------------------------------------------
 
+    def unobserve(self, observer: Observer) -> None:
+        self.observers = tuple(known for known in self.observers if known != observer)
+
     def put(self, record: Record, id_key: bytes, unsaved: Record | bytes | None) -> None:
         """Add a new record. `unsaved` is its JSON if available, otherwise the record itself."""
         rid = record.rid

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from psdb_router.commands.forwarding import Route
-from psdb_router.commands.routed import aggregate, catalog, cursors, reads, writes
+from psdb_router.commands.routed import aggregate, catalog, cursors, reads, search_indexes, writes
 from psdb_router.commands.routed.bulk_write import bulk_write
 from psdb_router.commands.routed.find_and_modify import find_and_modify
 
@@ -44,6 +44,7 @@ COMMANDS: Final = (
         api_v1=True,
         alters_metadata=True,
     ),
+    Route("createSearchIndexes", sharded=search_indexes.change, alters_metadata=True),
     Route("dataSize", custom=catalog.data_size, database_level=True),
     Route("dbStats", custom=catalog.db_stats, database_level=True),
     Route(
@@ -79,6 +80,7 @@ COMMANDS: Final = (
         api_v1=True,
         alters_metadata=True,
     ),
+    Route("dropSearchIndex", sharded=search_indexes.change, alters_metadata=True),
     Route("explain", custom=catalog.explain, database_level=True, api_v1=True),
     Route("filemd5"),
     Route(
@@ -106,6 +108,7 @@ COMMANDS: Final = (
     Route("killCursors", custom=cursors.kill_cursors, database_level=True, api_v1=True),
     Route("listCollections", opens_cursor=True, database_level=True, api_v1=True),
     Route("listIndexes", sharded=catalog.on_one, opens_cursor=True, api_v1=True),
+    Route("listSearchIndexes", sharded=catalog.on_one, opens_cursor=True),
     Route(
         "mapReduce",
         custom=aggregate.map_reduce,
@@ -133,6 +136,7 @@ COMMANDS: Final = (
         api_v1=True,
         retryable=True,
     ),
+    Route("updateSearchIndex", sharded=search_indexes.change, alters_metadata=True),
     Route("validate", sharded=catalog.validate_sharded),
 )
 ROUTES: Final[dict[str, Route]] = {row.name: row for row in COMMANDS}

@@ -20,10 +20,12 @@ from psdb_query.context import Collation, Env
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.pipeline_split import SplitPipeline, merge_streams, split_pipeline
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH, hash_of, shape_of_command
-from psdb_query.stages.meta import with_scores
+from psdb_query.search.synonyms import uses_synonyms
+from psdb_query.stages.meta import SEARCH_META, with_scores
 from psdb_query.stages.model import Run
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch, ForeignSource, SpillFile
+from psdb_query.stages.search_merge import ShardSearch
 from psdb_query.stages.table import STAGES
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import IndexCache
@@ -37,6 +39,7 @@ from psdb_router.query_context import QueryContexts
 from psdb_router.reads.merged_cursors import ShardCursor, open_shard_cursors
 from psdb_router.servers.shards import Shard
 from psdb_router.writes.sharded_writes import ShardedWriter
+from psdb_server.auth.grants import Access
 from psdb_server.dispatch.operations import Operation
 from psdb_server.execution.scripting import Scripts
 from psdb_server.sessions.cursors import BatchSource
@@ -128,7 +131,11 @@ class RouterForeign:
         """Run a pipeline on the collection; push down a leading `$match` without variables."""
         leading = pipeline.leading()
         is_text = leading.match is not None and leading.match.is_text
-        if is_text or any(stage.name == "$geoNear" for stage in pipeline.stages):
+        if (
+            is_text
+            or pipeline.is_search
+            or any(stage.name == "$geoNear" for stage in pipeline.stages)
+        ):
             async for batch in self._search(pipeline, env):
                 yield batch
             return
@@ -140,10 +147,10 @@ class RouterForeign:
             yield batch
 
     def _search(self, pipeline: Pipeline, env: Env) -> AsyncIterator[Batch]:
-        """Run a `$text` or `$geoNear` pipeline as a separate aggregate: it needs the indexes."""
+        """Run a pipeline that needs the collection's indexes as a separate aggregate."""
         let = {
             name: "$$REMOVE" if env[name] is MISSING else {"$literal": env[name]}
-            for name in sorted(pipeline.context.expressions.variables)
+            for name in sorted(pipeline.context.expressions.variables - {SEARCH_META})
         }
         return run_pipeline(
             self._ports,
@@ -320,6 +327,9 @@ async def open_pipeline(
     )
     if type(body["aggregate"]) is not str:
         return split.merger.run(_no_batches(), run)  # a collectionless pipeline, such as $documents
+    first = next(iter(split.shard_stages), None)
+    if isinstance(first, ShardSearch) and uses_synonyms(first.serialize()):
+        first.synonyms = await _read_synonyms(ports, body, first.search.query.index)
     command: Document = {
         "aggregate": body["aggregate"],
         "pipeline": split.shard_pipeline,
@@ -338,6 +348,24 @@ async def open_pipeline(
     )
     merged = merge_streams([documents_of(stream, ports) for stream in streams], split.sort, env)
     return split.merger.run(_closing(merged, streams), run)
+
+
+async def _read_synonyms(ports: RouterPorts, body: Document, index: str) -> dict[str, Batch]:
+    """Read the synonym mappings of a search index, whose sources may be on any shards."""
+    db = body["$db"]
+    listing = {
+        "aggregate": body["aggregate"],
+        "pipeline": [{"$listSearchIndexes": {"name": index}}],
+    }
+    rows = [row async for batch in run_pipeline(ports, {**listing, "$db": db}) for row in batch]
+    mappings = {}
+    for mapping in (rows[0]["latestDefinition"].get("synonyms") or ()) if rows else ():
+        source = mapping["source"]["collection"]
+        if ports.op.grants is not None:
+            ports.op.grants.imply(db, source, Access.READ)
+        batches = read_all(ports, db, source, {})
+        mappings[mapping["name"]] = [document async for batch in batches for document in batch]
+    return mappings
 
 
 async def _closing(

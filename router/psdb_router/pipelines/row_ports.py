@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
-from typing import Any, TypeVar
+from typing import Any, NoReturn, TypeVar
 
 from bson.objectid import ObjectId
 
@@ -41,6 +41,9 @@ class RowPorts:
         collection: str | None,  # noqa: ARG002
     ) -> AsyncIterator[Batch]:
         raise _refused(name)
+
+    def search_source(self, database: str, collection: str) -> NoReturn:
+        raise _refused(f"searching {database}.{collection}")
 
     def geo_key(self, database: str, collection: str, key: str | None) -> str:  # noqa: ARG002
         raise _refused("$geoNear")

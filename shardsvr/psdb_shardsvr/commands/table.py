@@ -9,7 +9,7 @@ from psdb_server.dispatch.command import CommandTable, make_table
 from psdb_shardsvr.commands import transactions
 from psdb_shardsvr.commands.accounts import merge_accounts, roles, users
 from psdb_shardsvr.commands.cluster import replication, resharding, shard_identity, sharding
-from psdb_shardsvr.commands.ddl import collections, indexes
+from psdb_shardsvr.commands.ddl import collections, indexes, search_indexes
 from psdb_shardsvr.commands.diagnostics import db_hash, inspection, profile, stats
 from psdb_shardsvr.commands.maintenance import backup, fsync, oplog_note, rebuild, validate
 from psdb_shardsvr.commands.queries import (
@@ -80,6 +80,7 @@ MEMBER_COMMANDS: Final[CommandTable] = make_table(
     replication.COMMANDS,
     resharding.COMMANDS,
     roles.COMMANDS,
+    search_indexes.COMMANDS,
     sharding.COMMANDS,
     stats.COMMANDS,
     transactions.COMMANDS,

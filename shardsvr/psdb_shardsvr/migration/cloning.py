@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable
 from typing import Any, Final
 
-from psdb_base.shard_keys import KeyPattern
+from psdb_base.shard_keys import KeyPattern, Ranges
 from psdb_store.indexes.index import Index
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
@@ -53,6 +53,24 @@ async def records_in(
         collection.warm(records)
         yield records
         await pause(len(rids))
+
+
+async def rids_in(
+    collection: Collection, pattern: KeyPattern, ranges: Ranges, pause: Callable[[int], Any]
+) -> AsyncIterator[list[int]]:
+    """Yield the ids of the records in a set of ranges. With an index, no record is read."""
+    index = shard_index(collection, pattern)
+    if index is None:
+        for records in collection.batches(_SLICE):
+            yield [record.rid for record in records if ranges.contains(pattern.key(record.peek()))]
+            await pause(len(records))
+        return
+    for start, high in ranges.pairs:
+        rids, low = index.rids_between(start, high, _SLICE)
+        while rids:
+            yield rids
+            await pause(len(rids))
+            rids, low = index.rids_between(low, high, _SLICE)
 
 
 async def _by_scan(

@@ -44,11 +44,13 @@ from psdb_store.records.states import State
 from psdb_world.ports import World
 
 if TYPE_CHECKING:
+    from psdb_query.search.model import SearchSource
     from psdb_shardsvr.pipelines.output import OutputStages
 
 T = TypeVar("T")
 SourceRows: TypeAlias = Callable[[Operation, str, Any, str, str | None], Batch]
 """Returns the documents of a source stage, given its name, its argument and the namespace."""
+OpenSearch: TypeAlias = "Callable[[Ports, Collection], SearchSource]"
 
 
 class PipelineRunner:
@@ -100,6 +102,7 @@ class Ports:
         collection: str | None,
         scope: Scope | None,
         source_rows: SourceRows,
+        open_search: OpenSearch,
         *,
         validates: bool,
     ) -> None:
@@ -111,6 +114,7 @@ class Ports:
         self.scope = scope
         self.validates = validates
         self._source_rows = source_rows
+        self._open_search = open_search
 
     def state_of(self, collection: Collection) -> State:
         """Return the state of a collection that the pipeline reads."""
@@ -150,6 +154,13 @@ class Ports:
         rows = self._source_rows(self.op, name, spec, database, collection)
         if rows:
             yield rows
+
+    def search_source(self, database: str, collection: str) -> SearchSource | None:
+        """Open a collection for a search stage. Returns None if it does not exist."""
+        found = self.runner.collections.get(self.op, database, collection)
+        if found is not None and found.is_timeseries:
+            raise MongoError(10623000, f"Cannot search the time series collection {found.ns}")
+        return None if found is None else self._open_search(self, found)
 
     def geo_key(self, database: str, collection: str, key: str | None) -> str:
         """Return the field whose geospatial index answers a `$geoNear`."""

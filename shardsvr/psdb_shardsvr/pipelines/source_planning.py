@@ -9,13 +9,13 @@ from msgspec import Struct
 from psdb_query.context import Env
 from psdb_query.filters import compile_filter, tree
 from psdb_query.filters.filter import walk
+from psdb_query.stages.meta import wanted_meta
 from psdb_query.stages.pipeline import Pipeline
 from psdb_shardsvr.pipelines.geo_near import NearSource, nearest_first
 from psdb_shardsvr.pipelines.sources import group_keys, shown_fields
 from psdb_shardsvr.planning import Plan, plan_query
 from psdb_shardsvr.planning.nodes import CollectionScan, Node
 from psdb_shardsvr.planning.query import Query
-from psdb_shardsvr.reads.metadata import wanted_meta
 from psdb_shardsvr.sharding.scope import Scope
 from psdb_store.records.states import State
 

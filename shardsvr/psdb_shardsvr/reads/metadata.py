@@ -30,6 +30,7 @@ def check_available(chosen: Filter, sorter: Sorter | None, projection: Projectio
         raise no_score()
     if chosen.near is None:
         check_distance(wanted)
+    check_search_scores(wanted)
     if "sortKey" in wanted and sorter is None:
         raise MongoError(
             _NOT_AVAILABLE, "query requires sort key metadata, but it is not available"
@@ -45,30 +46,18 @@ def check_distance(wanted: AbstractSet[str]) -> None:
             )
 
 
+def check_search_scores(wanted: AbstractSet[str]) -> None:
+    """Raise error 40218 if a query without a search stage requests the score of one."""
+    for kind, stage in (("searchScore", "$search"), ("vectorSearchScore", "$vectorSearch")):
+        if kind in wanted:
+            raise MongoError(
+                _NOT_AVAILABLE, f"query requires {stage} score metadata, but it is not available"
+            )
+
+
 def no_score() -> MongoError:
     """Return the error for a query that requests a score but has no `$text`."""
     return MongoError(_NOT_AVAILABLE, "query requires text score metadata, but it is not available")
-
-
-def wanted_meta(spec: Any) -> frozenset[str]:
-    """Return the kinds of metadata that a pipeline requests, excluding its sub-pipelines."""
-    if isinstance(spec, dict):
-        kinds = {spec["$meta"]} if type(spec.get("$meta")) is str else set()
-        inner = (value for name, value in spec.items() if name not in _OTHER_DOCUMENTS)
-        return frozenset(kinds).union(*map(wanted_meta, inner))
-    if isinstance(spec, (list, tuple)):
-        return frozenset().union(*map(wanted_meta, spec))
-    return frozenset()
-
-
-_OTHER_DOCUMENTS: Final = (
-    "$const",
-    "$literal",
-    "$lookup",
-    "$rankFusion",
-    "$scoreFusion",
-    "$unionWith",
-)
 
 
 def record_meta(

@@ -115,20 +115,22 @@ class Scope:
             writes: Recheck the versions before each effect.
             at_once: The statement runs to completion without yielding.
         """
+        guard = None if at_once and self.shows_all else self.shard_filter(writes=writes)
+        return filter_ if guard is None else filter_.guarded(guard)
+
+    def shard_filter(self, *, writes: bool = False) -> ShardFilter | None:
+        """Return the filter that hides orphans, or None if the statement sees every document."""
         own = self.ownership
         if own is None or self.routed is None:
-            return filter_
-        if at_once and self.shows_all:
-            return filter_
+            return None
         # A multi-document write needs no recheck, and must not stop: critical sections wait for it.
-        guard = ShardFilter(
+        return ShardFilter(
             self._state,
             own,
             self.routed.ranges,
             self.check if writes else None,
             in_past=self._in_past,
         )
-        return filter_.guarded(guard)
 
     @property
     def shows_all(self) -> bool:

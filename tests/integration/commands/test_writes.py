@@ -157,26 +157,6 @@ def test_linearizable_reads_cannot_write(coll: Coll, stage: dict[str, Any]) -> N
     assert len(list(reader.aggregate([]))) == 3
 
 
-SEARCH_COMMANDS: list[dict[str, Any]] = [
-    {"createSearchIndexes": "c", "indexes": [{"name": "s", "definition": {}}]},
-    {"createSearchIndexes": "c", "indexes": []},
-    {"updateSearchIndex": "c", "name": "s", "definition": {}},
-    {"dropSearchIndex": "c", "name": "s"},
-    {"listSearchIndexes": "c"},
-    {"aggregate": "c", "pipeline": [{"$listSearchIndexes": {}}], "cursor": {}},
-]
-
-
-@pytest.mark.parametrize("command", SEARCH_COMMANDS, ids=lambda command: next(iter(command)))
-def test_search_indexes_are_refused_as_without_a_search_server(
-    coll: Coll, command: dict[str, Any]
-) -> None:
-    with pytest.raises(OperationFailure) as caught:
-        coll.database.command(command)
-    assert caught.value.code == 31082
-    assert "Atlas" in str(caught.value)
-
-
 MALFORMED: list[tuple[dict[str, Any], int]] = [
     ({}, 40415),
     ({"upsert": 0, "document": {}}, 40415),

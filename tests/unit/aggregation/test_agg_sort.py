@@ -205,7 +205,7 @@ FORM = [
     ),
     case(F, [], [], Fails(73), collection=None),
     case(F, NUMBERS, [{"$search": {}}], Fails(31082)),
-    case(F, NUMBERS, [{"$vectorSearch": {}}], Fails(31082)),
+    case(F, NUMBERS, [{"$vectorSearch": 1}], Fails(9)),
     case(F, NUMBERS, [{"$rerank": {}}], Fails(238, "$rerank")),
 ]
 CASES = SORT + SLICES + FORM

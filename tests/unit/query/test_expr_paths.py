@@ -114,7 +114,7 @@ CASES: list[Case] = [
     ),
     ("variables", {}, "$$ROOT.", Err(40353)),
     ("variables", {}, "$$ROOT.$a", Err(16410)),
-    ("$$SEARCH_META", {}, "$$SEARCH_META", Err(238)),
+    ("$$SEARCH_META", {}, "$$SEARCH_META", Err(6347902)),
     # Object and array expressions.
     ("expression object", {"a": 1}, {"x": "$a", "y": 2}, {"x": 1, "y": 2}),
     ("expression object", {"a": 1}, {"x": {"y": {"z": "$a"}}}, {"x": {"y": {"z": 1}}}),

@@ -10,6 +10,7 @@ from psdb_base.values import Document
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.pipeline_split import split_pipeline
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH, hash_of, shape_of_command
+from psdb_query.search.synonyms import uses_synonyms
 from psdb_query.stages.output import check_output_read_concern
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import Target
@@ -34,7 +35,8 @@ async def aggregate(request: Request[Router], placement: ChunkMap | Target) -> A
         pipeline, context, database=body["$db"], collection=name if type(name) is str else None
     )
     shards = target_shards(router.contexts, placement, compiled, body)
-    if isinstance(placement, ChunkMap) and len(shards) == 1 and not compiled.foreign:
+    is_local = len(shards) == 1 and not compiled.foreign and not uses_synonyms(pipeline)
+    if isinstance(placement, ChunkMap) and is_local:
         return await router.forwarder.forward_to(request, shards[0], placement, opens_cursor=True)
     passthrough = Passthrough.of(request)
     if body.get("explain"):

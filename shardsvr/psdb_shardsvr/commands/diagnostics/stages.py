@@ -96,6 +96,12 @@ def _index_stats(member: Member, op: Operation, _spec: Any, db: str, name: str |
     ]
 
 
+def _search_indexes(member: Member, op: Operation, spec: Any, db: str, name: str | None) -> Batch:
+    assert name is not None
+    collection = member.collections.latest(op, db, name)
+    return [] if collection is None else member.search_indexes.describe(collection, spec)
+
+
 def _current_op(member: Member, op: Operation, spec: Any, db: str, name: str | None) -> Batch:
     from psdb_server.commands.operation_commands import operation_rows
 
@@ -180,6 +186,7 @@ _SOURCES = {
     "$listSampledQueries": _none_yet,
     "$listClusterCatalog": _cluster_catalog,
     "$listLocalSessions": _local_sessions,
+    "$listSearchIndexes": _search_indexes,
     "$listSessions": _local_sessions,
     "$planCacheStats": _plan_cache_stats,
     "$querySettings": _query_settings,

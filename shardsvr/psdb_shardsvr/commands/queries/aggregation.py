@@ -10,6 +10,7 @@ from psdb_base.values import Document
 from psdb_query.context import Collation, Env
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.stages.diagnostics import check_read_concern
+from psdb_query.stages.meta import wanted_meta
 from psdb_query.stages.namespaces import foreign_names
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch
@@ -24,7 +25,7 @@ from psdb_shardsvr.member import Member
 from psdb_shardsvr.pipelines.encoding import encode_batches
 from psdb_shardsvr.pipelines.ports import Ports, run_over
 from psdb_shardsvr.planning.indexes import same_collation
-from psdb_shardsvr.reads.metadata import check_distance, no_score, wanted_meta
+from psdb_shardsvr.reads.metadata import check_distance, check_search_scores, no_score
 from psdb_store.records.collection import Collection
 
 
@@ -146,7 +147,8 @@ def _check_score(pipeline: Pipeline) -> None:
     wanted, names = wanted_meta(pipeline.spec), {stage.name for stage in pipeline.stages}
     match = pipeline.leading().match
     if "$_internalUnwrapScore" in names:
-        wanted -= {"score", "scoreDetails"}
+        wanted -= {"score", "scoreDetails", "searchScore", "vectorSearchScore"}
+    check_search_scores(wanted)
     if wanted & {"score", "scoreDetails", "textScore"} and (match is None or not match.is_text):
         raise no_score()
     if "$geoNear" not in names:

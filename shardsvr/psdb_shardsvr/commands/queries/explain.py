@@ -175,7 +175,9 @@ def _plan_count(request: Request[Member], collection: Collection) -> _CountPlan:
 
 async def explain_aggregate(request: Request[Member], args: Document, verbosity: str) -> Document:
     """Explain a pipeline: the query plan, followed by the remaining stages."""
+    from psdb_query.stages.model import Run
     from psdb_query.stages.output import MergeStage
+    from psdb_query.stages.search import SearchStage
     from psdb_shardsvr.commands.queries.aggregation import Aggregation
     from psdb_shardsvr.pipelines.source_planning import plan_source
 
@@ -185,6 +187,8 @@ async def explain_aggregate(request: Request[Member], args: Document, verbosity:
     if isinstance(pipeline.writes, MergeStage):
         await aggregation.ports.merge_key(pipeline.writes.target)
     stages = pipeline.serialize()
+    if isinstance(pipeline.source_stage, SearchStage):
+        stages[0] = await pipeline.source_stage.explain(Run(aggregation.ports, aggregation.env))
     if pipeline.source_stage is not None:
         return _finish(request, {"stages": stages})
     found_as = as_find(stages) if collection is not None and collection.name == name else None

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from functools import partial
 
+from psdb_query.search.model import SearchSource
 from psdb_server.dispatch.command import Request
 from psdb_shardsvr.commands.diagnostics.stages import source_rows
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.pipelines.ports import Ports
 from psdb_shardsvr.sharding.scope import Scope
+from psdb_store.records.collection import Collection
 
 
 def ports_for(
@@ -21,4 +23,19 @@ def ports_for(
     """Return the ports of a pipeline over the collection `name`, or over the database if None."""
     member = request.node
     rows = partial(source_rows, member)
-    return Ports(member.pipelines, request.op, request.db, name, scope, rows, validates=validates)
+    return Ports(
+        member.pipelines,
+        request.op,
+        request.db,
+        name,
+        scope,
+        rows,
+        partial(_open_search, member),
+        validates=validates,
+    )
+
+
+def _open_search(member: Member, ports: Ports, collection: Collection) -> SearchSource:
+    from psdb_shardsvr.search.source import LocalSource
+
+    return LocalSource(member.search_indexes, ports, collection, member.identity.shard_name or "")

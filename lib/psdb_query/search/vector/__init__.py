@@ -1,0 +1,1 @@
+"""The vector search engine: exact nearest neighbor search over NumPy matrices."""

@@ -1,0 +1,127 @@
+"""A contiguous matrix of vectors that grows and shrinks in place."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import Final
+
+from psdb_base.numpy_import import np
+from psdb_query.search.vector.filters import Cell
+from psdb_query.search.vector.similarity import norm_of
+from psdb_query.search.vector.values import Array
+
+HOLE: Final = 0
+"""The key of an unused row. Record ids are positive."""
+
+_GROWTH_BYTES_MAX: Final = 16 * 1024 * 1024
+"""New rows are zeroed at once, so this bounds both the pause and the unused memory."""
+_MOVES_MAX: Final = 64
+_BYTES_PER_KEY: Final = 96
+"""The size of the integers and the list that each entry of `_rows` refers to."""
+_BYTES_PER_CELL: Final = 96
+
+
+class Matrix:
+    """The vectors of one path that have the same element type, one per row.
+
+    A document has several rows only under a `nestedRoot`. Removing a row leaves a hole, which is
+    filled with the last row unless a scan is in progress. The arrays are resized in place, so a
+    view of them must not be kept across a `yield` or an `await`.
+
+    Attributes:
+        length: The number of rows in use, including holes.
+        vectors: The matrix. Rows beyond `length` are spare capacity.
+        norms: The Euclidean norm of each row.
+        keys: The document of each row, or `HOLE`.
+        cells: For each filter path, the cell of each row.
+    """
+
+    def __init__(self, example: Array, filter_paths: Sequence[str]) -> None:
+        self.length = 0
+        self.vectors: Array = np.zeros((0, len(example)), example.dtype)
+        self.norms: Array = np.zeros(0, np.float32)
+        self.keys: Array = np.zeros(0, np.int64)
+        self.cells: dict[str, list[Cell]] = {path: [] for path in filter_paths}
+        self._rows: dict[int, list[int]] = {}
+        self._holes: dict[int, None] = {}
+        self._scans = 0
+
+    @property
+    def size_bytes(self) -> int:
+        """The estimated memory use."""
+        arrays: int = self.vectors.nbytes + self.norms.nbytes + self.keys.nbytes
+        table = sys.getsizeof(self._rows) + _BYTES_PER_KEY * len(self._rows)
+        return arrays + table + _BYTES_PER_CELL * self.length * len(self.cells)
+
+    @contextmanager
+    def scanning(self) -> Iterator[None]:
+        """Keep rows in place, so that a scan in slices misses none."""
+        self._scans += 1
+        try:
+            yield
+        finally:
+            self._scans -= 1
+
+    def put(self, key: int, entries: Sequence[tuple[Array, Sequence[Cell]]]) -> None:
+        """Replace the rows of a document with these vectors and their cells; none removes it."""
+        rows = self._rows.pop(key, [])
+        for row in rows[len(entries) :]:
+            self.keys[row] = HOLE
+            self._holes[row] = None
+        rows = rows[: len(entries)] + [self._allocate() for _ in entries[len(rows) :]]
+        for row, (vector, cells) in zip(rows, entries, strict=True):
+            self.vectors[row] = vector
+            self.norms[row] = min(norm_of(vector), 1e38)
+            self.keys[row] = key
+            for column, cell in zip(self.cells.values(), cells, strict=True):
+                column[row] = cell
+        if rows:
+            self._rows[key] = rows
+        if self._holes and not self._scans:
+            self._fill_holes()
+
+    def _allocate(self) -> int:
+        if self._holes:
+            return self._holes.popitem()[0]
+        if self.length == len(self.keys):
+            self._resize(self.length + self._spare_rows())
+        for column in self.cells.values():
+            column.append(())
+        self.length += 1
+        return self.length - 1
+
+    def _fill_holes(self) -> None:
+        for _ in range(_MOVES_MAX):
+            if not self._holes:
+                break
+            self.length = last = self.length - 1
+            if last in self._holes:
+                del self._holes[last]
+            else:
+                self._move(last, self._holes.popitem()[0])
+            for column in self.cells.values():
+                column.pop()
+        if len(self.keys) > self.length + 2 * self._spare_rows():
+            self._resize(self.length + self._spare_rows())
+            if sys.getsizeof(self._rows) > 256 * self.length:  # deletions never shrink a dict
+                self._rows = dict(self._rows.items())
+
+    def _move(self, row: int, hole: int) -> None:
+        for array in (self.vectors, self.norms, self.keys):
+            array[hole] = array[row]
+        for column in self.cells.values():
+            column[hole] = column[row]
+        rows = self._rows[int(self.keys[hole])]
+        rows[rows.index(row)] = hole
+
+    def _spare_rows(self) -> int:
+        row_bytes: int = self.vectors.shape[1] * self.vectors.itemsize
+        return max(16, min(self.length // 16, _GROWTH_BYTES_MAX // row_bytes))
+
+    def _resize(self, rows: int) -> None:
+        """Resize with `realloc`, which remaps a large array instead of copying it."""
+        self.vectors.resize((rows, self.vectors.shape[1]), refcheck=False)
+        self.norms.resize(rows, refcheck=False)
+        self.keys.resize(rows, refcheck=False)

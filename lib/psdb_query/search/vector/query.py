@@ -1,0 +1,151 @@
+"""The query of a `$vectorSearch` stage."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, Final
+
+from psdb_base import order
+from psdb_base.numpy_import import np
+from psdb_base.values import Document
+from psdb_query.search.model import Hit, Scope, Steps, search_error
+from psdb_query.search.options import INT32_MAX, Options
+from psdb_query.search.vector.contents import VectorContents, VectorField
+from psdb_query.search.vector.filters import Cell, PreFilter
+from psdb_query.search.vector.matrix import Matrix
+from psdb_query.search.vector.scan import Mask, Scan
+from psdb_query.search.vector.similarity import similarity_to, unsuitable
+from psdb_query.search.vector.values import Array, InvalidVectorError, dimensions_of, read_vector
+
+CANDIDATES_MAX: Final = 10_000
+_EXACT_LIMIT_MAX: Final = INT32_MAX - 17
+
+
+class VectorResults:
+    """The hits of a vector search, best first."""
+
+    def __init__(self, hits: list[Hit], shard: str) -> None:
+        self._hits = hits
+        self._shard = shard
+
+    def hits(self) -> Iterator[Hit]:
+        return iter(self._hits)
+
+    def present(self, hit: Hit, document: Document) -> tuple[Document, dict[str, Any]]:
+        return document, {"vectorSearchScore": hit.score}
+
+    def merge_key(self, hit: Hit) -> bytes:
+        return order.key(-hit.score) + hit.key.to_bytes(8, "big") + self._shard.encode()
+
+    def summary(self) -> Steps[Document]:
+        raise AssertionError("$vectorSearch has no $$SEARCH_META")
+
+
+class VectorQuery:
+    """A parsed `$vectorSearch`. As in MongoDB, unknown top-level options are ignored."""
+
+    def __init__(self, spec: Document) -> None:
+        options = Options(spec)
+        self.index = options.string("index")
+        self._path = options.string("path")
+        self._vector = _query_vector(options)
+        self._limit = _limit(options)
+        self._filter = PreFilter(options.value("filter", {}), "filter")
+        self._parent_filter = PreFilter(options.value("parentFilter", {}), "parentFilter")
+        with options.child("nestedOptions", {}) as nested:
+            self._score_mode = nested.choice("scoreMode", ("avg", "max"), "max")
+        self._has_nested_options = options.has("nestedOptions")
+        self._returns_stored_source = options.boolean("returnStoredSource", default=False)
+        if options.has("searchNodePreference"):  # every member has its own index
+            options.child("searchNodePreference").string("key")
+
+    def combine(self, summaries: list[Document]) -> Document:  # noqa: ARG002
+        raise AssertionError("$vectorSearch has no $$SEARCH_META")
+
+    def search(self, contents: VectorContents, scope: Scope) -> Steps[VectorResults]:
+        field = self._check(contents)
+        matrix = contents.matrix(self._path, self._vector)
+        if matrix is None:
+            return VectorResults([], scope.shard)
+        similarity = similarity_to(field.similarity, self._vector)
+        cost = self._filter.cost + self._parent_filter.cost
+        scan = Scan(matrix, similarity, self._masks(contents, matrix, scope), cost)
+        if contents.is_nested(self._path):
+            keys, scores = yield from scan.nearest_parents(self._limit, self._score_mode)
+        else:
+            keys, scores = yield from scan.nearest(self._limit)
+        return VectorResults(list(map(Hit, keys.tolist(), scores.tolist())), scope.shard)
+
+    def _check(self, contents: VectorContents) -> VectorField:
+        """Validate the query against its index, and return the field that it searches."""
+        field = contents.fields.get(self._path)
+        if field is None:
+            raise search_error(f"{self._path} is not indexed as vector")
+        if dimensions_of(self._vector) != field.dimensions:
+            raise search_error(
+                f"vector field is indexed with {field.dimensions} dimensions but queried with "
+                f"{dimensions_of(self._vector)}"
+            )
+        if problem := unsuitable(field.similarity, self._vector):
+            raise search_error(problem)
+        for path in (*self._filter.paths, *self._parent_filter.paths):
+            if path not in contents.filter_paths:
+                raise search_error(f"Path '{path}' needs to be indexed as filter")
+        if self._has_nested_options and not contents.is_nested(self._path):
+            raise search_error(f"nestedOptions requires that {self._path} is in a nestedRoot")
+        if self._returns_stored_source and not contents.stores_source:
+            raise search_error("storedSource is not configured for this index")
+        return field
+
+    def _masks(self, contents: VectorContents, matrix: Matrix, scope: Scope) -> list[Mask]:
+        """Return the masks of the pre-filters and of the orphans.
+
+        For a nested vector, `filter` sees only its element and `parentFilter` only the rest.
+        """
+        masks = []
+        levels = ((self._filter, contents.is_nested(self._path)), (self._parent_filter, False))
+        for pre_filter, is_nested in levels:
+            if pre_filter.matches is not None:
+                visible = {p for p in pre_filter.paths if contents.is_nested(p) == is_nested}
+                masks.append(_filter_mask(matrix, pre_filter, visible))
+        if scope.excluded:
+            excluded = np.fromiter(scope.excluded, np.int64, len(scope.excluded))
+            masks.append(lambda rows: np.isin(matrix.keys[rows], excluded, invert=True))
+        return masks
+
+
+def _filter_mask(matrix: Matrix, pre_filter: PreFilter, visible: set[str]) -> Mask:
+    def mask(rows: slice) -> Array:
+        def cells(path: str) -> list[Cell]:
+            return matrix.cells[path][rows] if path in visible else [()] * (rows.stop - rows.start)
+
+        assert pre_filter.matches is not None
+        return pre_filter.matches(cells)
+
+    return mask
+
+
+def _query_vector(options: Options) -> Array:
+    for name in ("model", "query"):
+        if options.has(name):
+            raise options.error("requires an embedding service; use queryVector instead", name)
+    try:
+        return read_vector(options.value("queryVector"))
+    except InvalidVectorError as error:
+        raise options.error(str(error), "queryVector") from None
+
+
+def _limit(options: Options) -> int:
+    """Return `limit`. Every search is exact, so `numCandidates` is only validated."""
+    limit = options.integer("limit", low=1, high=_EXACT_LIMIT_MAX)
+    if not options.boolean("exact", default=False):
+        if options.integer("numCandidates", low=1, high=CANDIDATES_MAX) < limit:
+            raise options.error("should be less than or equal to numCandidates", "limit")
+    elif options.has("numCandidates"):
+        raise options.error("must be omitted when exact is true", "numCandidates")
+    return limit
+
+
+def parse_query(spec: Document, _stage: str) -> VectorQuery:
+    """Validate a `$vectorSearch` specification. Raises UnknownError (8) if it is invalid."""
+    return VectorQuery(spec)

@@ -1,0 +1,50 @@
+"""Changes to the search indexes of a sharded collection.
+
+The primary shard validates and orders the changes. The router then copies the complete list of
+definitions to the other shards. That step is idempotent, and it also follows a rejected command, so
+repeating an interrupted command makes the shards agree again.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from psdb_base.errors import Code, MongoError
+from psdb_base.values import Document
+from psdb_router.catalog.chunk_map import ChunkMap
+from psdb_router.catalog.stale_retry import retry_on_stale
+from psdb_router.commands.routed.catalog import on_all, run_on_shards
+from psdb_router.server import Router
+from psdb_server.dispatch.command import Request
+
+_ALREADY_DONE: Final = (Code.INDEX_ALREADY_EXISTS, Code.INDEX_NOT_FOUND)
+
+
+async def change(request: Request[Router], chunk_map: ChunkMap) -> Document:
+    """Run `createSearchIndexes`, `updateSearchIndex` or `dropSearchIndex`."""
+    primary = await request.node.routing.primary(request.db) or chunk_map.owners[0]
+    try:
+        replies = await run_on_shards(request, chunk_map, shards=[primary])
+    except MongoError as error:
+        if error.code in _ALREADY_DONE:
+            await _copy_definitions(request, chunk_map.ns, primary)
+        raise
+    await _copy_definitions(request, chunk_map.ns, primary)
+    return replies[primary]
+
+
+async def _copy_definitions(request: Request[Router], ns: str, primary: str) -> None:
+    routing = request.node.routing
+    shard = await routing.shard(primary)
+    part = await shard.command("admin", {"_shardsvrDescribePart": 1, "ns": ns})
+    definitions = part.get("options", {}).get("searchIndexes")
+    if definitions is None:
+        return
+    command = {"_shardsvrAdoptSearchIndexes": request.target, "searchIndexes": definitions}
+
+    async def attempt() -> None:
+        placement = await routing.find(request.db, request.target)
+        if isinstance(placement, ChunkMap):
+            await on_all(request, placement, command)
+
+    await retry_on_stale(routing, ns, attempt)

@@ -1,0 +1,1 @@
+"""The life cycle of search index contents, which every member derives from its own records."""

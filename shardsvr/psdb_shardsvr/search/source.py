@@ -1,0 +1,109 @@
+"""A collection as one search sees it: its up-to-date index, its orphans and its documents."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import partial
+from typing import Any, Final
+
+from psdb_base.limits import YIELD_DOCUMENTS
+from psdb_base.shard_keys import Ranges
+from psdb_base.values import Document
+from psdb_query.search import model
+from psdb_shardsvr.catalog.collections import dropped
+from psdb_shardsvr.migration.cloning import rids_in
+from psdb_shardsvr.pipelines.ports import Ports
+from psdb_shardsvr.search.registry import SearchIndexes
+from psdb_store.records.collection import Collection
+
+_ALL_KEYS: Final = Ranges([(b"", b"\xff" * 64)])
+
+
+class LocalSource:
+    """The `SearchSource` of a collection on this member.
+
+    Args:
+        shard: The name of this shard, or "".
+    """
+
+    def __init__(
+        self, indexes: SearchIndexes, ports: Ports, collection: Collection, shard: str
+    ) -> None:
+        self._indexes = indexes
+        self._ports = ports
+        self._collection = collection
+        self._shard = shard
+        self._state = ports.state_of(collection)
+        scope = ports.scope
+        self._guard = None
+        if scope is not None and scope.is_of(collection.ns):
+            self._guard = scope.shard_filter()
+
+    async def open(
+        self,
+        name: str,
+        index_type: str,
+        *,
+        limit: int | None,
+        is_partial: bool,
+        synonyms: bool | Mapping[str, list[Document]],
+    ) -> tuple[model.Contents, model.Scope] | None:
+        """See `SearchSource.open`."""
+        collection = self._collection
+        # The orphans are listed first, so that the index learns of those deleted meanwhile.
+        last_listed = collection.next_rid - 1
+        orphans = await self._orphans()
+        while True:
+            index = self._indexes.of(collection).get(name)
+            if index is None or index.is_pending:
+                return None
+            if index.spec["type"] != index_type:
+                raise model.search_error(
+                    f"Cannot execute a query of type {index_type} over the {index.spec['type']} "
+                    f"index '{name}'"
+                )
+            if synonyms is True:
+                engine = self._ports.runner.storage.engine
+                await index.synonyms.read(partial(engine.collection, collection.db), self._pause)
+            await index.catch_up(self._pause)
+            if not index.is_closed:  # otherwise its definition has changed
+                break
+        if not isinstance(synonyms, bool):
+            index.synonyms.supply(synonyms)
+        if self._guard is not None and not self._guard.hides_nothing:
+            owns = self._guard.ownership.owns
+            arrived = collection.scan(last_listed, collection.next_rid - last_listed)
+            orphans.update(record.rid for record in arrived if not owns(record.peek()))
+        return index.contents, model.Scope(orphans, self._shard if is_partial else "", limit)
+
+    async def _pause(self) -> None:
+        await self._ports.checkpoint(YIELD_DOCUMENTS)
+
+    async def _orphans(self) -> set[int]:
+        """Return the ids of the records outside the ranges that this shard owns."""
+        found: set[int] = set()
+        if self._guard is not None and not self._guard.hides_nothing:
+            own = self._guard.ownership
+            foreign = _ALL_KEYS.minus(own.ranges)
+            async for rids in rids_in(
+                self._collection, own.pattern, foreign, self._ports.checkpoint
+            ):
+                found.update(rids)
+        return found
+
+    def fetch(self, keys: list[int]) -> list[Document | None]:
+        """See `SearchSource.fetch`. Raises QueryPlanKilled (175) if the collection was dropped."""
+        if self._collection.dropped:
+            raise dropped(self._collection)
+        guard = self._guard
+        if guard is not None:
+            guard.verify()
+        records = [self._state.get(key) for key in keys]
+        self._collection.warm([record for record in records if record is not None])
+        documents = [None if record is None else record.peek() for record in records]
+        if guard is None:
+            return documents
+        return [doc if doc is not None and guard.matches(doc) else None for doc in documents]
+
+    def key_of(self, identifier: Any) -> int | None:
+        return self._collection.rid_of(self._collection.id_key(identifier))
