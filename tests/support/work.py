@@ -2,8 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import cProfile
+import sys
 from collections.abc import Callable
+from types import FrameType
+from typing import Self
+
+_CALLBACK = asyncio.Handle._run.__code__
 
 
 def calls_of(work: Callable[[], object]) -> int:
@@ -11,3 +17,33 @@ def calls_of(work: Callable[[], object]) -> int:
     with cProfile.Profile() as profile:
         work()
     return sum(entry.callcount for entry in profile.getstats())
+
+
+class LoopWork:
+    """Counts the function calls on an asyncio event loop during a `with` block.
+
+    Attributes:
+        total: The number of calls.
+        longest: The most calls in one callback, during which no other client is served.
+    """
+
+    def __init__(self) -> None:
+        self.total = self.longest = self._started = 0
+
+    def __enter__(self) -> Self:
+        sys.setprofile(self._count)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        sys.setprofile(None)
+        self._end_callback()
+
+    def _count(self, frame: FrameType, event: str, _argument: object) -> None:
+        if event in ("call", "c_call"):
+            self.total += 1
+            if frame.f_code is _CALLBACK:
+                self._end_callback()
+
+    def _end_callback(self) -> None:
+        self.longest = max(self.longest, self.total - self._started)
+        self._started = self.total

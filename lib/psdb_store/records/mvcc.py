@@ -10,6 +10,7 @@ shard. The tail, the superseded versions and `PastEntries` are kept in log order
 
 from __future__ import annotations
 
+import asyncio
 from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Final, TypeAlias
@@ -31,6 +32,8 @@ Applied: TypeAlias = tuple[Collection, Record | None, Record | None]
 """An applied effect: (collection, new version or None if deleted, old version or None if new)."""
 Superseded: TypeAlias = tuple[int, int, int, Collection, Record | None, Record]
 """A committed effect: (log index, cluster time, wall time, collection, new, old version)."""
+COLLECT_VERSIONS: Final = 2048
+"""The most superseded versions that one call of `MvccStore.collect` discards."""
 _VERSION_OVERHEAD_BYTES: Final = 350
 """Memory per retained version in addition to its document: record, tombstone and queue slot."""
 
@@ -76,6 +79,7 @@ class MvccStore:
         held_ms: History younger than this is retained regardless of size, because transactions that
             began on other shards may still read it.
         past: The index entries of old versions.
+        discarded: The number of superseded versions that `collect` has removed so far.
         commit_index: Index of the last committed entry.
         committed_at, committed_wall, committed_line: The cluster time, wall time and line of that
             entry.
@@ -95,6 +99,8 @@ class MvccStore:
         self._views: dict[int, ReadView] = {}
         self._superseded: deque[Superseded] = deque()
         self._kept_bytes = 0
+        self.discarded = 0
+        self._is_deferred = False
         self.commit_index = 0
         self.past = PastEntries(self)
 
@@ -201,22 +207,27 @@ class MvccStore:
 
         The window shrinks when it exceeds `history_bytes`, but never below `held_ms`. It ends at
         the last commit, or at `now_ms` if that is later, so history also expires on an idle server.
+        A large backlog is discarded in slices, between which other requests run.
         """
         limit = min([self.committed_at, *(view.at for view in self._views.values())])
         latest_ms = max(self.committed_wall, now_ms)
         window_start_ms, held_ms = latest_ms - self.history_ms, latest_ms - self.held_ms
-        superseded = self._superseded
+        superseded, end = self._superseded, self.discarded + COLLECT_VERSIONS
         while superseded and superseded[0][1] <= limit:
-            index, at, wall, c, new, old = superseded[0]
+            _, at, wall, c, new, old = superseded[0]
             if (
                 self.history_ms
                 and wall > window_start_ms
                 and (wall > held_ms or self._kept_bytes <= self.history_bytes)
             ):
                 return
+            if self.discarded == end:
+                self._collect_later(now_ms)
+                return
             superseded.popleft()
             self._kept_bytes -= len(old.raw) + _VERSION_OVERHEAD_BYTES
-            self.past.dropped(index, c, new, old)
+            self.past.dropped(self.discarded, c, new, old)
+            self.discarded += 1
             if new is None:
                 c.purge_tombstone(old.rid)
             else:
@@ -226,6 +237,15 @@ class MvccStore:
             self.past.clear()
         if not self.history_ms:
             self.horizon = max(self.horizon, limit)
+
+    def _collect_later(self, now_ms: int) -> None:
+        def resume() -> None:
+            self._is_deferred = False
+            self.collect(now_ms)
+
+        if not self._is_deferred:
+            self._is_deferred = True
+            asyncio.get_running_loop().call_soon(resume)
 
     def undo_to(self, index: int) -> list[TailEntry]:
         """Undo the entries after `index` in reverse order; return them, oldest first."""

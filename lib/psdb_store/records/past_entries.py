@@ -19,7 +19,7 @@ from psdb_store.records.record import Record
 if TYPE_CHECKING:
     from psdb_store.records.mvcc import MvccStore, TailEntry
 
-_EMPTY: Final = SortedList()
+_SLICE_VERSIONS: Final = 512
 
 
 class PastEntries:
@@ -33,40 +33,37 @@ class PastEntries:
     def __init__(self, versions: MvccStore) -> None:
         self._versions = versions
         self._kept: dict[int, tuple[Index, Collection, Any, list[int]]] = {}
-        self._tail_cache: tuple[tuple[TailEntry, TailEntry, int], dict[int, list[bytes]]] | None = (
-            None
-        )
+        self._tail_cache: tuple[tuple[TailEntry, TailEntry, int], dict[int, Any]] | None = None
 
-    def entries(self, c: Collection, index: Index) -> Any:
-        """Return the old entries of an index as a sorted collection, possibly empty."""
-        tree, uncommitted = self._committed(c, index), self._uncommitted(c, index)
-        if not uncommitted:
-            return tree
-        return SortedList({*tree, *uncommitted})
+    def entries(self, c: Collection, index: Index) -> list[Any]:
+        """Return the old entries of an index, as up to two sorted collections that may overlap."""
+        return [tree for tree in (self._committed(c, index), self._uncommitted(c, index)) if tree]
 
     def _committed(self, c: Collection, index: Index) -> Any:
-        if not self._versions.superseded:
-            return _EMPTY
-        if id(index) not in self._kept:
-            self._kept[id(index)] = index, c, SortedDict(), [-1]
-        _, _, tree, upto = self._kept[id(index)]
-        newest = upto[0]
-        for log_index, _, _, collection, new, old in reversed(self._versions.superseded):
-            if log_index <= upto[0]:
-                break
-            newest = max(newest, log_index)
-            if collection is c:
-                for entry in _removed_entries(index, new, old):
-                    tree[entry] = tree.get(entry, 0) + 1
-        upto[0] = newest
-        return tree
+        versions = self._versions
+        superseded = versions.superseded
+        while superseded:
+            if id(index) not in self._kept:
+                self._kept[id(index)] = index, c, SortedDict(), [0]
+            _, _, tree, counted = self._kept[id(index)]
+            start = max(0, counted[0] - versions.discarded)
+            end = min(start + _SLICE_VERSIONS, len(superseded))
+            for at in range(start, end):
+                *_, collection, new, old = superseded[at]
+                if collection is c:
+                    for entry in _removed_entries(index, new, old):
+                        tree[entry] = tree.get(entry, 0) + 1
+            counted[0] = versions.discarded + end
+            if end == len(superseded):
+                return tree
+        return None
 
-    def _uncommitted(self, c: Collection, index: Index) -> list[bytes]:
+    def _uncommitted(self, c: Collection, index: Index) -> Any:
         """Return the old entries from the uncommitted tail, cached until the tail changes."""
         tail = self._versions.tail
         if not tail:
             self._tail_cache = None
-            return []
+            return None
         same = self._tail_cache is not None and all(
             a is b for a, b in zip(self._tail_cache[0], (tail[0], tail[-1], len(tail)), strict=True)
         )
@@ -74,18 +71,18 @@ class PastEntries:
             self._tail_cache = (tail[0], tail[-1], len(tail)), {}
         known = self._tail_cache[1]
         if id(index) not in known:
-            known[id(index)] = [
+            known[id(index)] = SortedList(
                 entry
                 for _, new, old in self._versions.tail_of(c)
                 if old is not None
                 for entry in _removed_entries(index, new, old)
-            ]
+            )
         return known[id(index)]
 
-    def dropped(self, log_index: int, c: Collection, new: Record | None, old: Record) -> None:
-        """Remove the entries of a version that is being discarded."""
-        for index, collection, tree, upto in self._kept.values():
-            if collection is c and log_index <= upto[0]:
+    def dropped(self, number: int, c: Collection, new: Record | None, old: Record) -> None:
+        """Remove the entries of a version that is being discarded after `number` others."""
+        for index, collection, tree, counted in self._kept.values():
+            if collection is c and number < counted[0]:
                 for entry in _removed_entries(index, new, old):
                     if tree[entry] > 1:
                         tree[entry] -= 1

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Self
 
@@ -95,13 +94,16 @@ class ReadView:
         }  # fmt: skip
         old = self._versions.past.entries(c, index)
         while True:
-            current = index.scan(low, high, after=after, limit=limit, **bounds)
-            edge = current[-1] if len(current) == limit else None
-            pairs = dict.fromkeys(current)
+            batches = [
+                index.scan(low, high, after=after, limit=limit, tree=tree, **bounds)
+                for tree in (None, *old)
+            ]
+            # A full batch may have successors, so the union is complete only up to the first end.
+            ends = [batch[-1] for batch in batches if len(batch) == limit]
+            edge = (max if reverse else min)(ends, key=entry_of, default=None)
+            pairs = latest = dict.fromkeys(batches[0])
             if old:
-                more = index.scan(low, high, after=after, limit=sys.maxsize, tree=old, **bounds)
-                pairs.update(dict.fromkeys(up_to(more, edge, reverse=reverse)))
-            latest = dict.fromkeys(current)
+                pairs = dict.fromkeys(up_to(list(chain(*batches)), edge, reverse=reverse))
             found = [pair for pair in pairs if self._is_visible(c, index, pair, latest)]
             if found or edge is None:
                 return sorted(found, key=entry_of, reverse=reverse)
