@@ -7,7 +7,6 @@ it is at the start of the string or follows whitespace.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from psdb_query.text.languages import Language
@@ -71,27 +70,22 @@ def parse_search(
                 case_sensitive=case_sensitive,
                 diacritic_sensitive=diacritic_sensitive,
             )
-            _extend(search.negated, exact)
+            search.negated += exact
         else:
             _add(search, part)
+    for found in (search.bounds, search.positive, search.negated):
+        found[:] = dict.fromkeys(found)
     return search
 
 
 def _add(search: Search, part: str) -> None:
-    _extend(search.bounds, terms(part, search.language))
-    exact = terms(
+    search.bounds += terms(part, search.language)
+    search.positive += terms(
         part,
         search.language,
         case_sensitive=search.case_sensitive,
         diacritic_sensitive=search.diacritic_sensitive,
     )
-    _extend(search.positive, exact)
-
-
-def _extend(found: list[str], more: Iterable[str]) -> None:
-    for term in more:
-        if term not in found:
-            found.append(term)
 
 
 def _parts(text: str, version: int) -> list[tuple[str, bool, bool]]:
