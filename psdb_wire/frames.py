@@ -15,7 +15,7 @@ from msgspec import Struct, field
 
 from psdb_base.codes import Code
 from psdb_base.errors import MongoError
-from psdb_base.limits import MESSAGE_BYTES_MAX
+from psdb_base.limits import MESSAGE_BYTES_MAX, WRITE_BATCH_COUNT_MAX
 
 OP_REPLY: Final = 1
 OP_QUERY: Final = 2004
@@ -33,6 +33,8 @@ HEADER_BYTES: Final = 16
 _SECTIONS_START: Final = 20
 _BODY_START: Final = 21
 _OP_MSG_BYTES_MIN: Final = _BODY_START + 5
+SEQUENCE_COUNT_MAX: Final = 5 * WRITE_BATCH_COUNT_MAX
+"""The rest of a longer document sequence is not split, because the server rejects it anyway."""
 _DOCUMENT_BYTES_MIN: Final = 5
 _TAIL_CHUNK_BYTES: Final = 4096
 
@@ -306,12 +308,16 @@ def _sequence(raw: bytes, start: int, end: int) -> tuple[str, list[bytes], int]:
     documents: list[bytes] = []
     append = documents.append
     last = stop - _DOCUMENT_BYTES_MIN
-    while position <= last:
+    for _ in range(SEQUENCE_COUNT_MAX):
+        if position > last:
+            break
         document_end = position + _int32_at(raw, position)[0]
         if document_end > stop or document_end - position < _DOCUMENT_BYTES_MIN:
             break
         append(raw[position:document_end])
         position = document_end
+    else:
+        return name, documents, stop
     if position != stop:
         raise MongoError(Code.INVALID_BSON, f"malformed document in document sequence {name}")
     return name, documents, stop

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.limits import WRITE_BATCH_COUNT_MAX
 from psdb_base.values import Document
 from psdb_server.arguments.fields import Field, FieldSet
 from psdb_server.arguments.namespaces import check_collection_name, split_namespace
@@ -116,3 +117,13 @@ def _parse_operation(operation: Document) -> Document:
     if kind not in _OPERATIONS:
         raise MongoError(40415, f"BSON field 'bulkWrite.ops.{kind}' is an unknown field.")
     return _OPERATIONS[kind].parse(operation)
+
+
+def check_batch_size(count: int) -> None:
+    """Raise InvalidLength (16) if a write batch is empty or too large."""
+    if not 1 <= count <= WRITE_BATCH_COUNT_MAX:
+        raise MongoError(
+            Code.INVALID_LENGTH,
+            f"Write batch sizes must be between 1 and {WRITE_BATCH_COUNT_MAX}. "
+            f"Got {count} operations.",
+        )

@@ -8,6 +8,7 @@ from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_server.arguments.generic import GENERIC_FIELDS, Generic, parse_generic
+from psdb_server.arguments.writes import check_batch_size
 from psdb_server.auth.authorization import check_authenticated
 from psdb_server.auth.grants import AUDIT_FIELD, read_audit_field
 from psdb_server.auth.session_ownership import bind_sessions
@@ -83,6 +84,9 @@ def _parse_command(
         command.name in _BEFORE_HELLO or len(message.body) <= _BEFORE_HELLO_BYTES_MAX
     ):
         connection.set_peer_kind()
+    for _, documents in message.sequences:
+        if documents:
+            check_batch_size(len(documents))  # before they are decoded or forwarded
     sequences: dict[str, list[bytes]] = {}
     if command.forwarded and not is_authorized_here:
         # The shard validates the command's own arguments.

@@ -13,14 +13,13 @@ from msgspec.structs import replace
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import MISSING, Document
-from psdb_server.arguments.writes import BulkNamespace, bulk_write_of
+from psdb_server.arguments.writes import BulkNamespace, bulk_write_of, check_batch_size
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
 from psdb_server.dispatch.operations import INTERRUPTION_CODES
 from psdb_server.dispatch.replies import cursor_elements, document_elements, error_document
 from psdb_server.sessions.cursors import BatchSource, Cursor, batch_size_of
 from psdb_shardsvr.commands.writes import delete as delete_command
 from psdb_shardsvr.commands.writes import update as update_command
-from psdb_shardsvr.commands.writes.insert import check_batch_size
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.writes.writer import Writer
 

@@ -10,11 +10,11 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_query.describe import text_of
 from psdb_server.arguments.fields import CHECKS, Field, FieldSet
+from psdb_server.arguments.writes import check_batch_size
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.operations import INTERRUPTION_CODES
 from psdb_server.dispatch.replies import write_error
 from psdb_shardsvr.commands.targets import name_of
-from psdb_shardsvr.commands.writes.insert import check_batch_size
 from psdb_shardsvr.maintenance import profiler
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.writes.writer import Writer
@@ -58,6 +58,8 @@ async def delete(request: Request[Member]) -> Reply:
     deleted = 0
     errors: list[Document] = []
     for index, statement in enumerate(statements):
+        if index:
+            await request.op.checkpoint(1)
         request.node.operations.counters.statements["delete"] += 1
         begun = profiler.mark(request.op)
         try:

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from psdb_base import bson_codec
-from psdb_base.errors import Code, MongoError
-from psdb_base.limits import WRITE_BATCH_COUNT_MAX
 from psdb_base.values import Document
+from psdb_server.arguments.writes import check_batch_size
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.replies import write_error
 from psdb_shardsvr.commands.targets import name_of
@@ -25,16 +24,6 @@ def raw_documents(request: Request[Member], field: str) -> list[bytes]:
         if name == field:
             return [item for _index, kind, item in bson_codec.fields(array) if kind != _NULL]
     raise AssertionError(f"{field} was parsed but is not in the body")
-
-
-def check_batch_size(count: int) -> None:
-    """Raise InvalidLength (16) if a write batch is empty or too large."""
-    if not 1 <= count <= WRITE_BATCH_COUNT_MAX:
-        raise MongoError(
-            Code.INVALID_LENGTH,
-            f"Write batch sizes must be between 1 and {WRITE_BATCH_COUNT_MAX}. "
-            f"Got {count} operations.",
-        )
 
 
 async def insert(request: Request[Member]) -> Reply:

@@ -7,12 +7,11 @@ from typing import Any
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import MISSING, Document
 from psdb_server.arguments.empty_timestamps import update_with_current_time
-from psdb_server.arguments.writes import update_statements
+from psdb_server.arguments.writes import check_batch_size, update_statements
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.operations import INTERRUPTION_CODES
 from psdb_server.dispatch.replies import write_error
 from psdb_shardsvr.commands.targets import name_of
-from psdb_shardsvr.commands.writes.insert import check_batch_size
 from psdb_shardsvr.maintenance import profiler
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.writes import updates
@@ -39,6 +38,8 @@ async def update(request: Request[Member]) -> Reply:
     leaving: list[Document] = []
     errors: list[Document] = []
     for index, statement in enumerate(statements):
+        if index:
+            await request.op.checkpoint(1)
         request.node.operations.counters.statements["update"] += 1
         begun = profiler.mark(request.op)
         try:

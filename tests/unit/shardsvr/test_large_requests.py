@@ -1,0 +1,46 @@
+"""Large requests yield to other clients, and oversized ones are rejected before decoding."""
+
+from __future__ import annotations
+
+import pytest
+
+from psdb_base.limits import WRITE_BATCH_COUNT_MAX
+from psdb_server.arguments import writes
+from psdb_server.dispatch import operations
+from psdb_wire import frames
+from support.stall_kit import Deployment, Doc, message_of, on_deployment
+
+BATCHES = {
+    "update": {"updates": [{"q": {"_id": n}, "u": {"$inc": {"n": 1}}} for n in range(100)]},
+    "delete": {"deletes": [{"q": {"_id": n}, "limit": 1} for n in range(100)]},
+}
+
+
+@pytest.mark.parametrize("name", BATCHES)
+def test_a_batch_yields_between_statements(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(operations, "YIELD_DOCUMENTS", 10)
+    monkeypatch.setattr(operations.Operation, "_countdown", 10)
+
+    async def scenario(server: Deployment) -> None:
+        await server.run({"insert": "c", "documents": [{"_id": n} for n in range(100)]})
+        work = await server.work_of({name: "c", **BATCHES[name]})
+        assert work.longest < work.total / 2
+
+    on_deployment(scenario)
+
+
+def test_an_oversized_batch_is_neither_split_nor_decoded(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert frames.SEQUENCE_COUNT_MAX > WRITE_BATCH_COUNT_MAX, "a truncated batch is rejected"
+    monkeypatch.setattr(writes, "WRITE_BATCH_COUNT_MAX", 10)
+    monkeypatch.setattr(frames, "SEQUENCE_COUNT_MAX", 50)
+
+    def deletes(count: int) -> Doc:
+        return {"delete": "c", "deletes": [{"q": {}, "limit": 0}] * count}
+
+    async def scenario(server: Deployment) -> None:
+        few, many = [await server.measure(deletes(count)) for count in (50, 1000)]
+        assert few[1]["code"] == many[1]["code"] == 16
+        assert many[0].total <= few[0].total
+
+    on_deployment(scenario)
+    assert len(frames.parse(message_of(deletes(50))).sequences[0][1]) == 50
