@@ -115,12 +115,14 @@ class FrameReader:
         self.error: MongoError | None = None
         """The error that the next `feed` raises, if valid messages preceded an invalid one."""
 
-    def feed(self, data: bytes) -> list[bytes]:
+    def feed(self, data: bytes | bytearray) -> list[bytes]:
         """Consume the next bytes of the stream; return the messages that are now complete.
 
         Raises ProtocolError (17) for a message length below 16 or above the limit. If valid
         messages precede the invalid one, they are returned and the next call raises the error.
         """
+        if type(data) is not bytes:
+            data = bytes(data)  # asyncio on Windows delivers a bytearray
         if not self._chunks and self.error is None:
             size = len(data)
             if size >= HEADER_BYTES:

@@ -19,6 +19,7 @@ import time
 from typing import Final
 
 from psdb_base.limits import CONNECTIONS_MAX
+from psdb_world.platforms import system
 
 SPARE_DESCRIPTORS: Final = 32
 CLIENTS_SHARE: Final = 0.8
@@ -27,24 +28,12 @@ _FILES: Final = 64
 _SERVER_CONNECTIONS_MIN: Final = 16
 _WAIT_SECONDS_MAX: Final = 60.0
 _PAUSE_SECONDS: Final = 0.05
-_FALLBACK_LIMITS: Final = (1_048_576, 65_536, 24_576, 10_240)
-"""Limits to try if the hard limit is infinite. macOS then rejects values above a kernel limit."""
 
 
 def raise_limit() -> int:
     """Raise the process's open file limit as far as possible, and return it."""
-    import resource
-
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    wanted = _FALLBACK_LIMITS if hard == resource.RLIM_INFINITY else (hard,)
-    for limit in wanted:
-        if soft != resource.RLIM_INFINITY and limit > soft:
-            try:
-                resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
-            except (ValueError, OSError):
-                continue
-            return limit
-    return CONNECTIONS_MAX * 2 if soft == resource.RLIM_INFINITY else soft
+    system.raise_open_file_limit()
+    return system.open_file_limit()
 
 
 def client_limit(limit: int, wanted: int = CONNECTIONS_MAX) -> int:
@@ -74,7 +63,7 @@ class Reserve:
         """Reopen as many of the missing spares as possible."""
         while not self.is_full:
             try:
-                self._spares.append(os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC))
+                self._spares.append(os.open(os.devnull, os.O_RDONLY))
             except OSError:
                 return
 
@@ -83,7 +72,7 @@ class Reserve:
         end = time.monotonic() + _WAIT_SECONDS_MAX
         while True:
             try:
-                return os.open(path, flags, mode)
+                return system.open_file(path, flags, mode)
             except OSError as error:
                 if error.errno not in (errno.EMFILE, errno.ENFILE):
                     raise

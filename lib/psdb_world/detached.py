@@ -5,6 +5,8 @@ from __future__ import annotations
 import subprocess
 from collections.abc import Mapping, Sequence
 
+from psdb_world.platforms import system
+
 
 def start_detached(
     arguments: Sequence[str], environment: Mapping[str, str]
@@ -20,5 +22,5 @@ def start_detached(
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         env=environment,
-        start_new_session=True,
+        **system.DETACHED,
     )

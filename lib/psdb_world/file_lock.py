@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 
+from psdb_world.platforms import system
+
 
 def lock_file(path: str) -> Callable[[], None]:
     """Lock a file, creating it if necessary, and return the function that unlocks it.
@@ -12,11 +14,11 @@ def lock_file(path: str) -> Callable[[], None]:
     The file contains the id of the process that holds the lock. Raises BlockingIOError if the lock
     is held, even by this process.
     """
-    import fcntl
-
-    descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW, 0o600)
+    descriptor = system.open_file(
+        path, os.O_RDWR | os.O_CREAT | os.O_APPEND | system.NO_FOLLOW, 0o600
+    )
     try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        system.lock_file(descriptor)
         os.ftruncate(descriptor, 0)
         os.write(descriptor, b"%d\n" % os.getpid())
     except BaseException:
@@ -27,7 +29,7 @@ def lock_file(path: str) -> Callable[[], None]:
     def release() -> None:
         if held:
             os.ftruncate(held[0], 0)
-            fcntl.flock(held[0], fcntl.LOCK_UN)  # a forked process may share the descriptor
+            system.unlock_file(held[0])  # a forked process may share the descriptor
             os.close(held.pop())
 
     return release

@@ -8,8 +8,9 @@ allocators of other platforms either do this themselves or offer no such control
 from __future__ import annotations
 
 import ctypes
-import os
 from typing import Any, Final
+
+from psdb_world.platforms import system
 
 TRIM_BYTES_MIN: Final = 32 * 2**20
 """Trim only when this much is free. That blocks allocation in other threads for about 10 ms."""
@@ -18,7 +19,6 @@ MMAP_BYTES_MIN: Final = 2**20
 _MMAP_THRESHOLD: Final = -3
 _TRIM_THRESHOLD: Final = -1
 """`M_MMAP_THRESHOLD` and `M_TRIM_THRESHOLD` of `mallopt`."""
-_STATM: Final = "/proc/self/statm"
 
 
 class _Mallinfo2(ctypes.Structure):
@@ -52,14 +52,14 @@ class Glibc:
         glibc still counts trimmed memory as free, so its free count is no guide. Instead, this
         tracks how much the resident size minus the allocated bytes has grown since the last trim.
         """
-        before = resident_bytes()
+        before, _virtual = system.process_memory_bytes()
         overhead = before - self._used()
         if self._overhead is not None:
             self._overhead = min(self._overhead, overhead)
             if overhead - self._overhead < TRIM_BYTES_MIN:
                 return 0
         self._trim(0)
-        after = resident_bytes()
+        after, _virtual = system.process_memory_bytes()
         self._overhead = after - self._used()
         return max(0, before - after)
 
@@ -68,9 +68,3 @@ class Glibc:
             return 0
         info = self._mallinfo2()
         return int(info.uordblks + info.hblkhd)
-
-
-def resident_bytes() -> int:
-    """Return the resident set size of this process."""
-    with open(_STATM, encoding="ascii") as file:  # noqa: PTH123 -- this module owns the call
-        return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")

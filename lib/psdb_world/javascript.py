@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Final, TypeVar
 
-from psdb_world.polling import readable
+from psdb_world.platforms import system
 from psdb_world.ports import ScriptSlot
 from psdb_world.worker import Worker
 
@@ -55,7 +55,7 @@ class Slot:
         try:
             process.stdin.write(head + data)
             process.stdin.flush()
-            if not readable([process.stdout], timeout_seconds):
+            if not system.is_pipe_readable(process.stdout.fileno(), timeout_seconds):
                 self.kill()
                 raise TimeoutError
             size = int.from_bytes(self._read(process, 4), "little")
@@ -85,12 +85,16 @@ class Slot:
             stdout=subprocess.PIPE,
             stderr=subprocess.DEVNULL,
             cwd="/",
-            env={},
-            start_new_session=True,
+            env=system.minimal_environment(),
+            **system.DETACHED,
         )
+        system.bind_to_this_process(process.pid)
         self._heap_bytes = heap_bytes
         assert process.stdout is not None
-        if not readable([process.stdout], START_SECONDS) or process.stdout.read(1) != b"+":
+        if (
+            not system.is_pipe_readable(process.stdout.fileno(), START_SECONDS)
+            or process.stdout.read(1) != b"+"
+        ):
             self.kill()
             raise ScriptError("the script's process did not start")
         return process

@@ -12,6 +12,7 @@ settings a request would hang for as long as TCP retransmits, about 15 minutes.
 
 from __future__ import annotations
 
+import contextlib
 import socket
 import sys
 from typing import Any, Final
@@ -50,4 +51,5 @@ def _keep_alive(sock: Any, idle_seconds: int) -> None:
     ):
         option = next((getattr(socket, name) for name in names if hasattr(socket, name)), None)
         if option is not None:
-            sock.setsockopt(socket.IPPROTO_TCP, option, value)
+            with contextlib.suppress(OSError):  # Wine and older Windows versions lack some
+                sock.setsockopt(socket.IPPROTO_TCP, option, value)

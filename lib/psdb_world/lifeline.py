@@ -14,8 +14,11 @@ import time
 from collections.abc import Callable
 from typing import Final
 
+from psdb_world.platforms import system
+
 _HANGS_SECONDS: Final = 15.0
 _PROBE_SECONDS: Final = 0.5
+_WAIT_SECONDS: Final = 3600.0
 _EXIT_CODE: Final = 1
 
 
@@ -36,7 +39,8 @@ def watch(descriptor: int, stop: Callable[[], None], hangs_seconds: float = _HAN
 def _watch(
     descriptor: int, loop: asyncio.AbstractEventLoop, stop: Callable[[], None], seconds: float
 ) -> None:
-    while os.read(descriptor, 4096):
+    # On Windows, a blocking read of stdin would also block the loading of libraries.
+    while not system.is_pipe_readable(descriptor, _WAIT_SECONDS) or os.read(descriptor, 4096):
         pass
     callback = stop
     while _runs_in_time(loop, callback, seconds):

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from psdb_base.errors import MongoError
 from psdb_world.keepalive import configure_outgoing
-from psdb_world.polling import readable
+from psdb_world.platforms import system
 
 if TYPE_CHECKING:
     from psdb_world.tls import Tls
@@ -166,7 +166,7 @@ def _connect_one(
 
 def _poll_peers(peers: dict[Address, _Peer]) -> None:
     """Continue pending handshakes, and drop the connections that were closed or rejected."""
-    ready = readable(peers.values(), 0)
+    ready = system.readable_sockets([peer.fileno() for peer in peers.values()], 0)
     for address in [address for address, peer in peers.items() if peer.fileno() in ready]:
         # The messages get no replies, so any input is a handshake reply, an error or EOF.
         with contextlib.suppress(OSError, MongoError):

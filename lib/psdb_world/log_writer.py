@@ -16,6 +16,7 @@ from typing import Final
 
 from psdb_world.log import Logger, make_logger
 from psdb_world.log_format import FieldBuilder, RecentLines, TextRenderer, as_json
+from psdb_world.platforms import system
 from psdb_world.ports import Clock
 
 VERBOSITY_MAX: Final = 5
@@ -136,7 +137,7 @@ class Output:
 
 
 def _open(path: str) -> int:
-    return os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, _FILE_MODE)
+    return system.open_file(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, _FILE_MODE)
 
 
 def _ignore(_lines: int) -> None:

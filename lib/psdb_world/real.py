@@ -5,24 +5,24 @@ submission order, and batches the wakeups of the event loop.
 """
 
 # The ports take paths as strings, and this module is the one that calls `os` directly:
-# ruff: noqa: PTH100, PTH102, PTH105, PTH106, PTH108, PTH112, PTH120, PTH208
+# ruff: noqa: PTH100, PTH102, PTH106, PTH108, PTH112, PTH120, PTH208
 from __future__ import annotations
 
 import asyncio
-import errno
 import os
 import secrets
 import socket
-import sys
 import time
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from psdb_world import keepalive
 from psdb_world.descriptors import Reserve
+from psdb_world.file_lock import lock_file
 from psdb_world.liveness import RealLiveness
 from psdb_world.log import Logger
 from psdb_world.log_writer import RealLog
+from psdb_world.platforms import system
 from psdb_world.ports import Disk, DiskFile, Listener, Network, Random, ScriptHost, World
 from psdb_world.worker import FAST_STREAK_MIN, Worker
 
@@ -39,9 +39,7 @@ DIRECTORY_MODE: Final = 0o700
 LISTEN_BACKLOG: Final = 1024
 FILES: Final = Reserve()
 """The process's reserve of file descriptors."""
-_OPEN_FLAGS: Final = os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC | os.O_NOFOLLOW
-_PADDING: Final = b" " * 4096
-"""Padding is written one page at a time: larger writes create large folios, which sync slower."""
+_OPEN_FLAGS: Final = os.O_RDWR | os.O_CREAT | os.O_APPEND | system.NO_FOLLOW
 
 
 class RealClock:
@@ -52,27 +50,6 @@ class RealClock:
 
     monotonic = staticmethod(time.monotonic)
     """Bound directly to `time.monotonic`, because every command calls it several times."""
-
-
-def _sync_full(descriptor: int) -> None:
-    """Sync a file or directory on macOS, where only F_FULLFSYNC flushes the drive's cache.
-
-    Falls back to `fsync` on file systems that do not support it.
-    """
-    import fcntl
-
-    try:
-        fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)  # type: ignore[attr-defined,unused-ignore]
-    except OSError as error:
-        if error.errno not in (errno.EINVAL, errno.ENOTSUP, errno.ENOTTY):
-            raise
-        os.fsync(descriptor)
-
-
-_sync_data: Final[Callable[[int], None]] = (
-    _sync_full if sys.platform == "darwin" else getattr(os, "fdatasync", os.fsync)
-)
-_sync_directory: Final[Callable[[int], None]] = _sync_full if sys.platform == "darwin" else os.fsync
 
 
 class RealFile:
@@ -91,33 +68,21 @@ class RealFile:
     def write(self, data: bytes) -> None:
         if self._failed:
             raise self._sync_failure()
-        written = os.write(self._descriptor, data)
+        written = system.append(self._descriptor, data)
         if written < len(data):
             rest = memoryview(data)[written:]
             while rest:
-                rest = rest[os.write(self._descriptor, rest) :]
+                rest = rest[system.append(self._descriptor, rest) :]
 
     def pad(self, size_bytes: int) -> None:
         """Append spaces without moving the write position, so later writes overwrite them."""
-        import fcntl
-
-        flags = fcntl.fcntl(self._descriptor, fcntl.F_GETFL)
-        if flags & os.O_APPEND:
-            os.lseek(self._descriptor, 0, os.SEEK_END)
-            fcntl.fcntl(self._descriptor, fcntl.F_SETFL, flags & ~os.O_APPEND)
-        at = self.size()
-        try:
-            while at < size_bytes:
-                at += os.pwrite(self._descriptor, _PADDING[: size_bytes - at], at)
-        except OSError as error:
-            if error.errno not in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG):
-                raise
+        system.pad(self._descriptor, size_bytes)
 
     def fdatasync(self) -> None:
         if self._failed:
             raise self._sync_failure()
         try:
-            _sync_data(self._descriptor)
+            system.sync_data(self._descriptor)
         except OSError:
             self._failed = True
             raise
@@ -131,7 +96,7 @@ class RealFile:
     def read_at(self, offset: int, size_bytes: int) -> bytes:
         """Read `size_bytes` from `offset`, or fewer at the end of the file."""
         pieces: list[bytes] = []
-        while size_bytes and (data := os.pread(self._descriptor, size_bytes, offset)):
+        while size_bytes and (data := system.read_at(self._descriptor, size_bytes, offset)):
             pieces.append(data)
             offset += len(data)
             size_bytes -= len(data)
@@ -173,14 +138,13 @@ class RealDisk:
 
     def open_temporary(self) -> DiskFile:
         """Create a temporary file and unlink it."""
-        directory = os.environ.get("TMPDIR") or "/tmp"  # noqa: S108 -- the name is random
-        path = f"{directory}/psdb-{os.getpid()}-{secrets.token_hex(16)}"
+        path = f"{system.temporary_directory()}/psdb-{os.getpid()}-{secrets.token_hex(16)}"
         file = RealFile(path)
         os.unlink(path)
         return file
 
     def read(self, path: str) -> bytes:
-        descriptor = FILES.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        descriptor = FILES.open(path, os.O_RDONLY)
         try:
             with open(descriptor, "rb", closefd=False) as file:
                 return file.read()
@@ -217,14 +181,14 @@ class RealDisk:
         os.rmdir(path)
 
     def rename(self, source: str, target: str) -> None:
-        os.replace(source, target)
+        system.replace(source, target)
 
     def fsync_dir(self, path: str) -> None:
         if not self.durable:
             return
-        descriptor = FILES.open(path, os.O_RDONLY | getattr(os, "O_DIRECTORY", 0))
+        descriptor = FILES.open(path, system.DIRECTORY_FLAGS)
         try:
-            _sync_directory(descriptor)
+            system.sync_directory(descriptor)
         finally:
             FILES.close(descriptor)
 
@@ -234,37 +198,20 @@ class RealDisk:
             return
         descriptor = FILES.open(path, _OPEN_FLAGS, FILE_MODE)
         try:
-            _sync_data(descriptor)
+            system.sync_data(descriptor)
             if hasattr(os, "posix_fadvise"):
                 os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
         finally:
             FILES.close(descriptor)
 
     def space(self, path: str) -> tuple[int, int]:
-        found = os.statvfs(path)
-        total = found.f_blocks * found.f_frsize
-        return total - found.f_bfree * found.f_frsize, total
+        import shutil
+
+        usage = shutil.disk_usage(path)
+        return usage.used, usage.total
 
     def lock(self, path: str) -> Callable[[], None]:
-        """Lock a file and write this process's id to it. Raises BlockingIOError if it is held."""
-        import fcntl
-
-        descriptor = os.open(path, _OPEN_FLAGS, FILE_MODE)
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            os.ftruncate(descriptor, 0)
-            os.write(descriptor, b"%d\n" % os.getpid())
-        except BaseException:
-            os.close(descriptor)
-            raise
-        held = [descriptor]
-
-        def release() -> None:
-            if held:
-                os.ftruncate(held[0], 0)
-                os.close(held.pop())
-
-        return release
+        return lock_file(path)
 
     def submit(self, thread: str, work: Callable[[], T]) -> Awaitable[T]:
         worker = self._workers.get(thread)
@@ -363,7 +310,7 @@ class RealNetwork:
             sockets = await _listening(host, port, shared=shared)
             return TlsListener(sockets, self._tls, factory, self._log)
         server = await loop.create_server(
-            factory, host, port, backlog=LISTEN_BACKLOG, reuse_address=True, reuse_port=shared
+            factory, host, port, backlog=LISTEN_BACKLOG, reuse_port=shared
         )
         for sock in server.sockets:
             keepalive.configure_listener(sock)
@@ -410,7 +357,7 @@ def _has_glibc() -> bool:
     """Return whether `psdb_world.heaps` works on this platform."""
     try:
         return bool(os.confstr("CS_GNU_LIBC_VERSION")) and os.access("/proc/self/statm", os.R_OK)
-    except (ValueError, OSError):
+    except (AttributeError, ValueError, OSError):
         return False
 
 

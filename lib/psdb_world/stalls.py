@@ -31,6 +31,8 @@ _STACK_FRAMES: Final = 8
 class RealStallMonitor:
     """The implementation of `psdb_world.ports.StallMonitor`. It works on the main thread only."""
 
+    is_available: Final = hasattr(signal, "setitimer")
+
     def __init__(self, cpu_seconds: Callable[[], float] = time.thread_time) -> None:
         self.count = 0
         self.longest_ms = 0

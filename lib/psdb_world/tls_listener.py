@@ -16,6 +16,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from psdb_world.log import Logger
+from psdb_world.platforms import system
 from psdb_world.tls import Tls
 
 HANDSHAKE_SECONDS_MAX: Final = 30.0
@@ -124,18 +125,8 @@ class TlsListener:
 async def _first_bytes(client: socket.socket) -> bytes:
     """Wait for a connection's first bytes and return them without consuming them."""
     while True:
-        await _readable(client)
+        await system.wait_for_data(client)
         first = client.recv(_HANDSHAKE_BYTES, socket.MSG_PEEK)
         if len(first) in (0, _HANDSHAKE_BYTES):
             return first
         await asyncio.sleep(_PEEK_RETRY_SECONDS)
-
-
-async def _readable(client: socket.socket) -> None:
-    loop = asyncio.get_running_loop()
-    ready: asyncio.Future[None] = loop.create_future()
-    loop.add_reader(client, lambda: None if ready.done() else ready.set_result(None))
-    try:
-        await ready
-    finally:
-        loop.remove_reader(client)

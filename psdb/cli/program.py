@@ -17,9 +17,6 @@ def main(argv: list[str] | None = None) -> int:
     if sys.flags.optimize:
         sys.stderr.write("psdb relies on its assertions; do not run it with python -O\n")
         return EXIT_BAD_OPTIONS
-    if sys.platform == "win32":
-        sys.stderr.write("psdb runs on Linux and macOS; Windows is not supported yet\n")
-        return EXIT_BAD_OPTIONS
     from psdb.cli.options import build_parser, parse
     from psdb.cli.passwords import hide_passwords
     from psdb.cli.server_options import DEFAULT_PORTS
@@ -54,6 +51,12 @@ def _run_server(options: argparse.Namespace, arguments: list[str]) -> int:
         if options.auth and options.first_user is None:
             options.first_user = first_user.prompt(Path(options.dbpath))
         shape = shape_of(options)
+        if not shape.is_one_process and sys.platform == "win32":
+            sys.stderr.write(
+                "Error: a cluster of several processes needs fork, which Windows lacks. "
+                "Run psdb up without the options that add processes, or use WSL\n"
+            )
+            return EXIT_BAD_OPTIONS
         if not shape.is_one_process:
             from psdb.launch.supervisor import supervise
 

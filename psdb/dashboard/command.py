@@ -13,9 +13,9 @@ from psdb.cli.failures import describe_listen_error
 from psdb.cli.messages import print_error, print_line
 from psdb.dashboard.sessions import Sessions
 from psdb.dashboard.web import WebServer
-from psdb.launch.signals import stop_signals
 from psdb.tools.connecting import arguments
 from psdb_world import lifeline
+from psdb_world.platforms import system
 from psdb_world.real import real_world
 
 DEFAULT_PORT: Final = 8081
@@ -63,8 +63,7 @@ def _listen(options: argparse.Namespace, sessions: Sessions) -> WebServer | None
 
 async def _until_stopped(url: str, edit_token: str, *, supervised: bool) -> None:
     stopped = asyncio.Event()
-    for number in stop_signals():
-        asyncio.get_running_loop().add_signal_handler(number, stopped.set)
+    system.on_stop_signal(stopped.set)
     if supervised:
         lifeline.watch(sys.stdin.fileno(), stopped.set)
     # Only now does a signal cause a clean exit. Browsers do not send a URL's fragment, so the token

@@ -29,7 +29,7 @@ import socket
 import sys
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Final, NoReturn, TypeAlias
+from typing import Any, Final, NoReturn, Protocol, TypeAlias
 
 from psdb.cli.options import build_parser
 from psdb_world import collector
@@ -61,8 +61,20 @@ class Child:
         assert self.returncode is not None
         return self.returncode
 
-    def send(self, number: signal.Signals) -> None:
-        """Send a signal, unless the process has exited."""
+    def kill(self) -> None:
+        self._send(signal.SIGKILL)
+
+    def terminate(self) -> None:
+        """Request a clean shutdown."""
+        self._send(signal.SIGTERM)
+
+    def pause(self) -> None:
+        self._send(signal.SIGSTOP)
+
+    def resume(self) -> None:
+        self._send(signal.SIGCONT)
+
+    def _send(self, number: signal.Signals) -> None:
         if self.returncode is None:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(self.pid, number)
@@ -71,6 +83,15 @@ class Child:
         """Record the exit code and wake the waiters."""
         self.returncode = code
         self._ended.set()
+
+
+class Launcher(Protocol):
+    """Starts server processes. `ForkServer` documents the methods."""
+
+    async def connect(self) -> None: ...
+    async def listen(self) -> None: ...
+    async def spawn(self, name: str, arguments: list[str], log: Path, /) -> Child: ...
+    def close(self) -> None: ...
 
 
 class ForkServer:

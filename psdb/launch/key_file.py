@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from psdb_store.files.durable import replace_file
+from psdb_world.platforms import system
 from psdb_world.real import real_world
 
 KEY_CHARACTERS_MIN: Final = 6
@@ -30,7 +31,7 @@ def read_keys(path: str) -> tuple[bytes, ...]:
     import yaml
 
     try:
-        if Path(path).stat().st_mode & 0o077:
+        if system.has_open_permissions(path):
             raise _invalid(path, "its permissions are too open; run chmod 600 on it")
         text = Path(path).read_text(encoding="utf-8").replace("\t", " ")  # YAML forbids tabs
         content = yaml.load(text, yaml.BaseLoader)  # noqa: S506 -- builds only strings and containers

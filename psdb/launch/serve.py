@@ -5,7 +5,6 @@ from __future__ import annotations
 import argparse
 import asyncio
 import os
-import signal
 import sys
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import contextmanager
@@ -22,7 +21,6 @@ from psdb.cli.messages import print_error
 from psdb.dashboard import child as dashboard
 from psdb.launch import access_warning, data_directory, first_user, metrics
 from psdb.launch.key_file import KeyFileError, read_keys
-from psdb.launch.signals import stop_signals
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
 from psdb_server.diagnostics.process_info import memory_total_bytes
@@ -35,6 +33,7 @@ from psdb_wire.server import Server
 from psdb_world import collector, descriptors, lifeline
 from psdb_world.log import Logger
 from psdb_world.log_writer import Output, RealLog
+from psdb_world.platforms import system
 from psdb_world.ports import World
 from psdb_world.real import FILES, RealClock, real_world
 from psdb_world.stalls import RealStallMonitor
@@ -81,7 +80,7 @@ def serve(options: argparse.Namespace, document: Document, host: Host | None = N
         world = real_world(log=log.logger, durable=durable, tls=tls)
         world = replace(
             world,
-            stalls=RealStallMonitor(),
+            stalls=RealStallMonitor() if RealStallMonitor.is_available else None,
             cluster_keys=keys,
             accepts_keyless_members=options.transitionToAuth,
             time_keys=(keys or (world.secrets(32),)) if options.auth else (),
@@ -186,10 +185,8 @@ def _prepare_directory(options: argparse.Namespace) -> None:
 def _handle_signals(front: Node, output: RealLog, *, supervised: bool) -> asyncio.Event:
     """Install the signal handlers, and return the event that requests a shutdown."""
     stopped = asyncio.Event()
-    loop = asyncio.get_running_loop()
-    for number in stop_signals():
-        loop.add_signal_handler(number, stopped.set)
-    loop.add_signal_handler(signal.SIGUSR1, output.rotate)
+    system.on_stop_signal(stopped.set)
+    system.on_rotate_signal(output.rotate)
     if supervised:
         lifeline.watch(sys.stdin.fileno(), stopped.set)
     front.request_stop, front.rotate_log = stopped.set, output.rotate

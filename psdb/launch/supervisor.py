@@ -27,9 +27,9 @@ from psdb.launch.cluster_setup import AS_CLIENT, BootstrapTimeoutError, ClusterB
 from psdb.launch.fork_server import Child, ForkServer, Main
 from psdb.launch.key_file import KeyFileError, read_keys
 from psdb.launch.layout import HOST, Layout, Process, Shape
-from psdb.launch.signals import stop_signals
 from psdb_base.errors import MongoError
 from psdb_wire.handshake import member_handshake
+from psdb_world.platforms import system
 from psdb_world.real import real_world
 from psdb_world.tls import Tls, TlsError
 
@@ -111,8 +111,7 @@ class _Supervisor:
     async def run(self) -> int:
         """Start and bootstrap the servers, then run until a stop is requested."""
         loop = asyncio.get_running_loop()
-        for number in stop_signals():
-            loop.add_signal_handler(number, self._on_signal)
+        system.on_stop_signal(self._on_signal)
         await self._fork_server.connect()
         listening = loop.create_task(self._listen())
         self._start("configsvr", "shardsvr")
@@ -160,7 +159,7 @@ class _Supervisor:
         print_error("the fork server exited unexpectedly; stopping the cluster")
         self._code = EXIT_FAILED
         for child in self._running.values():
-            child.send(signal.SIGKILL)
+            child.kill()
             child.ended(-signal.SIGKILL)
         self._stopping.set()
 
@@ -194,7 +193,7 @@ class _Supervisor:
         self._stopping.set()
         if self._signals > 1:
             for child in self._running.values():
-                child.send(signal.SIGKILL)
+                child.kill()
 
     # -- one process ----------------------------------------------------------------------------
 
@@ -226,7 +225,7 @@ class _Supervisor:
         child = await self._fork_server.spawn(process.name, arguments, self._layout.log(process))
         self._running[process.name] = child
         if self._stopping.is_set():
-            child.send(signal.SIGTERM)
+            child.terminate()
         try:
             return await child.wait()
         finally:
@@ -248,13 +247,13 @@ class _Supervisor:
             self._running[process.name] for process in processes if process.name in self._running
         ]
         for child in children:
-            child.send(signal.SIGTERM)
+            child.terminate()
         for child in children:
             try:
                 async with asyncio.timeout(STOP_SECONDS_MAX):
                     await child.wait()
             except TimeoutError:
-                child.send(signal.SIGKILL)
+                child.kill()
                 await child.wait()
 
 

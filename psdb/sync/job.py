@@ -11,7 +11,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import secrets
 import threading
@@ -25,6 +24,7 @@ from typing import Any, Final, Self
 from bson import DatetimeConversion, json_util
 
 from psdb.sync.errors import SyncError
+from psdb_world.platforms import system
 
 FORMAT: Final = 2
 
@@ -141,12 +141,14 @@ class Job:
             snapshot = replace(self, collections=dict(self.collections))
             document = {"psdb": "sync", "format": FORMAT, **asdict(snapshot)}
             temporary = directory / "job.json.new"
-            descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
+            descriptor = system.open_file(
+                str(temporary), os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600
+            )
             with os.fdopen(descriptor, "w") as file:
                 file.write(json_util.dumps(document, json_options=_JSON_OPTIONS, indent=1) + "\n")
                 file.flush()
                 os.fsync(file.fileno())
-            temporary.replace(directory / "job.json")
+            system.replace(temporary, directory / "job.json")
 
     def namespaces(self) -> list[str]:
         """Return the namespaces that this sync owns on the target, views last."""
@@ -165,20 +167,20 @@ def write_request(directory: Path, request: str) -> None:
     """Send a request to the process that runs the sync, now or in the future."""
     temporary = directory / "wanted.new"
     temporary.write_text(request + "\n", encoding="utf-8")
-    temporary.replace(directory / "wanted")
+    system.replace(temporary, directory / "wanted")
 
 
 def is_running(directory: Path) -> bool:
     """Return whether a process is running the sync."""
     with (directory / "lock").open("w") as file:
-        return not _try_lock(file.fileno(), fcntl.LOCK_SH)
+        return not _try_lock(file.fileno(), shared=True)
 
 
 @contextmanager
 def run_lock(directory: Path) -> Iterator[bool]:
     """Hold the lock for running the sync. Yields False if another process runs it."""
     with (directory / "lock").open("w") as file:
-        while not _try_lock(file.fileno(), fcntl.LOCK_EX):
+        while not _try_lock(file.fileno(), shared=False):
             if is_running(directory):
                 yield False
                 return
@@ -186,9 +188,9 @@ def run_lock(directory: Path) -> Iterator[bool]:
         yield True
 
 
-def _try_lock(descriptor: int, mode: int) -> bool:
+def _try_lock(descriptor: int, *, shared: bool) -> bool:
     try:
-        fcntl.flock(descriptor, mode | fcntl.LOCK_NB)
+        system.lock_file(descriptor, shared=shared)
     except BlockingIOError:
         return False
     return True

@@ -11,7 +11,6 @@ import atexit
 import contextlib
 import json
 import os
-import socket
 import subprocess
 import sys
 import tempfile
@@ -19,6 +18,7 @@ import threading
 from typing import Any, Final
 
 from psdb.launch.environment import server_environment
+from psdb_world.platforms import system
 
 _READ_BYTES: Final = 65536
 
@@ -36,11 +36,6 @@ class _TestServer:
 
     def __init__(self) -> None:
         self.owner = os.getpid()
-        if sys.platform == "win32":
-            raise DeploymentError(
-                "PSDB's servers run on Linux and macOS; on Windows run the tests in WSL, or name "
-                "a server that runs elsewhere (pytest --psdb-uri)"
-            )
         self._path = ""
         # A file rather than a pipe, which would fill up because it is read only after a failure.
         self._errors = tempfile.TemporaryFile()  # noqa: SIM115 -- `close` closes it
@@ -50,7 +45,7 @@ class _TestServer:
             stdout=subprocess.PIPE,
             stderr=self._errors,
             env=server_environment(),
-            start_new_session=True,
+            **system.DETACHED,
         )
         atexit.register(self.close)
 
@@ -124,8 +119,7 @@ def order(do: str, where: str, **arguments: Any) -> Any:
         DeploymentError: The request failed.
     """
     answer = b""
-    with socket.socket(socket.AF_UNIX) as connection, contextlib.suppress(OSError):
-        connection.connect(where)
+    with contextlib.suppress(OSError), system.connect_privately(where) as connection:
         connection.sendall(json.dumps({"do": do, **arguments}).encode() + b"\n")
         while data := connection.recv(_READ_BYTES):
             answer += data

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 import sys
 from typing import TYPE_CHECKING
 
 from psdb.cli import main
 from psdb.testserver.run import run
+from psdb_world.platforms import system
 
 if TYPE_CHECKING:
     from psdb.testserver.service import Service
@@ -16,8 +16,9 @@ if TYPE_CHECKING:
 async def serve_requests(service: Service) -> int:
     """Print the path of the control socket, then serve requests until stdin is closed."""
     service.end_on_stdin_close()
-    path = service.directory / "control"
-    await asyncio.start_unix_server(service.handle_connection, path)
+    path = await system.listen_privately(
+        service.handle_connection, str(service.directory / "control")
+    )
     sys.stdout.write(f"{path}\n")
     sys.stdout.flush()
     await service.ended.wait()

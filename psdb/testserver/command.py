@@ -5,12 +5,12 @@ from __future__ import annotations
 import argparse
 import asyncio
 import os
-import signal
 import sys
 from typing import TYPE_CHECKING, Any, Final
 
 from psdb.launch.fork_server import Main
 from psdb.testserver.run import run as run_service
+from psdb_world.platforms import system
 
 if TYPE_CHECKING:
     from psdb.testserver.service import Service
@@ -71,10 +71,10 @@ async def _run_program(service: Service, program: list[str], uri: str) -> int:
 
     async def forward_stop() -> None:
         await service.ended.wait()
-        child.send_signal(signal.SIGTERM)
+        child.terminate()
 
     # The terminal sends Ctrl-C to the program too, so the program decides when to exit.
-    asyncio.get_running_loop().add_signal_handler(signal.SIGINT, lambda: None)
+    system.ignore_interrupts()
     forwarding = asyncio.ensure_future(forward_stop())
     code = await child.wait()
     forwarding.cancel()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import shutil
-import signal
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from pathlib import Path
@@ -15,7 +14,7 @@ from msgspec import Struct, field
 from psdb.cli.options import parse
 from psdb.launch.child_arguments import command_line
 from psdb.launch.cluster_setup import BootstrapTimeoutError, ClusterBootstrap
-from psdb.launch.fork_server import Child, ForkServer
+from psdb.launch.fork_server import Child, Launcher
 from psdb.launch.layout import MEMBERS_MAX, Layout, Process, Shape
 from psdb.testserver.ports import Ports
 from psdb_base.addresses import split_address
@@ -102,15 +101,15 @@ class Spec(Struct, frozen=True):
 
 
 class Deployment:
-    """Starts, stops and queries the processes of one layout through the fork server.
+    """Starts, stops and queries the processes of one layout.
 
     Attributes:
         layout: The names, roles and ports of the processes.
         processes: The same processes by address.
     """
 
-    def __init__(self, spec: Spec, directory: Path, fork_server: ForkServer, ports: Ports) -> None:
-        self._fork_server = fork_server
+    def __init__(self, spec: Spec, directory: Path, launcher: Launcher, ports: Ports) -> None:
+        self._launcher = launcher
         self._ports = ports
         self._directory = directory
         self._options = parse(["up", *spec.flags()])
@@ -190,7 +189,7 @@ class Deployment:
         for process in processes:
             arguments = command_line(self._options, self.layout, process)
             name = f"{self._directory.name}/{process.name}"
-            self._running[process.address] = await self._fork_server.spawn(
+            self._running[process.address] = await self._launcher.spawn(
                 name, arguments, self.layout.log(process)
             )
 
@@ -199,24 +198,28 @@ class Deployment:
         child = self._running.get(address)
         return child is not None and child.returncode is None
 
-    def signal(self, addresses: Iterable[str], number: signal.Signals) -> None:
-        """Send a signal to each of the processes that is alive."""
-        for address in addresses:
-            if address in self._running:
-                self._running[address].send(number)
+    def pause(self, address: str) -> None:
+        """Suspend a process, if it is alive."""
+        if self.is_running(address):
+            self._running[address].pause()
+
+    def resume(self, address: str) -> None:
+        if self.is_running(address):
+            self._running[address].resume()
 
     async def kill(self, addresses: Iterable[str]) -> None:
         """Kill processes with SIGKILL. Unlike a power failure, this keeps the OS page cache."""
         wanted = [address for address in addresses if self.is_running(address)]
-        self.signal(wanted, signal.SIGKILL)
+        for address in wanted:
+            self._running[address].kill()
         for address in wanted:
             await self._running[address].wait()
 
     async def shut_down(self, address: str) -> None:
         """Shut a process down cleanly, and kill it if that takes too long."""
-        self.signal([address], signal.SIGCONT)
-        self.signal([address], signal.SIGTERM)
         if self.is_running(address):
+            self._running[address].resume()
+            self._running[address].terminate()
             try:
                 async with asyncio.timeout(STOP_SECONDS_MAX):
                     await self._running[address].wait()

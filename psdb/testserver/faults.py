@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import signal
 from base64 import b64decode
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, TypeAlias
@@ -187,12 +186,12 @@ async def lose_set(injector: FaultInjector, arguments: Document) -> Fault:
 async def pause(injector: FaultInjector, arguments: Document) -> Fault:
     """Suspend a process. Its sockets stay open, so its peers see only silence."""
     address = injector.member_address(arguments)
-    injector.deployment.signal([address], signal.SIGSTOP)
+    injector.deployment.pause(address)
     injector.paused.add(address)
 
     async def resume() -> None:
         injector.paused.discard(address)
-        injector.deployment.signal([address], signal.SIGCONT)
+        injector.deployment.resume(address)
         if injector.deployment.is_running(address):
             await injector.sync_faults_to(address)
 

@@ -16,14 +16,15 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any, Final
 
-from psdb.launch.fork_server import ForkServer
-from psdb.launch.signals import stop_signals
+from psdb.launch.fork_server import Launcher
 from psdb.testserver.deployment import Deployment, DeploymentError, Spec
 from psdb.testserver.faults import FaultInjector
 from psdb.testserver.ports import Ports
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
+from psdb_world import lifeline
 from psdb_world.futures import shield
+from psdb_world.platforms import system
 
 _PARENT_SECONDS: Final = 0.5
 
@@ -32,14 +33,14 @@ class Service:
     """The deployments of one test run.
 
     Args:
-        directory: Holds all data and logs. The fork server removes it when it exits.
-        fork_server: Starts the server processes.
+        directory: Holds all data and logs.
+        launcher: Starts the server processes.
     """
 
-    def __init__(self, directory: Path, fork_server: ForkServer) -> None:
+    def __init__(self, directory: Path, launcher: Launcher) -> None:
         self.directory = directory
         self.ended = asyncio.Event()
-        self._fork_server = fork_server
+        self._launcher = launcher
         self._ports = Ports()
         self._numbers = itertools.count(1)
         self._deployments: dict[int, FaultInjector] = {}
@@ -47,24 +48,23 @@ class Service:
         self._background: list[asyncio.Task[None]] = []
 
     async def begin(self) -> None:
-        """Connect to the fork server, and set `ended` on a signal or if it or the parent exits."""
+        """Connect to the launcher, and set `ended` on a signal or if it or the parent exits."""
         loop = asyncio.get_running_loop()
-        for number in stop_signals():
-            loop.add_signal_handler(number, self.ended.set)
-        await self._fork_server.connect()
+        system.on_stop_signal(self.ended.set)
+        await self._launcher.connect()
         self._background = [
-            loop.create_task(self._until_forker_ends()),
+            loop.create_task(self._until_launcher_ends()),
             loop.create_task(self._until_orphaned()),
         ]
 
     def close(self) -> None:
-        """Stop the fork server, which kills all servers."""
+        """Stop the launcher, which kills all servers."""
         for task in self._background:
             task.cancel()
-        self._fork_server.close()
+        self._launcher.close()
 
-    async def _until_forker_ends(self) -> None:
-        await self._fork_server.listen()
+    async def _until_launcher_ends(self) -> None:
+        await self._launcher.listen()
         self.ended.set()
 
     async def _until_orphaned(self) -> None:
@@ -75,15 +75,7 @@ class Service:
 
     def end_on_stdin_close(self) -> None:
         """Set `ended` when stdin is closed."""
-        loop = asyncio.get_running_loop()
-        descriptor = sys.stdin.fileno()
-
-        def readable() -> None:
-            if not os.read(descriptor, 4096):
-                loop.remove_reader(descriptor)
-                self.ended.set()
-
-        loop.add_reader(descriptor, readable)
+        lifeline.watch(sys.stdin.fileno(), self.ended.set)
 
     # -- requests --------------------------------------------------------------------------------
 
@@ -125,7 +117,7 @@ class Service:
 
     async def _start(self, spec: Spec) -> Document:
         number = next(self._numbers)
-        deployment = Deployment(spec, self.directory / str(number), self._fork_server, self._ports)
+        deployment = Deployment(spec, self.directory / str(number), self._launcher, self._ports)
         try:
             await deployment.start()
         except BaseException:

@@ -30,7 +30,13 @@ from support.slices import WHOLE
 from support.sources import ROOT, modules
 
 PSDB = ("-m", "psdb")
-_NOT_PRELOADED = ("psdb.container", "psdb.pytest_plugin", "psdb_world.script_worker")
+_NOT_PRELOADED = (
+    "psdb.container",
+    "psdb.launch.spawner",
+    "psdb.pytest_plugin",
+    "psdb_world.platforms.win",
+    "psdb_world.script_worker",
+)
 _fork_server_lock = threading.Lock()
 
 

@@ -12,6 +12,7 @@ from bson.int64 import Int64
 
 from psdb_base.values import Document
 from psdb_server.diagnostics.process_info import cores_available, memory_total_bytes
+from psdb_world.platforms import system
 
 _CPUS: Final = Path("/proc/cpuinfo")
 _NODES: Final = Path("/sys/devices/system/node")
@@ -19,8 +20,8 @@ _VERSION: Final = Path("/proc/version")
 
 
 def host_info(now: DatetimeMS, host: str) -> Document:
-    page = os.sysconf("SC_PAGE_SIZE")
-    pages = os.sysconf("SC_PHYS_PAGES")
+    page = system.page_bytes()
+    pages = system.physical_memory_bytes() // page
     cpus = _cpus()
     nodes = len(list(_NODES.glob("node[0-9]*"))) or 1
     first = cpus[0] if cpus else {}
@@ -55,7 +56,7 @@ def host_info(now: DatetimeMS, host: str) -> Document:
             "cpuFeatures": first.get("flags", ""),
             "pageSize": Int64(page),
             "numPages": pages,
-            "maxOpenFiles": os.sysconf("SC_OPEN_MAX"),
+            "maxOpenFiles": system.open_file_limit(),
         },
     }
 

@@ -10,6 +10,7 @@ from typing import Final
 from bson.int64 import Int64
 
 from psdb_base.values import Document
+from psdb_world.platforms import system
 
 CPU_QUOTA: Final = Path("/sys/fs/cgroup/cpu.max")
 
@@ -33,7 +34,7 @@ def build_environment() -> Document:
 
 def memory() -> Document:
     """Return the `mem` section of `serverStatus`, in MiB."""
-    resident, virtual = _memory_bytes()
+    resident, virtual = system.process_memory_bytes()
     return {
         "bits": 64,
         "resident": resident // 2**20,
@@ -44,40 +45,13 @@ def memory() -> Document:
 
 def resources() -> Document:
     """Return the `extra_info` section of `serverStatus`."""
-    import resource
-
-    usage = resource.getrusage(resource.RUSAGE_SELF)
-    peak = usage.ru_maxrss if sys.platform != "darwin" else usage.ru_maxrss // 1024
-    return {
-        "note": "fields vary by platform",
-        "user_time_us": Int64(int(usage.ru_utime * 1_000_000)),
-        "system_time_us": Int64(int(usage.ru_stime * 1_000_000)),
-        "maximum_resident_set_kb": Int64(peak),
-        "input_blocks": Int64(usage.ru_inblock),
-        "output_blocks": Int64(usage.ru_oublock),
-        "page_reclaims": Int64(usage.ru_minflt),
-        "page_faults": Int64(usage.ru_majflt),
-        "voluntary_context_switches": Int64(usage.ru_nvcsw),
-        "involuntary_context_switches": Int64(usage.ru_nivcsw),
-    }
-
-
-def _memory_bytes() -> tuple[int, int]:
-    """Return the resident and virtual size, or the peak size and 0 if `/proc` cannot be read."""
-    try:
-        fields = Path("/proc/self/statm").read_text(encoding="ascii").split()
-    except OSError:
-        import resource
-
-        peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
-        return (peak if sys.platform == "darwin" else peak * 1024), 0
-    page = os.sysconf("SC_PAGE_SIZE")
-    return int(fields[1]) * page, int(fields[0]) * page
+    counters = {name: Int64(value) for name, value in system.resource_usage().items()}
+    return {"note": "fields vary by platform", **counters}
 
 
 def memory_total_bytes() -> int:
     """Return the physical memory, or the container's memory limit if that is lower."""
-    total = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+    total = system.physical_memory_bytes()
     for name in ("/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"):
         limit = Path(name)
         if limit.exists() and (text := limit.read_text(encoding="ascii").strip()).isdigit():

@@ -172,9 +172,9 @@ def test_the_key_and_the_layout_are_synced_before_they_are_renamed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     synced: list[str] = []
-    for call in ("_sync_data", "_sync_directory"):
+    for call in ("sync_data", "sync_directory"):
         monkeypatch.setattr(
-            f"psdb_world.real.{call}",
+            f"psdb_world.platforms.system.{call}",
             lambda fd: synced.append(Path(f"/proc/self/fd/{fd}").resolve().name),
         )
     Layout.plan(tmp_path, Shape(shards=2), 1000, int).write(os.urandom)

@@ -26,6 +26,8 @@ REAL_WORLD = {
     "lib/psdb_world/lifeline.py",
     "lib/psdb_world/liveness.py",
     "lib/psdb_world/log_writer.py",
+    "lib/psdb_world/platforms/posix.py",
+    "lib/psdb_world/platforms/windows.py",
     "lib/psdb_world/real.py",
     "lib/psdb_world/stalls.py",
     "lib/psdb_world/tls_listener.py",
@@ -43,6 +45,7 @@ PROCESS = {
     "psdb/container/user.py",
     "psdb/tools/ping.py",
     "psdb/launch/serve.py",
+    "psdb/launch/spawner.py",
     "psdb/launch/supervisor.py",
 }
 TESTS = {  # They run servers for users' tests, in a temporary directory.
@@ -95,6 +98,7 @@ BANNED_CALLS = {
         "lib/psdb_world/faults.py",
         "lib/psdb_world/lifeline.py",
         "lib/psdb_world/log_writer.py",
+        "lib/psdb_world/platforms/windows.py",
     },
     "time.time": REAL_WORLD | SYNC,
     "time.time_ns": REAL_WORLD,
@@ -108,6 +112,7 @@ BANNED_IMPORTS = {
     | SYNC
     | TESTS
     | EMBEDDED
+    | {"lib/psdb_base/numpy_import.py"}
     | {"psdb/launch/first_user.py", "psdb/cli/options.py", "psdb/cli/argument_types.py"},
     "pickle": set(),
     "random": {"lib/psdb_world/ports.py"},
@@ -117,7 +122,7 @@ BANNED_IMPORTS = {
     "subprocess": PROCESS | TESTS | EMBEDDED | {"lib/psdb_world/javascript.py"},
     "tempfile": TESTS
     | EMBEDDED
-    | {"psdb/dashboard/web.py"}
+    | {"psdb/dashboard/web.py", "lib/psdb_world/platforms/windows.py"}
     | {f"psdb/tools/transfer/{name}.py" for name in ("output_file", "spool", "workbook_writer")},
     "threading": (
         REAL_WORLD | SCRIPTS | TESTS | EMBEDDED | DASHBOARD | SYNC | {"psdb/container/initdb.py"}

@@ -36,6 +36,7 @@ KEPT = {
     "resume_writing",
     "_fields_",
     "argtypes",
+    "errcheck",
     "restype",
     # http.server does.
     "close_connection",

@@ -15,7 +15,7 @@ import time
 import pytest
 import uvloop
 
-from psdb_world import real as module
+from psdb_world.platforms import system
 from psdb_world.real import RealDisk, RealNetwork, real_world
 
 
@@ -57,7 +57,7 @@ def test_a_large_write_is_whole(disk, tmp_path):
 
 def test_short_writes_are_completed(disk, tmp_path, monkeypatch):
     real_write = os.write
-    monkeypatch.setattr(os, "write", lambda fd, data: real_write(fd, bytes(data[:7])))
+    monkeypatch.setattr(system, "append", lambda fd, data: real_write(fd, bytes(data[:7])))
     file = disk.open(str(tmp_path / "f"))
     file.write(b"0123456789" * 10)
     file.close()
@@ -120,7 +120,7 @@ def test_a_failed_sync_is_fatal(disk, tmp_path, monkeypatch):
     def fail(descriptor):
         raise OSError(5, "Input/output error")
 
-    monkeypatch.setattr(module, "_sync_data", fail)
+    monkeypatch.setattr(system, "sync_data", fail)
     with pytest.raises(OSError, match="Input/output"):
         file.fdatasync()
     monkeypatch.undo()
@@ -145,7 +145,7 @@ def test_files_and_directories_are_fully_synced_on_macos(
     monkeypatch.setattr(fcntl, "F_FULLFSYNC", 51, raising=False)
     monkeypatch.setattr(fcntl, "fcntl", control)
     monkeypatch.setattr(os, "fsync", synced.append)
-    monkeypatch.setattr(module, "_sync_directory", module._sync_full)
+    monkeypatch.setattr(system, "sync_directory", system._sync_full)
     if number and not falls_back:
         with pytest.raises(OSError, match="injected"):
             disk.fsync_dir(str(tmp_path))
