@@ -8,7 +8,7 @@ from typing import Final
 from psdb_base.values import Document
 from psdb_query.search.model import Definition, Query, search_error
 
-ENGINES: Final = {"vectorSearch": "vector"}
+ENGINES: Final = {"search": "fulltext", "vectorSearch": "vector"}
 """The package that implements each index type."""
 
 INDEX_TYPES: Final = {"$search": "search", "$searchMeta": "search", "$vectorSearch": "vectorSearch"}

@@ -14,16 +14,6 @@ from msgspec import Struct
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 
-SEARCH_MISSING: Final = (
-    31082,
-    (
-        "Using Atlas Search Database Commands and the $listSearchIndexes aggregation stage "
-        "requires additional configuration. Please connect to Atlas or an AtlasCLI local "
-        "deployment to enable."
-    ),
-)
-"""MongoDB's error for a search stage when there is no search server."""
-
 
 class StageDefinition(Struct, frozen=True):
     """The properties of one stage.
@@ -151,7 +141,7 @@ STAGES: Final[dict[str, StageDefinition]] = {
     "$listClusterCatalog": _server(collectionless=True, in_view=False),
     "$listLocalSessions": _server("diagnostics", collectionless=True, in_view=False),
     "$listSampledQueries": _server(collectionless=True, in_view=False),
-    "$listSearchIndexes": _absent(SEARCH_MISSING),
+    "$listSearchIndexes": _server("search"),
     "$listSessions": _server("diagnostics", in_view=False),
     "$lookup": StageDefinition("lookup", on_shard=False, foreign=True),
     "$match": StageDefinition("match"),
@@ -175,8 +165,8 @@ STAGES: Final[dict[str, StageDefinition]] = {
     "$sample": StageDefinition("slicing"),
     "$score": StageDefinition("score", on_shard=False, api_v1=False),
     "$scoreFusion": _FUSION,
-    "$search": _absent(SEARCH_MISSING),
-    "$searchMeta": _absent(SEARCH_MISSING),
+    "$search": _search(),
+    "$searchMeta": _search(),
     "$set": StageDefinition("projection", in_update=True),
     "$setWindowFields": StageDefinition("set_window_fields", on_shard=False),
     "$shardedDataDistribution": _server(collectionless=True, in_view=False),

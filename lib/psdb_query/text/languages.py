@@ -87,11 +87,16 @@ def _language(name: str, version: int) -> Language:
     return Language(name, stop_words(name), stem, version)
 
 
-def _stemmer(name: str) -> Callable[[str], str]:
+def snowball_stemmer(name: str) -> Callable[[str], str]:
     """Return the Snowball 2 stemmer of a language. Snowball 3 produces other stems than MongoDB."""
     # `snowballstemmer.stemmer` would use PyStemmer, of any version, if that is installed.
     module = import_module(f"snowballstemmer.{name}_stemmer")
     stem: Callable[[str], str] = getattr(module, f"{name.title()}Stemmer")().stemWord
+    return stem
+
+
+def _stemmer(name: str) -> Callable[[str], str]:
+    stem = snowball_stemmer(name)
     if name != "hungarian":
         return stem
     # MongoDB's Hungarian rules spell the vowels ő and ű as õ and û.

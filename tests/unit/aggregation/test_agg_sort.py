@@ -204,7 +204,7 @@ FORM = [
         collection=None,
     ),
     case(F, [], [], Fails(73), collection=None),
-    case(F, NUMBERS, [{"$search": {}}], Fails(31082)),
+    case(F, NUMBERS, [{"$search": []}], Fails(9)),
     case(F, NUMBERS, [{"$vectorSearch": 1}], Fails(9)),
     case(F, NUMBERS, [{"$rerank": {}}], Fails(238, "$rerank")),
 ]

@@ -1,0 +1,1 @@
+"""Text analysis: character filters, tokenizers, token filters and the analyzers made of them."""

@@ -1,0 +1,1 @@
+"""The operators of `$search`. Each parser returns a function that finds the matches."""

@@ -1,0 +1,122 @@
+"""The operators `geoWithin` and `geoShape`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from psdb_base.numpy_import import np
+from psdb_query.search.fulltext.columns import Array, KeywordColumn, NumberColumn
+from psdb_query.search.fulltext.geometry import (
+    InvalidShapeError,
+    Point,
+    Shape,
+    meters_from,
+    parse_shape,
+)
+from psdb_query.search.fulltext.matches import constant, distinct
+from psdb_query.search.fulltext.paths import parse_plain_paths
+from psdb_query.search.fulltext.searcher import Clause, Operator, Searcher, each_path
+from psdb_query.search.fulltext.slices import Meter
+from psdb_query.search.model import Steps, search_error
+from psdb_query.search.options import Options
+
+
+def _parse_geometry(parent: Options, name: str, allowed: tuple[str, ...] | None = None) -> Shape:
+    with parent.child(name) as options:
+        options.value("coordinates")
+        if allowed is None:
+            options.string("type")
+        else:
+            options.choice("type", allowed)
+    try:
+        return parse_shape(options.raw)
+    except InvalidShapeError as error:
+        raise options.error(str(error)) from None
+
+
+def parse_point(parent: Options, name: str) -> Point:
+    longitude, latitude = _parse_geometry(parent, name, ("Point",)).edges[0, :2].tolist()
+    return longitude, latitude
+
+
+def stored_points(searcher: Searcher, path: str) -> tuple[Array, Array]:
+    """Return the document of each live point, and the points as rows."""
+    if "geo" not in searcher.level.types_at(path):
+        raise search_error(f"Path '{path}' needs to be indexed as geo")
+    (docs, longitudes), (_, latitudes) = (
+        searcher.entries(searcher.level.column(path, kind) or NumberColumn())
+        for kind in ("longitude", "latitude")
+    )
+    return docs, np.column_stack((longitudes, latitudes))
+
+
+def _parse_region(options: Options) -> Callable[[Array, Meter], Steps[Array]]:
+    kind = options.one_of(("box", "circle", "geometry"))
+    if kind == "geometry":
+        return _parse_geometry(options, kind, ("Polygon", "MultiPolygon")).covers
+    with options.child(kind) as region:
+        if kind == "circle":
+            center, radius = parse_point(region, "center"), region.number("radius", low=0)
+        else:
+            west, south = parse_point(region, "bottomLeft")
+            east, north = parse_point(region, "topRight")
+
+    def covers(points: Array, meter: Meter) -> Steps[Array]:
+        if meter.scanned(4 * len(points)):
+            yield
+        if kind == "circle":
+            return meters_from(center, points) <= radius
+        xs, ys = points.T
+        # A box whose western edge is east of its eastern edge crosses the antimeridian.
+        across = (xs >= west) & (xs <= east) if west <= east else (xs >= west) | (xs <= east)
+        return np.asarray(across & (ys >= south) & (ys <= north))
+
+    return covers
+
+
+def parse_geo_within(options: Options) -> Operator:
+    paths, covers = parse_plain_paths(options), _parse_region(options)
+
+    def match(searcher: Searcher, path: str) -> Clause:
+        docs, points = stored_points(searcher, path)
+        within = yield from covers(points, searcher.meter)
+        return constant(distinct(docs[within]), f"geoWithin({path})")
+
+    return each_path(paths, match)
+
+
+def parse_geo_shape(options: Options) -> Operator:
+    paths = parse_plain_paths(options)
+    relation = options.choice("relation", ("contains", "disjoint", "intersects", "within"))
+    query = _parse_geometry(options, "geometry")
+    if relation == "within" and not query.has_area:
+        raise options.error(
+            "must be a Polygon or a MultiPolygon for the relation within", "geometry"
+        )
+
+    def relates(shape: Shape, meter: Meter) -> Steps[bool]:
+        if relation == "contains":
+            return shape.contains(query, meter)
+        return (query.contains if relation == "within" else query.intersects)(shape, meter)
+
+    def match(searcher: Searcher, path: str) -> Clause:
+        point_docs, points = stored_points(searcher, path)
+        if not searcher.level.types_at(path)["geo"].index_shapes:
+            raise search_error(f"Path '{path}' needs to be indexed as geo with indexShapes=true")
+        points_related = yield from query.covers(points, searcher.meter)
+        if relation == "contains":
+            points_related &= (query.edges.reshape(-1, 2) == query.edges[0, :2]).all()
+        column = searcher.level.column(path, "shape") or KeywordColumn()
+        shape_docs, codes = searcher.entries(column)
+        shapes_related = np.zeros(len(codes), bool)
+        for index, code in enumerate(codes.tolist()):
+            shapes_related[index] = yield from relates(column.distinct[code], searcher.meter)
+            if searcher.meter.spent(3):
+                yield
+        docs = np.concatenate((point_docs, shape_docs))
+        related = np.concatenate((points_related, shapes_related))
+        some, not_all = searcher.mask(docs[related]), searcher.mask(docs[~related])
+        found = {"within": some & ~not_all, "disjoint": not_all & ~some}.get(relation, some)
+        return constant(np.flatnonzero(found), f"geoShape({path})")
+
+    return each_path(paths, match)

@@ -1,0 +1,67 @@
+"""The `moreLikeThis` operator, which searches for the most distinctive terms of examples."""
+
+from __future__ import annotations
+
+import heapq
+from collections import Counter
+from collections.abc import Iterator
+from typing import Any, Final
+
+from psdb_query.search.fulltext.mappings import flattened
+from psdb_query.search.fulltext.paths import Path, text_field
+from psdb_query.search.fulltext.searcher import Clause, Operator, Searcher
+from psdb_query.search.fulltext.text_fields import TextField
+from psdb_query.search.model import Steps
+from psdb_query.search.options import Options
+
+_TERMS_MAX: Final = 25
+_TOKENS_EXAMINED_MAX: Final = 5000
+"""The limit for each field."""
+
+
+def _values(document: dict[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
+    for name, field in document.items():
+        for value in flattened(field):
+            if type(value) is dict:
+                yield from _values(value, f"{prefix}{name}.")
+            else:
+                yield prefix + name, value
+
+
+def _term_counts(field: TextField, texts: list[str]) -> Steps[Counter[str]]:
+    terms: list[str] = []
+    for text in texts:
+        for batch in field.type.search_analyzer.batches(text):
+            terms += [token.term for token in batch]
+            if len(terms) >= _TOKENS_EXAMINED_MAX:
+                return Counter(terms[:_TOKENS_EXAMINED_MAX])
+            if field.searcher.meter.spent(3 * len(batch) + min(len(text), 1000)):
+                yield
+    return Counter(terms)
+
+
+def parse_more_like_this(options: Options) -> Operator:
+    examples = [like.raw for like in options.children("like", options.one_or_more("like"))]
+
+    def run(searcher: Searcher) -> Clause:
+        texts: dict[str, list[str]] = {}
+        for example in examples:
+            for path, value in _values(example):
+                if type(value) is str and searcher.level.column(path, "string"):
+                    texts.setdefault(path, []).append(value)
+                if searcher.meter.spent(1):
+                    yield
+        fields = {}
+        ranked = []
+        for path, values in texts.items():
+            field = fields[path] = text_field(searcher, Path(path))
+            for term, count in (yield from _term_counts(field, values)).items():
+                if frequency := field.document_frequency(term):
+                    ranked.append((-count * field.idf(frequency), path, term))
+                if searcher.meter.spent(1):
+                    yield
+        best = heapq.nsmallest(_TERMS_MAX, ranked)
+        searcher.clauses.add(max(len(best), 1))
+        return (yield from searcher.any_of(fields[path].term(term) for _, path, term in best))
+
+    return run
