@@ -1,8 +1,8 @@
 """Collection definitions: what a copy between two servers includes, and when it is equal.
 
-A definition is the options and index specifications of a collection or view. `psdb sync`, its
-`verify` action and `movePrimary` to another engine all use these rules. Definitions are compared in
-full after normalization, so an option that this module does not know still counts as a difference.
+A definition is the options, indexes and search indexes of a collection or view. `psdb sync`,
+its `verify` action and `movePrimary` to another engine all use these rules. Definitions are
+compared in full after normalization, so an unknown option still counts as a difference.
 """
 
 from __future__ import annotations
@@ -14,13 +14,29 @@ from typing import Any, Final
 from bson.int64 import Int64
 from bson.timestamp import Timestamp
 from msgspec import Struct
+from msgspec.structs import replace
 
 from psdb_base import bson_codec, order
+from psdb_base.errors import Code
 from psdb_base.values import Document
 
 INTERNAL_DATABASES: Final = frozenset({"admin", "config", "local"})
 STORED_FUNCTIONS: Final = "system.js"
+NO_SEARCH_CODES: Final = frozenset(
+    {
+        Code.COMMAND_NOT_FOUND,
+        Code.COMMAND_NOT_SUPPORTED,
+        Code.NOT_IMPLEMENTED,
+        Code.SEARCH_NOT_ENABLED,
+        Code.UNAUTHORIZED,
+        303,  # a feature that Amazon DocumentDB lacks
+        40324,  # an unknown stage
+        6047401,  # a stage that only Atlas allows
+    }
+)
+"""The errors of `list_search_command` on a server whose search indexes cannot be listed."""
 
+_SEARCH_COMMANDS: Final = ("createSearchIndexes", "dropSearchIndex", "updateSearchIndex")
 _INT32_MAX: Final = 2**31 - 1
 _CAPPED_BYTES_MAX: Final = Int64(2**50)
 _OPTION_DEFAULTS: Final[Document] = {
@@ -56,11 +72,14 @@ class Definition(Struct, frozen=True):
         name: The name within its database.
         options: The options, as `create` accepts them.
         indexes: The specifications of the secondary indexes, by name.
+        search_indexes: The `type` and `definition` of each search index, by name. None if the
+            server does not list search indexes.
     """
 
     name: str
     options: Document
     indexes: dict[str, Document]
+    search_indexes: dict[str, Document] | None = None
 
     @property
     def is_view(self) -> bool:
@@ -104,6 +123,25 @@ def from_listing(row: Document, index_specs: Iterable[Document]) -> Definition:
     return Definition(row["name"], _portable_collation(row.get("options", {})), indexes)
 
 
+def list_search_command(definition: Definition) -> Document | None:
+    """Return the command that lists a collection's search indexes, if it can have any."""
+    if definition.is_view or definition.is_time_series:
+        return None
+    return {"aggregate": definition.name, "pipeline": [{"$listSearchIndexes": {}}], "cursor": {}}
+
+
+def with_search_indexes(definition: Definition, rows: Iterable[Document]) -> Definition:
+    """Add the result of `list_search_command` to a definition."""
+    indexes = {}
+    for row in rows:
+        if row.get("status") not in ("DELETING", "DOES_NOT_EXIST"):
+            given = row["latestDefinition"]
+            if given.get("numPartitions") == 1:  # the default, which some servers add
+                given = _without(given, "numPartitions")
+            indexes[row["name"]] = {"type": row.get("type", "search"), "definition": given}
+    return replace(definition, search_indexes=indexes)
+
+
 def _portable_index(spec: Document) -> Document:
     portable = {name: value for name, value in spec.items() if name not in _INDEX_BUILD_FIELDS}
     # Version 3 is the default before MongoDB 8.3 and version 4 since. Each server uses its own.
@@ -130,13 +168,24 @@ def _portable_collation(options: Document) -> Document:
 def differences(source: Definition, target: Definition) -> list[str]:
     """Describe each difference between two definitions. An empty list means that they are equal."""
     found = _describe("option", _normalized_options(source), _normalized_options(target))
-    for name in sorted(source.indexes.keys() | target.indexes.keys()):
-        if name not in target.indexes:
-            found.append(f"index {name} is missing on the target")
-        elif name not in source.indexes:
-            found.append(f"index {name} exists only on the target")
+    found += _index_differences("index", source.indexes, target.indexes)
+    if source.search_indexes is not None:
+        present = target.search_indexes or {}
+        found += _index_differences("search index", source.search_indexes, present)
+    return found
+
+
+def _index_differences(
+    kind: str, source: dict[str, Document], target: dict[str, Document]
+) -> list[str]:
+    found = []
+    for name in sorted(source.keys() | target.keys()):
+        if name not in target:
+            found.append(f"{kind} {name} is missing on the target")
+        elif name not in source:
+            found.append(f"{kind} {name} exists only on the target")
         else:
-            found += _describe(f"index {name}:", source.indexes[name], target.indexes[name])
+            found += _describe(f"{kind} {name}:", source[name], target[name])
     return found
 
 
@@ -234,11 +283,35 @@ def alter_commands(source: Definition, target: Definition) -> list[Document]:
         ]
     # `listIndexes` omits the simple collation, but `createIndexes` would apply the collection's.
     simple = {"collation": {"locale": "simple"}} if "collation" in options else {}
-    return commands + [
+    commands += [
         {"createIndexes": collection, "indexes": [simple | spec]}
         for name, spec in source.indexes.items()
         if name not in kept
     ]
+    return commands + _search_commands(source, target)
+
+
+def _search_commands(source: Definition, target: Definition) -> list[Document]:
+    if source.search_indexes is None:
+        return []
+    missing, commands = dict(source.search_indexes), []
+    for name, present in (target.search_indexes or {}).items():
+        if name not in missing or missing[name]["type"] != present["type"]:
+            commands.append({"dropSearchIndex": source.name, "name": name})
+        elif _changed_fields(wanted := missing.pop(name), present):
+            change: Document = {"name": name, "definition": wanted["definition"]}
+            commands.append({"updateSearchIndex": source.name, **change})
+    return commands + [
+        {"createSearchIndexes": source.name, "indexes": [{"name": name, **index}]}
+        for name, index in missing.items()
+    ]
+
+
+def durable(command: Document) -> Document:
+    """Add the write concern `majority` to a command, unless it supports none."""
+    if next(iter(command)) in _SEARCH_COMMANDS:
+        return command
+    return {**command, "writeConcern": {"w": "majority"}}
 
 
 def _index_changes(source: Document | None, target: Document) -> Document | None:
@@ -268,7 +341,7 @@ def while_copying(definition: Definition) -> Definition:
     for spec in indexes.values():
         if "expireAfterSeconds" in spec:
             spec["expireAfterSeconds"] = _INT32_MAX
-    return Definition(definition.name, options, indexes)
+    return replace(definition, options=options, indexes=indexes)
 
 
 def exceeds_limits(definition: Definition, statistics: Document) -> bool:
@@ -284,7 +357,7 @@ def exceeds_limits(definition: Definition, statistics: Document) -> bool:
 def without_eviction(definition: Definition) -> Definition:
     """Return a capped collection's definition with its limits lifted."""
     options = {**_without(definition.options, "max"), "size": _CAPPED_BYTES_MAX}
-    return Definition(definition.name, options, definition.indexes)
+    return replace(definition, options=options)
 
 
 def _without(document: Document, field: str) -> Document:

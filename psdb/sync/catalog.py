@@ -45,7 +45,15 @@ def read(deployment: Deployment, ns: str) -> Definition | None:
         if error.code not in (Code.NAMESPACE_NOT_FOUND, Code.COMMAND_NOT_SUPPORTED_ON_VIEW):
             raise
         return None  # dropped since it was listed
-    return collection_definitions.from_listing(rows[0], specs)
+    definition = collection_definitions.from_listing(rows[0], specs)
+    if command := collection_definitions.list_search_command(definition):
+        try:
+            listed = _rows(deployment, db, command)
+            return collection_definitions.with_search_indexes(definition, listed)
+        except OperationFailure as error:
+            if error.code not in collection_definitions.NO_SEARCH_CODES:
+                raise
+    return definition
 
 
 def drop(deployment: Deployment, ns: str) -> None:

@@ -21,6 +21,7 @@ from pymongo.errors import OperationFailure
 
 from psdb.sync.errors import SyncError
 from psdb_base import bson_codec
+from psdb_base.collection_definitions import durable
 from psdb_base.values import Document
 
 RAW_CODEC: Final[CodecOptions[RawBSONDocument]] = CodecOptions(
@@ -109,7 +110,7 @@ class Deployment:
     def write(self, db: str, command: Document) -> list[Document]:
         """Run a write or DDL command, wait until it is durable, and return its write errors."""
         encoded = {name: _encode_documents(value) for name, value in command.items()}
-        reply = self.client[db].command({**encoded, "writeConcern": {"w": "majority"}})
+        reply = self.client[db].command(durable(encoded))
         if error := reply.get("writeConcernError"):
             raise write_failure(error)
         return list(reply.get("writeErrors", []))

@@ -39,7 +39,7 @@ class RemoteDatabase:
 
     async def write(self, command: Document) -> list[Document]:
         """Run a write durably. Returns its DuplicateKey (11000) errors, and raises any other."""
-        reply = await self.run({**command, "writeConcern": {"w": "majority"}})
+        reply = await self.run(collection_definitions.durable(command))
         errors: list[Document] = reply.get("writeErrors", [])
         for error in (*errors, *filter(None, [reply.get("writeConcernError")])):
             if error["code"] != Code.DUPLICATE_KEY:
@@ -78,8 +78,19 @@ class RemoteDatabase:
             if collection_definitions.is_copied(row):
                 is_view = row.get("type") == "view"
                 specs = [] if is_view else await self._read_all({"listIndexes": row["name"]})
-                definitions[row["name"]] = collection_definitions.from_listing(row, specs)
+                definition = collection_definitions.from_listing(row, specs)
+                definitions[row["name"]] = await self._with_search_indexes(definition)
         return definitions
+
+    async def _with_search_indexes(self, definition: Definition) -> Definition:
+        if command := collection_definitions.list_search_command(definition):
+            try:
+                rows = await self._read_all(command)
+                return collection_definitions.with_search_indexes(definition, rows)
+            except MongoError as error:
+                if error.code not in collection_definitions.NO_SEARCH_CODES:
+                    raise
+        return definition
 
     async def _read_all(self, command: Document) -> list[Document]:
         return [row async for batch in self.batches(command) for row in batch]

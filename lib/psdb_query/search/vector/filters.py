@@ -17,14 +17,13 @@ from bson.int64 import Int64
 from bson.objectid import ObjectId
 
 from psdb_base import order
-from psdb_base.numpy_import import np
 from psdb_query.search.model import search_error
 from psdb_query.search.vector.values import Array
 
 Cell: TypeAlias = tuple[bytes, ...]
-Cells: TypeAlias = Callable[[str], list[Cell]]
-"""Returns the cells of a range of rows for one path."""
-Predicate: TypeAlias = Callable[[Cells], Array]
+Select: TypeAlias = Callable[[str, Callable[[Cell], bool]], Array]
+"""Applies a test to the cells of one path, for a range of rows."""
+Predicate: TypeAlias = Callable[[Select], Array]
 """Returns a Boolean mask over a range of rows."""
 
 _TYPE_TAGS: Final[dict[type, bytes]] = {
@@ -149,12 +148,12 @@ def _in_range(compare: Callable[[bytes, bytes], bool], bound: bytes) -> Callable
 
 
 def _each(path: str, test: Callable[[Cell], bool]) -> Predicate:
-    return lambda cells: np.frombuffer(bytes(map(test, cells(path))), np.bool_)
+    return lambda select: select(path, test)
 
 
 def _negated(predicate: Predicate) -> Predicate:
-    return lambda cells: ~predicate(cells)
+    return lambda select: ~predicate(select)
 
 
 def _combined(combine: Callable[[Array, Array], Array], parts: list[Predicate]) -> Predicate:
-    return lambda cells: reduce(combine, (part(cells) for part in parts))
+    return lambda select: reduce(combine, (part(select) for part in parts))

@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from typing import Final
 
 from psdb_base.numpy_import import np
+from psdb_query.search.vector.column import Column
 from psdb_query.search.vector.filters import Cell
 from psdb_query.search.vector.similarity import norm_of
 from psdb_query.search.vector.values import Array
@@ -18,9 +19,8 @@ HOLE: Final = 0
 _GROWTH_BYTES_MAX: Final = 16 * 1024 * 1024
 """New rows are zeroed at once, so this bounds both the pause and the unused memory."""
 _MOVES_MAX: Final = 64
-_BYTES_PER_KEY: Final = 96
-"""The size of the integers and the list that each entry of `_rows` refers to."""
-_BYTES_PER_CELL: Final = 96
+_BYTES_PER_KEY: Final = 112
+"""The size of the integers and the tuple that each entry of `_rows` refers to."""
 
 
 class Matrix:
@@ -35,7 +35,7 @@ class Matrix:
         vectors: The matrix. Rows beyond `length` are spare capacity.
         norms: The Euclidean norm of each row.
         keys: The document of each row, or `HOLE`.
-        cells: For each filter path, the cell of each row.
+        columns: The values of each filter path.
     """
 
     def __init__(self, example: Array, filter_paths: Sequence[str]) -> None:
@@ -43,8 +43,8 @@ class Matrix:
         self.vectors: Array = np.zeros((0, len(example)), example.dtype)
         self.norms: Array = np.zeros(0, np.float32)
         self.keys: Array = np.zeros(0, np.int64)
-        self.cells: dict[str, list[Cell]] = {path: [] for path in filter_paths}
-        self._rows: dict[int, list[int]] = {}
+        self.columns = {path: Column() for path in filter_paths}
+        self._rows: dict[int, tuple[int, ...]] = {}
         self._holes: dict[int, None] = {}
         self._scans = 0
 
@@ -53,7 +53,7 @@ class Matrix:
         """The estimated memory use."""
         arrays: int = self.vectors.nbytes + self.norms.nbytes + self.keys.nbytes
         table = sys.getsizeof(self._rows) + _BYTES_PER_KEY * len(self._rows)
-        return arrays + table + _BYTES_PER_CELL * self.length * len(self.cells)
+        return arrays + table + sum(column.size_bytes for column in self.columns.values())
 
     @contextmanager
     def scanning(self) -> Iterator[None]:
@@ -66,17 +66,19 @@ class Matrix:
 
     def put(self, key: int, entries: Sequence[tuple[Array, Sequence[Cell]]]) -> None:
         """Replace the rows of a document with these vectors and their cells; none removes it."""
-        rows = self._rows.pop(key, [])
+        rows = self._rows.pop(key, ())
         for row in rows[len(entries) :]:
             self.keys[row] = HOLE
             self._holes[row] = None
-        rows = rows[: len(entries)] + [self._allocate() for _ in entries[len(rows) :]]
+            for column in self.columns.values():
+                column.set(row, ())
+        rows = rows[: len(entries)] + tuple(self._allocate() for _ in entries[len(rows) :])
         for row, (vector, cells) in zip(rows, entries, strict=True):
             self.vectors[row] = vector
             self.norms[row] = min(norm_of(vector), 1e38)
             self.keys[row] = key
-            for column, cell in zip(self.cells.values(), cells, strict=True):
-                column[row] = cell
+            for column, cell in zip(self.columns.values(), cells, strict=True):
+                column.set(row, cell)
         if rows:
             self._rows[key] = rows
         if self._holes and not self._scans:
@@ -87,8 +89,6 @@ class Matrix:
             return self._holes.popitem()[0]
         if self.length == len(self.keys):
             self._resize(self.length + self._spare_rows())
-        for column in self.cells.values():
-            column.append(())
         self.length += 1
         return self.length - 1
 
@@ -101,20 +101,20 @@ class Matrix:
                 del self._holes[last]
             else:
                 self._move(last, self._holes.popitem()[0])
-            for column in self.cells.values():
-                column.pop()
         if len(self.keys) > self.length + 2 * self._spare_rows():
             self._resize(self.length + self._spare_rows())
             if sys.getsizeof(self._rows) > 256 * self.length:  # deletions never shrink a dict
                 self._rows = dict(self._rows.items())
 
     def _move(self, row: int, hole: int) -> None:
-        for array in (self.vectors, self.norms, self.keys):
-            array[hole] = array[row]
-        for column in self.cells.values():
-            column[hole] = column[row]
-        rows = self._rows[int(self.keys[hole])]
-        rows[rows.index(row)] = hole
+        for array in self._arrays():
+            array[hole], array[row] = array[row], 0
+        key = int(self.keys[hole])
+        self._rows[key] = tuple(hole if known == row else known for known in self._rows[key])
+
+    def _arrays(self) -> list[Array]:
+        codes = [column.codes for column in self.columns.values()]
+        return [self.vectors, self.norms, self.keys, *codes]
 
     def _spare_rows(self) -> int:
         row_bytes: int = self.vectors.shape[1] * self.vectors.itemsize
@@ -122,6 +122,5 @@ class Matrix:
 
     def _resize(self, rows: int) -> None:
         """Resize with `realloc`, which remaps a large array instead of copying it."""
-        self.vectors.resize((rows, self.vectors.shape[1]), refcheck=False)
-        self.norms.resize(rows, refcheck=False)
-        self.keys.resize(rows, refcheck=False)
+        for array in self._arrays():
+            array.resize((rows, *array.shape[1:]), refcheck=False)

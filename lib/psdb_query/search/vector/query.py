@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from psdb_base import order
@@ -116,11 +116,13 @@ class VectorQuery:
 
 def _filter_mask(matrix: Matrix, pre_filter: PreFilter, visible: set[str]) -> Mask:
     def mask(rows: slice) -> Array:
-        def cells(path: str) -> list[Cell]:
-            return matrix.cells[path][rows] if path in visible else [()] * (rows.stop - rows.start)
+        def select(path: str, test: Callable[[Cell], bool]) -> Array:
+            if path in visible:
+                return matrix.columns[path].select(rows, test)
+            return np.full(rows.stop - rows.start, test(()))
 
         assert pre_filter.matches is not None
-        return pre_filter.matches(cells)
+        return pre_filter.matches(select)
 
     return mask
 

@@ -58,7 +58,7 @@ def _coll_stats(member: Member, op: Operation, spec: Any, db: str, name: str | N
         row["latencyStats"] = usage.latencies(histograms=histograms)
     if "storageStats" in spec:
         scale = min(at_least(1, spec["storageStats"].get("scale", 1), "scale"), 2**31 - 1)
-        row["storageStats"] = storage_stats(collection, scale)
+        row["storageStats"] = storage_stats(collection, scale, member.search_indexes)
     if collection is None:
         return [row]
     if collection.is_view and ("count" in spec or "queryExecStats" in spec):

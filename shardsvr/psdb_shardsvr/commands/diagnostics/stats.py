@@ -17,6 +17,7 @@ from psdb_shardsvr.catalog.collections import not_on_view
 from psdb_shardsvr.commands.targets import find_collection, name_of
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.migration.cloning import shard_index, size_of
+from psdb_shardsvr.search.registry import SearchIndexes
 from psdb_store.maintenance import disk_space
 from psdb_store.records.collection import Collection
 
@@ -40,7 +41,9 @@ def free_bytes(collection: Collection) -> int:
     return max(0, data.size - data.size * saved // data.lines)
 
 
-def storage_stats(collection: Collection | None, scale: int) -> Document:
+def storage_stats(
+    collection: Collection | None, scale: int, search_indexes: SearchIndexes
+) -> Document:
     """Return the `storageStats` of a collection; zeros for one that does not exist."""
     if collection is None:
         return {
@@ -84,6 +87,10 @@ def storage_stats(collection: Collection | None, scale: int) -> Document:
         }
     if collection.is_clustered:
         stats["clusteredIndex"] = True
+    if searchable := search_indexes.of(collection):
+        stats["searchIndexSizes"] = {
+            name: _scaled(index.contents.size_bytes, scale) for name, index in searchable.items()
+        }
     return stats | {
         "nindexes": len(collection.indexes),
         "indexBuilds": list(collection.building),
@@ -101,7 +108,8 @@ def _scale(request: Request[Member]) -> int:
 async def coll_stats(request: Request[Member]) -> Reply:
     """Return a collection's sizes."""
     name_of(request)
-    return {"ns": request.op.ns, **storage_stats(find_collection(request), _scale(request))}
+    stats = storage_stats(find_collection(request), _scale(request), request.node.search_indexes)
+    return {"ns": request.op.ns, **stats}
 
 
 async def db_stats(request: Request[Member]) -> Reply:
