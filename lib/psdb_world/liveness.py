@@ -5,8 +5,12 @@ whether or not the loop is busy, for two reasons. A series of loop iterations of
 milliseconds each can starve the loop's own heartbeats without any single long stall. And those
 heartbeats queue behind the large message that is keeping the loop busy.
 
-A suspended process sends nothing, and neither does one whose loop has stalled for longer than
-`STALL_SECONDS_MAX`.
+The thread needs the interpreter lock, so it cannot run during a long call into a C library. A
+standby process covers those periods; see `psdb_world.standby`.
+
+A suspended process sends nothing, and neither does one whose loop hangs: it has been blocked for
+`STALL_SECONDS_MAX`, or has used that much CPU time in one iteration. Time spent waiting for a core
+does not count, because an election would not help an overloaded machine.
 """
 
 from __future__ import annotations
@@ -24,6 +28,7 @@ from psdb_world.keepalive import configure_outgoing
 from psdb_world.platforms import system
 
 if TYPE_CHECKING:
+    from psdb_world.standby import Standby, Supply
     from psdb_world.tls import Tls
 
 STALL_SECONDS_MAX: Final = 10.0
@@ -32,6 +37,8 @@ _CONNECT_SECONDS: Final = 0.3
 _RECONNECT_SECONDS: Final = 2.0
 _SEND_SECONDS: Final = 0.1
 _SILENT_SECONDS_MAX: Final = 3.0
+_COMPUTING_SECONDS: Final = 0.1
+"""CPU time that shows that a stalled loop is computing, as opposed to being blocked."""
 
 _READ_BYTES: Final = 65536
 
@@ -60,12 +67,20 @@ class _Peer:
         except StopIteration:
             self._exchange = None
 
+    @property
+    def is_established(self) -> bool:
+        return self._exchange is None
+
+    def hand_over(self, standby: Standby, message: bytes) -> Supply:
+        """Pass the established connection to the standby process."""
+        return standby.adopt(self._socket, message)
+
     def fileno(self) -> int:
         return self._socket.fileno()
 
     def send(self, message: bytes) -> None:
         """Send a message, unless the handshake is still in progress."""
-        if self._exchange is None:
+        if self.is_established:
             self._socket.sendall(message)
 
     def receive(self) -> bool:
@@ -87,11 +102,88 @@ class _Peer:
         self._socket.close()
 
 
-class RealLiveness:
-    """The threaded implementation of `psdb_world.ports.Liveness`."""
+class _HangDetector:
+    """Tells a hung event loop from a slow one. Only the liveness thread may use it."""
 
-    def __init__(self, tls: Tls | None = None) -> None:
+    def __init__(self) -> None:
+        self._alive = self._progress = self._cpu_when_alive = self._cpu_at_progress = 0.0
+
+    def hangs(self, alive: float) -> bool:
+        """Return whether the loop hangs, given the time of its last iteration."""
+        now, cpu = time.monotonic(), time.process_time() - time.thread_time()
+        if alive != self._alive:
+            self._alive = self._progress = alive
+            self._cpu_when_alive = self._cpu_at_progress = cpu
+        elif cpu - self._cpu_at_progress > _COMPUTING_SECONDS:
+            self._progress, self._cpu_at_progress = now, cpu
+        return max(now - self._progress, cpu - self._cpu_when_alive) > STALL_SECONDS_MAX
+
+
+class _StandbyLinks:
+    """The standby process and its connections, one for each reachable peer."""
+
+    def __init__(self, connect: Callable[[Address], _Peer]) -> None:
+        self._connect = connect
+        self._standby: Standby | None = None
+        self._opening: dict[Address, _Peer] = {}
+        self._supplies: dict[Address, Supply] = {}
+        self._retry_at: dict[Address, float] = {}
+        self._restart_at = 0.0
+
+    def update(self, messages: dict[Address, bytes]) -> None:
+        """Keep the process supplied with exactly these messages, and restart it if it failed."""
+        try:
+            if self._standby is None and messages and time.monotonic() >= self._restart_at:
+                from psdb_world.standby import Standby
+
+                self._standby = Standby(STALL_SECONDS_MAX)
+            if self._standby is not None:
+                self._standby.pulse()
+                self._refill(messages)
+                self._open_missing(self._standby, messages)
+        except OSError:
+            self.close()
+            self._restart_at = time.monotonic() + STALL_SECONDS_MAX
+
+    def _refill(self, messages: dict[Address, bytes]) -> None:
+        # Encrypted heartbeats cannot be withdrawn, so a new message needs a new connection.
+        for address, supply in list(self._supplies.items()):
+            if messages.get(address) != supply.message:
+                self._retry_at.pop(address, None)
+            elif supply.refill():
+                continue
+            self._supplies.pop(address).close()
+
+    def _open_missing(self, standby: Standby, messages: dict[Address, bytes]) -> None:
+        _poll_peers(self._opening)
+        for address, peer in list(self._opening.items()):
+            if address not in messages:
+                self._opening.pop(address).close()
+            elif peer.is_established:
+                self._supplies[address] = peer.hand_over(standby, messages[address])
+                del self._opening[address]
+        known = self._opening.keys() | self._supplies.keys()
+        missing = [address for address in messages if address not in known]
+        _connect_one(self._opening, missing, self._retry_at, self._connect)
+
+    def close(self) -> None:
+        for links in (self._opening, self._supplies):
+            while links:
+                links.popitem()[1].close()
+        if self._standby is not None:
+            self._standby.close()
+            self._standby = None
+
+
+class RealLiveness:
+    """The threaded implementation of `psdb_world.ports.Liveness`.
+
+    With `standby`, it also runs a standby process while it has peers.
+    """
+
+    def __init__(self, tls: Tls | None = None, *, standby: bool = False) -> None:
         self._tls = tls
+        self._has_standby = standby
         self._messages: dict[Address, bytes] = {}
         self._greeting: Callable[[], Exchange]
         self._alive = time.monotonic()
@@ -118,23 +210,26 @@ class RealLiveness:
     def _run(self) -> None:
         peers: dict[Address, _Peer] = {}
         retry_at: dict[Address, float] = {}
+        detector, standby = _HangDetector(), _StandbyLinks(self._connect)
         while not self._ended.wait(_INTERVAL_SECONDS):
             _poll_peers(peers)
             messages = self._messages
             for address in [address for address in peers if address not in messages]:
                 peers.pop(address).close()
                 retry_at.pop(address, None)
-            if time.monotonic() - self._alive <= STALL_SECONDS_MAX:
+            hangs = detector.hangs(self._alive)
+            if not hangs:
                 _send(peers, messages)
+            if self._has_standby:
+                standby.update({} if hangs else {address: messages[address] for address in peers})
             missing = [address for address in messages if address not in peers]
-            _connect_one(
-                peers,
-                missing,
-                retry_at,
-                lambda address: _Peer(address, self._greeting(), self._tls),
-            )
+            _connect_one(peers, missing, retry_at, self._connect)
+        standby.close()
         for peer in peers.values():
             peer.close()
+
+    def _connect(self, address: Address) -> _Peer:
+        return _Peer(address, self._greeting(), self._tls)
 
 
 def _send(peers: dict[Address, _Peer], messages: dict[Address, bytes]) -> None:

@@ -31,6 +31,7 @@ from psdb_store.options import StoreOptions
 from psdb_wire.channel import LocalChannel
 from psdb_wire.server import Server
 from psdb_world import collector, descriptors, lifeline
+from psdb_world.liveness import RealLiveness
 from psdb_world.log import Logger
 from psdb_world.log_writer import Output, RealLog
 from psdb_world.platforms import system
@@ -81,6 +82,7 @@ def serve(options: argparse.Namespace, document: Document, host: Host | None = N
         world = replace(
             world,
             stalls=RealStallMonitor() if RealStallMonitor.is_available else None,
+            liveness=RealLiveness(tls, standby=sys.platform == "linux"),
             cluster_keys=keys,
             accepts_keyless_members=options.transitionToAuth,
             time_keys=(keys or (world.secrets(32),)) if options.auth else (),

@@ -3,7 +3,8 @@
 A `Link` holds one connection for Raft messages, which expect no reply (`moreToCome`). Messages sent
 while it is down are dropped, and Raft retransmits as needed. A message too large for one frame is
 sent in fragments. A lost connection is reopened immediately. If that fails, the owner is notified,
-since the other process has most likely exited.
+since the other process has most likely exited. A timeout is no such evidence: a busy member accepts
+the connection but is slow to answer the handshake.
 """
 
 from __future__ import annotations
@@ -108,6 +109,7 @@ class Link:
 
     async def _connect(self) -> None:
         """Connect, retrying with backoff until it succeeds."""
+        is_reported = False
         while not self._closed:
             try:
                 async with asyncio.timeout(_CONNECT_SECONDS):
@@ -118,10 +120,11 @@ class Link:
                         self._lost,
                         silent_seconds=_SILENT_SECONDS_MAX,
                     )
-            except (TimeoutError, OSError, MongoError):
+            except (OSError, MongoError) as error:
                 self._failures += 1
                 self._early.clear()
-                if self._failures == 1:
+                if not is_reported and not isinstance(error, TimeoutError):
+                    is_reported = True
                     self._on_down()
                 wait = _RETRY_SECONDS[min(self._failures, len(_RETRY_SECONDS)) - 1]
                 await asyncio.sleep(wait)

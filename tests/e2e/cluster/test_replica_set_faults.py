@@ -9,7 +9,9 @@ from pathlib import Path
 import pytest
 
 from e2e.cluster.failover import FAULTS, play, summary
+from e2e.cluster.throttling import nested_document, terms, throttled, write_transaction
 from e2e.cluster.up import Cluster
+from support.slices import size
 
 MEDIAN_SECONDS_MAX = 1.5
 LONGEST_SECONDS_MAX = 5.0
@@ -34,3 +36,17 @@ def test_writers_over_failovers(tmp_path: Path) -> None:
     if os.getloadavg()[0] <= 2 * (os.cpu_count() or 1):
         assert found["median"] <= MEDIAN_SECONDS_MAX, found
         assert found["longest"] <= LONGEST_SECONDS_MAX, found
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.long
+def test_starved_members_keep_their_primary_through_large_writes(tmp_path: Path) -> None:
+    document = nested_document()
+    with Cluster(tmp_path / "data", "--replset", "rs0", "--replicas", "3") as cluster:
+        addresses, client = cluster.addresses("rs0"), cluster.client(retryWrites=False, w=3)
+        client.busy.transactions.insert_one({})
+        before = terms(cluster, addresses)
+        with throttled(cluster.tree()[1:], 1 / 7):
+            client.busy.documents.insert_one(document)
+            write_transaction(client, megabytes=size(8, 48))
+        assert terms(cluster, addresses) == before

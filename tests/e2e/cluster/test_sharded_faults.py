@@ -28,7 +28,10 @@ def look_at_it(cluster: Cluster) -> None:
     """Check both routers, the output of `psdb status`, and the memory use."""
     memory = cluster.memory_bytes()
     print(f"ready in {cluster.ready_seconds:.1f} s, {memory / 2**20:.0f} MiB")
-    assert len(cluster.tree()) == 2 + len(cluster.processes())
+    commands = [Path(f"/proc/{pid}/cmdline").read_bytes() for pid in cluster.tree()]
+    standbys = sum(b"standby_worker" in command for command in commands)
+    assert len(commands) - standbys == 2 + len(cluster.processes())
+    assert standbys <= len(cluster.processes())
     assert memory < 600 * 10**6
     routers = cluster.uri.removeprefix("mongodb://").rstrip("/").split(",")
     sets = {name: cluster.addresses(name) for name in ("shard0", "shard1", "config")}

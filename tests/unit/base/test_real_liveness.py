@@ -7,6 +7,7 @@ import socket
 import time
 from collections.abc import Generator, Iterator
 from itertools import pairwise
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -131,3 +132,22 @@ def test_a_connection_begins_with_the_greeting(peer: socket.socket) -> None:
         assert connection.recv(5) == b"pulse"
     sender.close()
     assert heard == [reply(b"one"), reply(b"two")]
+
+
+def test_a_loop_that_waits_for_a_core_does_not_count_as_hung(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    clocks = SimpleNamespace(wall=1.0, cpu=0.0)
+    fake = SimpleNamespace(
+        monotonic=lambda: clocks.wall, process_time=lambda: clocks.cpu, thread_time=lambda: 0.0
+    )
+    monkeypatch.setattr(liveness, "time", fake)
+
+    def seconds_until_hung(share: float) -> int:
+        detector, alive = liveness._HangDetector(), clocks.wall
+        while not detector.hangs(alive):
+            clocks.wall += 1
+            clocks.cpu += share
+        return round(clocks.wall - alive)
+
+    assert [seconds_until_hung(share) for share in (0, 1, 1 / 8)] == [11, 11, 81]

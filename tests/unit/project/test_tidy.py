@@ -30,6 +30,8 @@ REAL_WORLD = {
     "lib/psdb_world/platforms/windows.py",
     "lib/psdb_world/real.py",
     "lib/psdb_world/stalls.py",
+    "lib/psdb_world/standby.py",
+    "lib/psdb_world/standby_worker/__main__.py",
     "lib/psdb_world/tls_listener.py",
     "lib/psdb_world/worker.py",
 }
@@ -119,7 +121,10 @@ BANNED_IMPORTS = {
     "secrets": REAL_WORLD | SYNC,
     "shutil": REAL_WORLD | TESTS | EMBEDDED | {"psdb/launch/fork_server.py"},
     "socket": REAL_WORLD | PROCESS | TESTS | EMBEDDED,
-    "subprocess": PROCESS | TESTS | EMBEDDED | {"lib/psdb_world/javascript.py"},
+    "subprocess": PROCESS
+    | TESTS
+    | EMBEDDED
+    | {"lib/psdb_world/javascript.py", "lib/psdb_world/standby.py"},
     "tempfile": TESTS
     | EMBEDDED
     | {"psdb/dashboard/web.py", "lib/psdb_world/platforms/windows.py"}

@@ -1,0 +1,1 @@
+"""The program that sends liveness heartbeats while a server holds its interpreter lock."""
