@@ -12,7 +12,7 @@ PYTEST = $(BIN)/python -m pytest $(PYTEST_FLAGS)
 # The tests start hundreds of processes. Without cached bytecode, each would recompile its modules.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: help install run quick test test-slice test-all coverage replay soak compat tools lint \
+.PHONY: help install run quick test test-slice test-all coverage replay soak compat parity tools lint \
   format docs bench bench-scale lock clean
 
 help:
@@ -25,6 +25,7 @@ help:
 	@echo "make replay       rerun a simulation, e.g. ARGS=\"sharded --seed 25 --log\""
 	@echo "make soak         run the randomized tests for hours"
 	@echo "make compat       run PyMongo's own test suite against PSDB"
+	@echo "make parity       send generated work to PSDB and MongoDB, and show the differences"
 	@echo "make tools        install mongosh and the MongoDB database tools for the tests"
 	@echo "make lint         check style, import layers and types"
 	@echo "make format       format the code and apply safe lint fixes"
@@ -101,6 +102,9 @@ soak: install tools
 
 compat: install
 	PYTHONPATH=tests $(BIN)/python -m e2e.compat.run
+
+parity: install
+	PYTHONPATH=tests $(BIN)/python -m parity.run $(ARGS)
 
 docs: install
 	$(BIN)/python docs/tools/generate.py

@@ -87,6 +87,10 @@ def _run_admin_tool(options: argparse.Namespace) -> int:
         from psdb.dashboard.command import run as run_dashboard
 
         return run_dashboard(options)
+    if options.command == "compat":
+        from psdb.compat.command import run as run_compat
+
+        return run_compat(options)
     if options.command == "initiate":
         from psdb.tools.initiate import initiate
 

@@ -32,6 +32,7 @@ def add_tools(commands: Any) -> None:
         _add_tool(commands, "import", "import a JSON, CSV, TSV, Excel or ODS file", verbose)
     )
     _add_sync(commands)
+    _add_compat(commands)
 
 
 def _add_tool(
@@ -290,3 +291,32 @@ def _add_sync(commands: Any) -> None:
     )
     parser.add_argument("--reverse", action="store_true", help="same as the reverse action")
     parser.add_argument("--json", action="store_true", help="print the status as JSON")
+
+
+def _add_compat(commands: Any) -> None:
+    parser = _add_tool(commands, "compat", "score a server against MongoDB's recorded answers")
+    parser.add_argument(
+        "uri",
+        nargs="?",
+        default=DEFAULT_URI,
+        metavar="URI",
+        help="connection string of any MongoDB-compatible server; the suite creates and drops "
+        "the database psdb_compat (default: %(default)s)",
+    )
+    parser.add_argument(
+        "--area",
+        action="append",
+        default=[],
+        dest="areas",
+        metavar="NAME",
+        help="run only this area, such as queries or transactions; may be repeated",
+    )
+    parser.add_argument(
+        "--show",
+        type=int,
+        default=0,
+        metavar="N",
+        help="print the first N differences of each area",
+    )
+    parser.add_argument("--json", action="store_true", help="print one line of JSON")
+    add_tool_flags(parser)

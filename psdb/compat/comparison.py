@@ -1,0 +1,114 @@
+"""Compares a server's answers with MongoDB's: values, BSON types, field order and errors."""
+
+from __future__ import annotations
+
+import math
+from decimal import Decimal
+from typing import Any, Final
+
+import bson
+from bson import Decimal128
+from msgspec import Struct
+
+from psdb.compat.cases import Answers, Case, Leeway, Step, View
+from psdb_base.values import Document
+
+_ROUNDING_TOLERANCE: Final = 1e-9
+_RESULT_LISTS: Final = ("documents", "results", "values")
+
+
+class Difference(Struct, frozen=True):
+    """The first step of a case whose answers disagree."""
+
+    position: int
+    expected: Document
+    actual: Document
+
+
+def first_difference(case: Case, expected: Answers, actual: Answers) -> Difference | None:
+    """Compare the answers to a case. `expected` holds MongoDB's."""
+    for position, (step, wanted, got) in enumerate(zip(case.steps, expected, actual, strict=True)):
+        if Leeway.SCAN_ORDER in step.leeway and _both_fail_on_a_document(wanted, got):
+            return None  # the later steps see an unspecified state
+        if not _agree(step, wanted, got):
+            return Difference(position, wanted, got)
+    return None
+
+
+def _both_fail_on_a_document(expected: Document, actual: Document) -> bool:
+    if "duringExecution" in expected:
+        return "error" in actual
+    return any(expected.get(name) and actual.get(name) for name in ("writeErrors", "nErrors"))
+
+
+def _agree(step: Step, expected: Document, actual: Document) -> bool:
+    if bson.encode(expected) == bson.encode(actual):
+        return True
+    if "error" in expected and "error" in actual:
+        return _same(expected["error"], actual["error"], ())
+    if list(expected) != list(actual):
+        return False
+    return all(
+        _same_in_any_order(step, value, actual[name])
+        if name in _RESULT_LISTS and Leeway.ORDER in step.leeway
+        else _same(value, actual[name], step.leeway)
+        for name, value in expected.items()
+    )
+
+
+def _same_in_any_order(step: Step, expected: list[Any], actual: list[Any]) -> bool:
+    if len(expected) != len(actual):
+        return False
+    if step.view is View.EVENTS:  # the events of each document are still in order
+        expected, actual = (
+            sorted(events, key=lambda event: repr(event.get("documentKey", {}).get("_id")))
+            for events in (expected, actual)
+        )
+        return _same(expected, actual, step.leeway)
+    # Sorting puts most partners at the same position, which keeps the search short.
+    unmatched = sorted(actual, key=repr, reverse=True)
+    for value in sorted(expected, key=repr):
+        positions = reversed(range(len(unmatched)))
+        partner = next((n for n in positions if _same(value, unmatched[n], step.leeway)), None)
+        if partner is None:
+            return False
+        del unmatched[partner]
+    return True
+
+
+def _same(expected: Any, actual: Any, leeway: tuple[Leeway, ...]) -> bool:
+    if _is_number(expected) and _is_number(actual):
+        return _same_number(expected, actual, leeway)
+    if type(expected) is not type(actual):
+        return False
+    if isinstance(expected, dict):
+        return list(expected) == list(actual) and all(
+            _same(value, actual[name], leeway) for name, value in expected.items()
+        )
+    if isinstance(expected, list):
+        return len(expected) == len(actual) and all(
+            _same(left, right, leeway) for left, right in zip(expected, actual, strict=True)
+        )
+    return bool(expected == actual)
+
+
+def _is_number(value: Any) -> bool:
+    return isinstance(value, int | float | Decimal128) and not isinstance(value, bool)
+
+
+def _same_number(expected: Any, actual: Any, leeway: tuple[Leeway, ...]) -> bool:
+    same_type = type(expected) is type(actual)
+    if same_type and str(expected) == str(actual):  # distinguishes -0.0 from 0.0, but not NaNs
+        return True
+    if not same_type and Leeway.NUMBER_TYPE not in leeway:
+        return False
+    left, right = _as_decimal(expected), _as_decimal(actual)
+    if left.is_nan() or right.is_nan():
+        return left.is_nan() and right.is_nan()
+    if Leeway.ROUNDING in leeway and not isinstance(expected, int):
+        return math.isclose(left, right, rel_tol=_ROUNDING_TOLERANCE, abs_tol=_ROUNDING_TOLERANCE)
+    return Leeway.NUMBER_TYPE in leeway and left == right
+
+
+def _as_decimal(number: Any) -> Decimal:
+    return number.to_decimal() if isinstance(number, Decimal128) else Decimal(number)

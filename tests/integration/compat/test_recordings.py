@@ -1,0 +1,58 @@
+"""PSDB gives MongoDB's recorded answers, apart from the cases in `known_differences.txt`."""
+
+from __future__ import annotations
+
+import pytest
+
+from parity.known import known_differences
+from psdb.compat import recordings
+from psdb.compat.replay import replay
+from psdb.compat.report import describe
+from psdb.compat.runner import Runner
+from psdb.testing import ReplicaSet, ShardedCluster, Standalone
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+
+
+@pytest.fixture(scope="module")
+def replica_set():
+    with ReplicaSet(1, durability="none") as deployment:
+        yield deployment
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with ShardedCluster(2, durability="none") as deployment:
+        deployment.client().admin.command("balancerStop")
+        yield deployment
+
+
+def check(deployment, area):
+    runner = Runner(deployment.client())
+    score = replay(runner, area)
+    runner.drop_database()
+    known = known_differences(runner.topology)
+    unexpected = [failure for failure in score.failures if failure[0].name not in known]
+    assert not unexpected, "\n".join(line for each in unexpected[:5] for line in describe(*each))
+    assert score.passed
+
+
+@pytest.mark.parametrize("area", recordings.areas())
+def test_a_replica_set(replica_set, area):
+    check(replica_set, area)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("area", [area for area in recordings.areas() if area != "oplog"])
+def test_two_shards(cluster, area):
+    check(cluster, area)
+
+
+@pytest.mark.long
+def test_a_standalone_server():
+    with Standalone(durability="none") as deployment:
+        for area in ("catalog", "regressions", "status", "writes"):
+            if area in recordings.areas():
+                check(deployment, area)
+        score = replay(Runner(deployment.client()), "transactions")
+    assert (score.total, score.skipped > 0) == (0, True)

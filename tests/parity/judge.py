@@ -1,0 +1,95 @@
+"""Decides whether PSDB and MongoDB really differ on a case."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import Enum
+
+from msgspec.structs import replace
+
+from parity.servers import Crash
+from psdb.compat.cases import Case, Collection, View
+from psdb.compat.comparison import Difference, first_difference
+from psdb.compat.runner import SetupError
+
+
+class Verdict(Enum):
+    AGREES = "agrees"
+    DIFFERS = "differs"
+    UNSPECIFIED = "unspecified"
+    """MongoDB itself gives PSDB's answer on another run, with another plan or scan order."""
+    NO_REFERENCE = "no reference"
+    """MongoDB crashed, or rejected the collections."""
+
+
+@dataclass(frozen=True)
+class Outcome:
+    collections: tuple[Collection, ...]
+    case: Case
+    verdict: Verdict
+    expected: list | None = None
+    difference: Difference | None = None
+
+    @property
+    def kind(self):
+        """A summary of the difference, which shrinking must preserve."""
+        command = next(iter(self.case.steps[self.difference.position].command))
+        return command, _summary(self.difference.expected), _summary(self.difference.actual)
+
+
+def _summary(answer):
+    errors = answer.get("writeErrors", [answer["error"]] if "error" in answer else [])
+    if errors:
+        return f"error {errors[0].get('code')}"
+    return next((name for name in ("crash", "setup") if name in answer), "result")
+
+
+class Judge:
+    def __init__(self, mongodb, psdb):
+        self.mongodb, self.psdb = mongodb, psdb
+
+    def compare(self, collections, case):
+        """Run a case once on each server."""
+        try:
+            expected = self.mongodb.run(collections, case)
+        except (Crash, SetupError):
+            return Outcome(collections, case, Verdict.NO_REFERENCE)
+        try:
+            self._actual = self.psdb.run(collections, case)
+            difference = first_difference(case, expected, self._actual)
+        except Crash:
+            self._actual, difference = None, Difference(0, expected[0], {"crash": True})
+        except SetupError as error:
+            self._actual, difference = None, Difference(0, {}, {"setup": str(error)})
+        verdict = Verdict.AGREES if difference is None else Verdict.DIFFERS
+        return Outcome(collections, case, verdict, expected, difference)
+
+    def judge(self, collections, case):
+        """Compare, and discount a difference that MongoDB also shows against itself."""
+        outcome = self.compare(collections, case)
+        if outcome.verdict is not Verdict.DIFFERS or self._actual is None:
+            return outcome
+        for number, variant in enumerate(equivalent_collections(collections, case)):
+            try:
+                other = self.mongodb.run(variant, case)
+            except (Crash, SetupError):
+                continue
+            unstable = number == 0 and first_difference(case, outcome.expected, other) is not None
+            if unstable or first_difference(case, other, self._actual) is None:
+                return Outcome(collections, case, Verdict.UNSPECIFIED, outcome.expected)
+        return outcome
+
+
+def equivalent_collections(collections, case):
+    """Yield the collections, and then forms of them that no specified answer can tell apart."""
+    yield collections
+    if any(step.view is not View.REPLY for step in case.steps):
+        return
+    yield tuple(replace(each, documents=each.documents[::-1]) for each in collections)
+    optional = [index for each in collections for index in each.indexes if not index.get("unique")]
+    if optional and not any("hint" in step.command for step in case.steps):
+        for kept in (None, *optional) if len(optional) > 1 else (None,):
+            yield tuple(
+                replace(each, indexes=[i for i in each.indexes if i.get("unique") or i is kept])
+                for each in collections
+            )

@@ -1,0 +1,87 @@
+"""`make parity`: sends generated work to MongoDB and to PSDB, and shrinks each difference.
+
+Exits with 1 if it finds a difference. docs/internals/parity.md describes the method.
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+import time
+from pathlib import Path
+
+from parity import saved
+from parity.campaign import Campaign
+from parity.generators.areas import AREAS, generate
+from parity.judge import Judge
+from parity.record import record
+from parity.servers import PSDB, VERSION, MongoDB, find_mongod
+from psdb.compat.cases import Topology
+from support.sources import ROOT
+
+OUTPUT = ROOT / ".cache" / "parity" / "differences.jsonl"
+UNSHARDED_EVERY = 5
+"""On a cluster, one batch in this many uses unsharded collections."""
+
+
+def parse(arguments):
+    parser = argparse.ArgumentParser(prog="make parity ARGS=", description=__doc__)
+    add = parser.add_argument
+    add("--seed", type=int, default=int(time.time()), help="default: the current time")
+    add("--rounds", type=int, default=1, help="rounds of about 2,000 cases for each topology")
+    add("--area", action="append", choices=[*AREAS, "regressions"], help="may be repeated")
+    add("--topology", action="append", type=Topology, choices=Topology, help="may be repeated")
+    add("--brief", action="store_true", help="run one batch of each area in a round")
+    add("--shrink", type=int, default=2, metavar="N", help="differences to shrink of each kind")
+    add("--output", type=Path, default=OUTPUT, help="file that receives the differences")
+    add("--replay", type=Path, metavar="FILE", help="run the cases of an earlier --output")
+    add("--uri", help="test this deployment instead of starting PSDB; needs one --topology")
+    add("--record", action="store_true", help="record the suite of `psdb compat`")
+    add("--if-available", action="store_true", help="succeed if MongoDB cannot be installed")
+    options = parser.parse_args(arguments)
+    if options.uri and len(options.topology or ()) != 1:
+        parser.error("--uri needs exactly one --topology")
+    return options
+
+
+def generated_batches(options, topology):
+    for round_number in range(options.rounds):
+        for name in options.area or AREAS:
+            area = AREAS[name]
+            for number in range(1 if options.brief else area.share):
+                if topology in area.topologies:
+                    serial = round_number * area.share + number
+                    sharded = topology is Topology.SHARDED and (serial + 1) % UNSHARDED_EVERY > 0
+                    yield generate(name, f"{options.seed}.{topology[:2]}{serial}", sharded=sharded)
+
+
+def main(arguments=None):
+    options = parse(arguments)
+    mongod = find_mongod()
+    if mongod is None:
+        print(f"MongoDB {VERSION} is needed: put mongod on PATH, or install micromamba.")
+        return 0 if options.if_available else 2
+    if options.record:
+        record(mongod, options.area or [*AREAS, "regressions"])
+        return 0
+    replayed = options.replay and saved.load(options.replay)
+    options.output.unlink(missing_ok=True)
+    campaign = Campaign(options.shrink, options.output)
+    print(f"Seed {options.seed}", flush=True)
+    try:
+        for topology in options.topology or Topology:
+            batches = replayed if options.replay else generated_batches(options, topology)
+            with MongoDB(topology, mongod) as mongodb, PSDB(topology, options.uri) as psdb:
+                for batch in batches:
+                    applies = topology is Topology.SHARDED or not batch.needs_two_shards
+                    if applies and topology in AREAS[batch.area].topologies:
+                        campaign.run(Judge(mongodb, psdb), batch)
+    finally:
+        print("", *campaign.summary(), sep="\n")
+    if campaign.kinds:
+        print(f"The differences are in {options.output}; --replay runs them again.")
+    return 1 if campaign.kinds else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
