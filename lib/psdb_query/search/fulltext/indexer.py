@@ -12,7 +12,7 @@ from bson.objectid import ObjectId
 
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
-from psdb_query.search.fulltext.analysis.token_filters import TERM_LENGTH_MAX
+from psdb_query.search.fulltext.analysis.tokenizers import TERM_LENGTH_MAX
 from psdb_query.search.fulltext.columns import (
     IntegerColumn,
     KeywordColumn,

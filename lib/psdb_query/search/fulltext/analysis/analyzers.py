@@ -114,6 +114,9 @@ def _language(language: str) -> Analyzer:
     filters.append(keeping(lambda term: term not in stops))
     light = _LIGHT_STEMMERS.get(language)
     filters.append(token_filters.stemming(light) if light else token_filters.snowball(language))
+    if language in ("french", "portuguese"):
+        # Lucene has light stemmers for these too. They remove accents, and Snowball's do not.
+        filters.append(mapping(token_filters.fold_to_ascii))
     return Analyzer(f"lucene.{language}", tokenizers.standard, tuple(filters))
 
 

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from psdb_query.search.fulltext.analysis import stemmers
 from psdb_query.search.fulltext.analysis.tokenizers import (
+    TERM_LENGTH_MAX,
     TOKEN_LENGTH_MAX,
     all_matches,
     gram_sizes,
@@ -22,10 +23,8 @@ from psdb_query.search.fulltext.analysis.tokenizers import (
 from psdb_query.search.fulltext.analysis.tokens import Batches, Token, TokenFilter
 from psdb_query.search.fulltext.slices import batched
 from psdb_query.search.options import Options
+from psdb_query.search.fulltext.analysis.word_delimiter import parse_word_delimiter
 from psdb_query.text.languages import snowball_stemmer
-
-TERM_LENGTH_MAX: Final = 32_766
-"""Longer terms are not indexed."""
 
 _STEM_CACHE_MAX: Final = 50_000
 _STOP_WORDS_MAX: Final = 100_000
@@ -328,4 +327,5 @@ TOKEN_FILTERS: Final[dict[str, Callable[[Options], TokenFilter]]] = {
     ),
     "stopword": _stopword,
     "trim": lambda _: mapping(str.strip, normalizes=True),
+    "wordDelimiterGraph": parse_word_delimiter,
 }

@@ -18,6 +18,9 @@ from psdb_query.search.options import Options
 TOKEN_LENGTH_MAX: Final = 255
 """Longer words are split."""
 
+TERM_LENGTH_MAX: Final = 32_766
+"""Longer terms are not indexed."""
+
 _WINDOW: Final = 4096
 _GRAM_MAX: Final = 255
 
@@ -34,7 +37,7 @@ _RUN: Final = (
     rf"(?:[\p{{WB=MidLetter}}\p{{WB=MidNumLet}}']{_IGNORED}(?={_LETTER}))?"
     rf"|{_DIGIT}++{_IGNORED}(?:[\p{{WB=MidNum}}\p{{WB=MidNumLet}}']{_IGNORED}(?={_DIGIT}))?)++)"
 )
-_PICTOGRAPH: Final = r"\p{Extended_Pictographic}[\p{WB=Extend}\p{WB=Format}]*+"
+_PICTOGRAPH: Final = r"[\p{Extended_Pictographic}\p{Emoji_Modifier}][\p{WB=Extend}\p{WB=Format}]*+"
 _WORD: Final = (
     rf"{_CONNECTOR}*+{_RUN}(?:{_CONNECTOR}++{_RUN})*+{_CONNECTOR}*+"
     rf"|[\p{{Script=Han}}\p{{Script=Hiragana}}]{_IGNORED}"
