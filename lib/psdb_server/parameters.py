@@ -165,9 +165,13 @@ class Parameters:
 
     `initial` holds the values of `--setParameter`, as strings or already parsed. An unknown name
     raises InvalidOptions (72), and an invalid value raises BadValue (2).
+
+    Attributes:
+        followers: By name, the parameters of other nodes that receive a change too.
     """
 
     def __init__(self, initial: Document) -> None:
+        self.followers: dict[str, list[Parameters]] = {}
         self.values: Document = {name: row.default for name, row in PARAMETERS.items()}
         for name, value in initial.items():
             self._set(name, _from_text(name, value), "startup")
@@ -183,7 +187,10 @@ class Parameters:
 
     def set(self, name: str, value: Any) -> Any:
         """Change a parameter at run time and return its old value."""
-        return self._set(name, value, "runtime")
+        old = self._set(name, value, "runtime")
+        for follower in self.followers.get(name, ()):
+            follower.set(name, value)
+        return old
 
     def _set(self, name: str, value: Any, schedule: str) -> Any:
         row = _row(name)

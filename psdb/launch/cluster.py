@@ -18,6 +18,7 @@ from psdb_router.server import Router
 from psdb_router.servers.shards import CONFIG_IN_PROCESS, LocalShard, Shard
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from psdb_shardsvr.member import Member
+from psdb_shardsvr.search.registry import DELAY as SEARCH_DELAY
 from psdb_world.ports import World
 
 SHARD_NAME: Final = "shard0"
@@ -61,7 +62,10 @@ class LocalCluster:
         world = replace(world, log=world.log.bind(service="R"))
         config = self._connect(CONFIG_IN_PROCESS)
         # With a shared clock, in-process messages need not gossip the cluster time.
-        return Router(world, ROUTER_COMMANDS, options, config, self._connect, self.config.clock)
+        router = Router(world, ROUTER_COMMANDS, options, config, self._connect, self.config.clock)
+        # Clients cannot reach the members to set it there.
+        router.parameters.followers[SEARCH_DELAY] = [member.parameters for member in self.members]
+        return router
 
     def _connection_id(self) -> int:
         self._last_connection_id += 1

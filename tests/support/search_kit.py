@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 from bson.binary import Binary
+from pymongo.operations import SearchIndexModel
 
 Doc = dict[str, Any]
 
@@ -33,6 +34,11 @@ TEXT_INDEX: Doc = {
     "definition": {"mappings": {"fields": {"t": {"type": "string"}, "k": {"type": "token"}}}},
 }
 ALL_INDEXES = [*(vector_index(name, name) for name in SIMILARITIES), TEXT_INDEX]
+
+
+def create(collection: Any, indexes: list[Doc]) -> list[str]:
+    """Create search indexes through PyMongo, and return their names."""
+    return collection.create_search_indexes([SearchIndexModel(**index) for index in indexes])
 
 
 def nearest(vector: Any, limit: int = 10, index: str = "vectors", **options: Any) -> Doc:

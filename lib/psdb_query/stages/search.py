@@ -163,6 +163,8 @@ class SearchStage(Stage):
                     meta = shown[1]
                     aliases = {_ALIASES[name]: meta[name] for name in meta if name in _ALIASES}
                     found.append((hit, shown[0], meta | aliases))
+                    if "searchHighlights" in meta:  # highlighting analyzes the document again
+                        await run.ports.checkpoint(YIELD_DOCUMENTS)
             if found:
                 yield found
             await run.ports.checkpoint(len(batch))

@@ -10,6 +10,7 @@ from __future__ import annotations
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
@@ -41,7 +42,6 @@ class StageDefinition(Struct, frozen=True):
         of_database: Accepts both `{aggregate: 1}` and a collection name.
         of_change_streams: Requires a preceding `$changeStream`; otherwise IllegalOperation (20).
         api_v1: Belongs to Stable API version 1.
-        missing: The error code and message of a stage without a module.
 
     """
 
@@ -64,7 +64,6 @@ class StageDefinition(Struct, frozen=True):
     of_database: bool = False
     of_change_streams: bool = False
     api_v1: bool = True
-    missing: tuple[int, str] | None = None
 
 
 def _server(
@@ -89,10 +88,6 @@ def _search(*, in_lookup: bool = True) -> StageDefinition:
         "search", first_only=True, source=True, on_every_shard=True, searches=True,
         in_facet=False, in_lookup=in_lookup, in_transaction=False, api_v1=False,
     )  # fmt: skip
-
-
-def _absent(missing: tuple[int, str] | None = None) -> StageDefinition:
-    return StageDefinition(None, api_v1=False, missing=missing)
 
 
 def _grouping(module: str, *, on_shard: bool = True) -> StageDefinition:
@@ -141,7 +136,7 @@ STAGES: Final[dict[str, StageDefinition]] = {
     "$listClusterCatalog": _server(collectionless=True, in_view=False),
     "$listLocalSessions": _server("diagnostics", collectionless=True, in_view=False),
     "$listSampledQueries": _server(collectionless=True, in_view=False),
-    "$listSearchIndexes": _server("search"),
+    "$listSearchIndexes": replace(_server("search"), on_shard=True),
     "$listSessions": _server("diagnostics", in_view=False),
     "$lookup": StageDefinition("lookup", on_shard=False, foreign=True),
     "$match": StageDefinition("match"),
@@ -161,7 +156,7 @@ STAGES: Final[dict[str, StageDefinition]] = {
     "$redact": StageDefinition("redact"),
     "$replaceRoot": StageDefinition("projection", in_update=True),
     "$replaceWith": StageDefinition("projection", in_update=True),
-    "$rerank": _absent(),
+    "$rerank": StageDefinition(None, api_v1=False),
     "$sample": StageDefinition("slicing"),
     "$score": StageDefinition("score", on_shard=False, api_v1=False),
     "$scoreFusion": _FUSION,
@@ -192,15 +187,11 @@ def stage_name(element: Document) -> str:
 def find_stage(name: str) -> StageDefinition:
     """Return the row of a stage.
 
-    Raises MongoError 40324 for an unknown name. An unsupported stage raises its row's `missing`
-    error, or NotImplemented (238).
+    Raises MongoError 40324 for an unknown name, and NotImplemented (238) for an unsupported stage.
     """
     row = STAGES.get(name)
     if row is None:
         raise MongoError(40324, f"Unrecognized pipeline stage name: '{name}'")
     if row.module is None:
-        code, message = row.missing or (
-            int(Code.NOT_IMPLEMENTED), f"The stage {name} is not supported",
-        )  # fmt: skip
-        raise MongoError(code, message)
+        raise MongoError(Code.NOT_IMPLEMENTED, f"The stage {name} is not supported")
     return row

@@ -131,9 +131,10 @@ class RouterForeign:
         """Run a pipeline on the collection; push down a leading `$match` without variables."""
         leading = pipeline.leading()
         is_text = leading.match is not None and leading.match.is_text
+        source_stage = pipeline.source_stage
         if (
             is_text
-            or pipeline.is_search
+            or (source_stage is not None and STAGES[source_stage.name].on_shard)
             or any(stage.name == "$geoNear" for stage in pipeline.stages)
         ):
             async for batch in self._search(pipeline, env):
@@ -147,7 +148,7 @@ class RouterForeign:
             yield batch
 
     def _search(self, pipeline: Pipeline, env: Env) -> AsyncIterator[Batch]:
-        """Run a pipeline that needs the collection's indexes as a separate aggregate."""
+        """Run a pipeline that needs a shard's indexes or catalog as a separate aggregate."""
         let = {
             name: "$$REMOVE" if env[name] is MISSING else {"$literal": env[name]}
             for name in sorted(pipeline.context.expressions.variables - {SEARCH_META})

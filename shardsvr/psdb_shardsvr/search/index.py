@@ -52,7 +52,7 @@ class SearchIndex:
         definition = parse_definition(spec["type"], spec["definition"])
         self.contents = definition.create_contents()
         self.synonyms = SynonymSources(definition.synonym_sources, self.contents)
-        self._created = clock.monotonic() if is_new else None
+        self._created = clock.monotonic() if is_new and delay_seconds() else None
         self._build_after: int | None = 0
         self._build_end = collection.next_rid
         self._build_total = collection.count

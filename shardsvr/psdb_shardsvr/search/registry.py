@@ -84,7 +84,9 @@ class SearchIndexes:
             if name in previous and previous[name].spec == spec:
                 current[name] = previous.pop(name)
             else:
-                current[name] = self._start(collection, spec, is_new=is_new)
+                current[name] = self._start(
+                    collection, spec, is_new=is_new and name not in previous
+                )
         for index in previous.values():
             index.close()
         if current:

@@ -15,6 +15,7 @@ import pytest
 from pymongo import MongoClient
 
 from psdb.cli import main
+from support import search_kit
 from support.servers import Server
 
 
@@ -173,3 +174,18 @@ def test_a_restored_backup_starts_with_the_original_flags(
             assert result.returncode != 0
             assert "multi-process cluster" in result.stderr
             assert "is ready" not in result.stdout
+
+
+@pytest.mark.long
+def test_search_indexes_are_restored(tmp_path: Path) -> None:
+    document = {"_id": 1, "v": [1, 0, 0, 0], "t": "ant"}
+    with Server.up(tmp_path / "data") as server, MongoClient(server.uri) as client:
+        client.one.c.insert_one(document)
+        search_kit.create(client.one.c, [search_kit.vector_index(), search_kit.TEXT_INDEX])
+        listing = list(client.one.c.list_search_indexes())
+        good("backup", str(tmp_path / "copy"), "--uri", server.uri)
+    good("restore", str(tmp_path / "copy"), "--dbpath", str(tmp_path / "new"))
+    with Server.up(tmp_path / "new") as restored, MongoClient(restored.uri) as client:
+        for stage in (search_kit.nearest([1, 0, 0, 0]), search_kit.matching("ant")):
+            assert list(client.one.c.aggregate([stage])) == [document]
+        assert list(client.one.c.list_search_indexes()) == listing

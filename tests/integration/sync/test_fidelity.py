@@ -12,6 +12,7 @@ from bson import Binary, Code, Decimal128, Int64, Timestamp
 
 from integration.sync.harness import Sync, snapshot
 from psdb.testing import ReplicaSet
+from support import search_kit
 from support.errors import code_of
 from support.waiting import wait_until
 
@@ -303,3 +304,39 @@ def test_a_job_of_format_1_is_continued(make_pair):
     ]
     assert copy.c.count_documents({}) == 2
     assert len(copy.users.distinct("mail")) == 1
+
+
+@pytest.mark.slow
+@pytest.mark.long
+def test_search_indexes_are_copied(make_pair):
+    pair = make_pair("psdb-psdb")
+    source, target = pair.source.c, pair.target.c
+    source.insert_one({"_id": 1, "v": [1, 0, 0, 0], "t": "ant"})
+    search_kit.create(source, search_kit.ALL_INDEXES)
+    pair.sync.copy_and_stop()
+    assert list(target.aggregate([search_kit.matching("ant")])) == list(source.find())
+
+    source.drop_search_index("cosine")
+    source.create_search_index(search_kit.vector_index())
+    source.update_search_index("default", {"mappings": {"dynamic": True}})
+    code, output = pair.sync.run("verify")
+    assert code == 1
+    assert "search index vectors is missing on the target" in output
+
+    pair.sync.commit()
+    definitions = [
+        {row["name"]: (row["type"], row["latestDefinition"]) for row in side.list_search_indexes()}
+        for side in (source, target)
+    ]
+    assert definitions[0] == definitions[1]
+    assert list(target.aggregate([search_kit.nearest([1, 0, 0, 0])])) == list(source.find())
+
+
+@pytest.mark.slow
+@pytest.mark.long
+def test_a_target_without_search_does_not_silently_lose_a_search_index(make_pair):
+    pair = make_pair("psdb-mongod")
+    pair.source.create_collection("c").create_search_index(search_kit.vector_index())
+    code, output = pair.sync.run(*pair.sync.arguments)
+    assert code == 1
+    assert "the target rejects these namespaces" in output

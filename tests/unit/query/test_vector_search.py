@@ -146,6 +146,11 @@ def test_nested_vectors_are_filtered_and_combined_per_document() -> None:
     assert scores() == [(2, 0.875), (1, 0)]
 
 
+def test_an_index_may_have_only_filter_fields() -> None:
+    definition = {"fields": [{"type": "filter", "path": "f"}]}
+    assert parse_definition("vectorSearch", definition).normalized == definition
+
+
 def test_memory_follows_the_number_of_vectors() -> None:
     vector = kit.binary_vector([1.0] * 384)
     contents = contents_of([{"v": vector, "f": n % 5} for n in range(1000)], numDimensions=384)

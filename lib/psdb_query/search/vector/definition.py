@@ -62,8 +62,6 @@ def parse_definition(definition: Document) -> VectorDefinition:
                     filters[path] = None
         root = options.string("nestedRoot") if options.has("nestedRoot") else None
         stores_source = _stores_source(options)
-    if not vectors:
-        raise options.error("must contain at least one field of type vector", "fields")
     if root is not None and not any(path.startswith(f"{root}.") for path in vectors):
         raise MongoError(Code.COMMAND_FAILED, f"nestedRoot '{root}' contains no vector field")
     return VectorDefinition(
