@@ -15,6 +15,8 @@ import types
 from collections.abc import Awaitable, Callable, Coroutine, Generator
 from typing import Any, TypeVar
 
+from psdb_base.pausing import hosted
+
 T = TypeVar("T")
 
 _enter_task = asyncio._enter_task  # noqa: SLF001 -- documented
@@ -150,9 +152,12 @@ class EagerTask:
                 return
             work: Awaitable[Any]
             if self._waiting is not None:
-                work, self._waiting = _resume(*self._waiting), None
+                work = _resume(*self._waiting)
+                if self._waiting[1] is None:  # it yielded in the middle of long work
+                    work = hosted(work)  # type: ignore[arg-type]
+                self._waiting = None
             elif self._queued is not None:
-                work, self._queued = self._queued, None
+                work, self._queued = hosted(self._queued), None
             else:
                 continue
             result: Any = None

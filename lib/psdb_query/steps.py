@@ -3,19 +3,19 @@
 The caller installs a callback in `CHECK`, a context variable that is separate for each connection's
 task. Loops over arrays call `spend` or iterate over `counted`. The callback aborts the evaluation
 by raising an exception: at a deadline, when the operation is killed, or after too many steps.
+These loops are also pause points; see `psdb_base.pausing`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
-from contextvars import ContextVar
 from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import CHECK as CHECK  # noqa: PLC0414 -- exported
+from psdb_base.pausing import CHUNK, pace, paced
 
-CHECK: Final[ContextVar[Callable[[int], None] | None]] = ContextVar("CHECK", default=None)
-CHUNK: Final = 1024
 LONG_ARRAY: Final = 100_000
 CHECK_STEPS: Final = 20_000
 WEIGHT_MAX: Final = 12_500_000
@@ -26,6 +26,7 @@ _pending = [0]
 
 def spend(steps: int) -> None:
     """Count steps, and report them to the operation's callback every `CHECK_STEPS`."""
+    pace(steps)
     _pending[0] += steps
     if _pending[0] >= CHECK_STEPS:
         steps, _pending[0] = _pending[0], 0
@@ -70,7 +71,7 @@ def counted_if_long(array: list[Any]) -> Iterable[Any]:
 
     This is for cheap per-element work, which needs no interruption on arrays of ordinary length.
     """
-    return array if len(array) <= LONG_ARRAY else _count_in_chunks(array)
+    return paced(array) if len(array) <= LONG_ARRAY else _count_in_chunks(array)
 
 
 def sorted_counted(
@@ -78,7 +79,7 @@ def sorted_counted(
 ) -> list[Any]:
     """Sort an array by key, counting steps for the keys if it is very long."""
     if len(array) <= LONG_ARRAY:
-        return sorted(array, key=key, reverse=descending)
+        return sorted(paced(array), key=key, reverse=descending)
     keys = [key(element) for element in _count_in_chunks(array)]
     positions = sorted(range(len(array)), key=keys.__getitem__, reverse=descending)
     return [array[position] for position in positions]

@@ -8,10 +8,11 @@ and an exhaust command gets a stream. `Node` binds the public functions as its m
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
-from typing import TYPE_CHECKING
+from collections.abc import AsyncIterator, Coroutine
+from typing import TYPE_CHECKING, Any, Final
 
 from psdb_base.errors import MongoError
+from psdb_base.pausing import LargeDocuments, hosted, pausable
 from psdb_base.values import Document
 from psdb_query import steps
 from psdb_server.diagnostics import slow_log
@@ -32,8 +33,26 @@ if TYPE_CHECKING:
     from psdb_server.node import Node
 
 
-async def handle(node: Node, connection: Connection, message: Message) -> bytes | Stream | None:
-    """Handle one message and return its reply, if any. Raises only on cancellation."""
+_SMALL_BYTES: Final = 4096
+_GET_MORE: Final = b"\x12getMore\0"
+
+
+def handle(
+    node: Node, connection: Connection, message: Message
+) -> Coroutine[Any, Any, bytes | Stream | None]:
+    """Handle one message and return its reply, if any. Raises only on cancellation.
+
+    A small request on small documents yields before it has done much work, so it starts without the
+    cost of `hosted`. A `getMore` continues a request that may have been large.
+    """
+    work = _handle(node, connection, message)
+    if len(message.raw) > _SMALL_BYTES or LargeDocuments.seen or message.body[4:13] == _GET_MORE:
+        return hosted(work)
+    return work
+
+
+@pausable
+async def _handle(node: Node, connection: Connection, message: Message) -> bytes | Stream | None:
     if message.opcode == OP_QUERY:
         return await op_query.handle(node, connection, message)
     body = message.decoded
@@ -51,6 +70,7 @@ async def handle(node: Node, connection: Connection, message: Message) -> bytes 
     return await node.answer(connection, message, body)
 
 
+@pausable
 async def answer(
     node: Node, connection: Connection, message: Message, body: Document
 ) -> bytes | Stream | None:

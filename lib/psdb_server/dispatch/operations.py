@@ -192,8 +192,11 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         """Account for loop steps within one expression evaluation; see `psdb_query.steps`.
 
         Raises the errors of `check`, and Interrupted (11601) if the event loop is blocked for more
-        than `STEPS_MAX` steps.
+        than `STEPS_MAX` steps. 0 steps report a pause; see `psdb_base.pausing`.
         """
+        if not steps:
+            self.yields += 1
+            self._steps = 0
         self.check()
         self._steps += steps
         if self._steps > STEPS_MAX and not self.off_loop:

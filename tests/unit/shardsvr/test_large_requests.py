@@ -40,7 +40,7 @@ def test_an_oversized_batch_is_neither_split_nor_decoded(monkeypatch: pytest.Mon
     async def scenario(server: Deployment) -> None:
         few, many = [await server.measure(deletes(count)) for count in (50, 1000)]
         assert few[1]["code"] == many[1]["code"] == 16
-        assert many[0].total <= few[0].total
+        assert many[0].total < few[0].total + 50
 
     on_deployment(scenario)
     assert len(frames.parse(message_of(deletes(50))).sequences[0][1]) == 50

@@ -1,0 +1,195 @@
+"""Pause points, at which synchronous code yields to the event loop (decision 0023).
+
+The query language and the codecs are ordinary functions, yet one call on a large document can take
+seconds. A request that may be long therefore runs in a greenlet (`hosted`), and loops report their
+progress with `pace`. After enough steps, the greenlet is suspended for one event loop iteration.
+
+A pause is an implicit `await`, so it happens only if every function on the stack tolerates one:
+
+- a function of a pure package, which reads no state that another request can change;
+- a function marked `@pausable`;
+- a coroutine that is awaiting another coroutine.
+
+Anywhere else, such as inside a write unit, a pause point does nothing. Like an `await`, a pause can
+end with a cancellation, or with the error of an operation that was killed or ran out of time.
+"""
+
+from __future__ import annotations
+
+import sys
+import types
+from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator
+from contextvars import ContextVar
+from itertools import chain, islice
+from typing import Any, Final, TypeVar
+
+from greenlet import getcurrent, greenlet
+
+T = TypeVar("T")
+F = TypeVar("F", bound=Callable[..., Any])
+
+CHECK: Final[ContextVar[Callable[[int], None] | None]] = ContextVar("CHECK", default=None)
+"""Raises if the running operation must stop. It receives 0 after a pause; see also `steps`."""
+PAUSE_STEPS: Final = 20_000
+"""The steps between two pauses. A step is about a microsecond of work."""
+BYTES_PER_STEP: Final = 32
+"""The bytes that a BSON or JSON library call processes in one step."""
+LARGE_BYTES: Final = 256 * 1024
+"""A document of this size takes a noticeable time to decode, validate or serialize."""
+CHUNK: Final = 1024
+
+_PURE_PACKAGES: Final = ("psdb_base.", "psdb_query.")
+_AWAITS: Final = 0x80 | 0x100 | 0x200
+"""The code flags of coroutines, generator-based coroutines and asynchronous generators."""
+_PAUSED: Final = object()
+_pausable: Final[set[types.CodeType]] = set()
+_pending = [0]
+
+
+class LargeDocuments:
+    """Whether this process has handled a large document, so that any request may be long."""
+
+    seen = False
+
+
+def pausable(function: F) -> F:
+    """Declare that other requests may run during any call that a function makes. Costs nothing."""
+    codes = [function.__code__]
+    for code in codes:  # including its comprehensions and inner functions
+        codes += [constant for constant in code.co_consts if type(constant) is types.CodeType]
+    _pausable.update(codes)
+    return function
+
+
+def pace(steps: int) -> None:
+    """Count steps of work, and pause after every `PAUSE_STEPS` if the callers allow it."""
+    _pending[0] += steps
+    if _pending[0] >= PAUSE_STEPS:
+        _pending[0] = 0
+        runner = getcurrent()
+        if type(runner) is _Runner and may_pause(sys._getframe()):  # noqa: SLF001
+            runner.switch_back(_PAUSED)
+            check = CHECK.get()
+            if check is not None:
+                check(0)
+
+
+def pace_bytes(size: int) -> None:
+    """Count a library call on a document of this size. Callers skip it below `LARGE_BYTES`."""
+    LargeDocuments.seen = True
+    pace(size // BYTES_PER_STEP)
+
+
+def paced(items: Iterable[T], steps: int = 1) -> Iterable[T]:
+    """Iterate over a sized collection, counting `steps` for each item."""
+    size = len(items) * steps  # type: ignore[arg-type]
+    if size <= CHUNK:
+        if size > CHUNK // 32:
+            pace(size)
+        return items
+    return chain.from_iterable(chunks(items, steps))
+
+
+def chunks(items: Iterable[T], steps: int = 1) -> Iterator[list[T]]:
+    """Yield the items in short lists, counting `steps` for each item."""
+    rest, size = iter(items), max(1, CHUNK // steps)
+    while chunk := list(islice(rest, size)):
+        pace(len(chunk) * steps)
+        yield chunk
+
+
+def may_pause(frame: types.FrameType | None) -> bool:
+    """Return whether all functions from `frame` up to the hosted coroutine tolerate a pause."""
+    callee_awaits = False
+    while frame is not None and frame.f_code is not _Runner.run.__code__:
+        code = frame.f_code
+        awaits = bool(code.co_flags & _AWAITS)
+        if not (
+            (awaits and callee_awaits)
+            or code in _pausable
+            or frame.f_globals.get("__name__", "").startswith(_PURE_PACKAGES)
+        ):
+            return False
+        callee_awaits, frame = awaits, frame.f_back
+    return frame is not None
+
+
+class _Runner(greenlet):
+    """A greenlet that runs one step of a coroutine at a time. It is reused, as creation is slow.
+
+    Attributes:
+        idle: The unused runners of this thread.
+    """
+
+    idle: list[_Runner]
+
+    def run(self, *_: Any) -> None:  # type: ignore[override]
+        outcome: list[Any] = []  # emptied by the receiver, so that an idle runner retains nothing
+        while True:
+            resume, argument = self.switch_back(outcome)
+            try:
+                outcome += (resume(argument), None)
+            except BaseException as error:  # noqa: BLE001 -- raised again by `_host`
+                outcome += (None, error)
+            del resume, argument
+
+    def switch_back(self, value: object) -> Any:
+        """Return control to `_host`; raise the exception that it delivers on resumption."""
+        message = self.parent.switch(value)  # type: ignore[union-attr]
+        if isinstance(message, BaseException):
+            try:
+                raise message
+            finally:
+                del message  # break the cycle exception -> traceback -> frame
+        return message
+
+
+async def hosted(coroutine: Coroutine[Any, Any, T]) -> T:
+    """Await a coroutine in which pause points take effect. Each step costs a few microseconds."""
+    return await _host(coroutine)
+
+
+@types.coroutine
+def _host(coroutine: Coroutine[Any, Any, T]) -> Generator[Any, Any, T]:
+    if type(getcurrent()) is _Runner:  # an in-process router calls its shard
+        return (yield from coroutine)  # type: ignore[misc]
+    resume: Callable[[Any], Any] = coroutine.send
+    argument: Any = None
+    while True:
+        host: Any = getcurrent()
+        try:
+            runner = host.idle.pop()
+        except (AttributeError, IndexError):
+            runner = _new_runner(host)
+        runner.parent, runner.gr_context = host, host.gr_context
+        _pending[0] = 0  # pauses must not depend on earlier requests, or a seed would not replay
+        outcome = runner.switch((resume, argument))
+        while outcome is _PAUSED:
+            argument = None
+            try:
+                yield  # what `asyncio.sleep(0)` does
+            except BaseException as error:  # noqa: BLE001 -- raised at the pause point
+                argument = error
+            runner.parent, _pending[0] = getcurrent(), 0
+            outcome = runner.switch(argument)
+        runner.gr_context = argument = None
+        runner.idle.append(runner)
+        if outcome[1] is not None:
+            if type(outcome[1]) is StopIteration:
+                result: T = outcome.pop().value
+                outcome.clear()
+                return result
+            del outcome[0]
+            raise outcome.pop()
+        del outcome[1]
+        try:
+            resume, argument = coroutine.send, (yield outcome.pop())
+        except BaseException as error:  # noqa: BLE001 -- raised in the coroutine
+            resume, argument = coroutine.throw, error
+
+
+def _new_runner(host: Any) -> _Runner:
+    runner = _Runner()
+    runner.idle = vars(host).setdefault("idle", [])
+    runner.switch()
+    return runner
