@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import heapq
 from collections import Counter
+from collections.abc import Iterable
 from itertools import pairwise
 from typing import Any, Final, TypeAlias
 
@@ -64,13 +65,15 @@ class StringFacet(_Facet, frozen=True):
     bucket_count: int
 
     def count(self, searcher: Searcher, docs: Array) -> Steps[list[Any]]:
-        """Return all values with their counts, because a rare one may be common on other shards."""
+        """Return values with their counts: all of them if they may be common on other shards."""
         column, owners, codes = self._entries(searcher, docs, KeywordColumn())
         counts = _count_documents(owners, codes, len(column.distinct))
         pairs = []
         for batch in batched(np.flatnonzero(counts).tolist()):
             values = [column.distinct[code] for code in batch]
             pairs += [list(pair) for pair in zip(values, counts[batch].tolist(), strict=True)]
+            if not searcher.is_partial:
+                pairs = self._most_frequent(pairs)
             if searcher.meter.spent(len(batch)):
                 yield
         return pairs
@@ -79,8 +82,11 @@ class StringFacet(_Facet, frozen=True):
         counts: Counter[str] = Counter()
         for pairs in shards:
             counts.update(dict(pairs))
-        top = heapq.nsmallest(self.bucket_count, counts.items(), lambda pair: (-pair[1], pair[0]))
+        top = self._most_frequent(counts.items())
         return [{"_id": value, "count": Int64(count)} for value, count in top]
+
+    def _most_frequent(self, pairs: Iterable[Any]) -> list[Any]:
+        return heapq.nsmallest(self.bucket_count, pairs, lambda pair: (-pair[1], pair[0]))
 
 
 class RangeFacet(_Facet, frozen=True):

@@ -78,13 +78,13 @@ def similar_terms(
         & (np.bitwise_count(characters & ~own) <= fuzzy.max_edits)
         & (np.bitwise_count(~characters & own) <= fuzzy.max_edits)
     )
-    meter.scanned(count)
-    prefix = term[: fuzzy.prefix_length]
+    meter.add(100, elements=count)
+    prefix, rest = term[: fuzzy.prefix_length], term[fuzzy.prefix_length :]
     similar = []
     for index in candidates.tolist():
         other = column.terms[index]
         if other.startswith(prefix):
-            edits = edit_distance(term[len(prefix) :], other[len(prefix) :], fuzzy.max_edits)
+            edits = edit_distance(rest, other[len(prefix) :], fuzzy.max_edits)
             if edits <= fuzzy.max_edits:
                 similar.append((other, 1 - edits / max(1, min(len(term), len(other)))))
         if meter.spent(len(other)):

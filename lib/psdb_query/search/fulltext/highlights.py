@@ -5,10 +5,12 @@ from __future__ import annotations
 import heapq
 import math
 import re
-from bisect import bisect_right
+from bisect import bisect_left
 from collections import Counter
-from collections.abc import Iterator
-from typing import Final
+from collections.abc import Iterable, Iterator
+from itertools import chain
+from operator import attrgetter
+from typing import Any, Final
 
 from msgspec import Struct
 
@@ -19,10 +21,10 @@ from psdb_query.search.fulltext.analysis.tokens import Token
 from psdb_query.search.fulltext.mappings import TextType, values_at
 from psdb_query.search.fulltext.paths import Path, expand, parse_paths, text_field
 from psdb_query.search.fulltext.searcher import Phrase, Searcher, Sought
+from psdb_query.search.fulltext.slices import Meter
 from psdb_query.search.fulltext.text_fields import K1, B
 from psdb_query.search.model import Steps, search_error
 from psdb_query.search.options import Options
-from psdb_query.steps import spend
 
 _TYPICAL_PASSAGE_LENGTH: Final = 87
 _SENTENCE_END: Final = re.compile(
@@ -56,74 +58,98 @@ class Highlighter(Struct, frozen=True):
     fields: list[tuple[Path, TextType]]
     sought: Sought
     prefix: str
+    meter: Meter
 
-    def highlights(self, document: Document) -> list[Document]:
+    def highlights(self, document: Document) -> Steps[list[Document]]:
         found = []
         for path, text_type in self.fields:
             shown = path.text if path.multi is None else {"value": path.text, "multi": path.multi}
             values = values_at(document, path.text.removeprefix(self.prefix))
-            passages = self._passages([value for value in values if type(value) is str], text_type)
+            passages = yield from self._passages(values, text_type)
             found += [{"score": score, "path": shown, "texts": texts} for score, texts in passages]
         return found
 
     def _passages(
-        self, values: list[str], text_type: TextType
-    ) -> list[tuple[float, list[Document]]]:
+        self, values: Iterable[Any], text_type: TextType
+    ) -> Steps[list[tuple[float, list[Document]]]]:
         """Return the best passages of a field in the order of the text."""
         passages = []
         offset = 0
         for value in values:
             if offset >= self.options.characters_max:
                 break
+            if type(value) is not str:
+                continue
             text = value[: self.options.characters_max - offset]
-            ends = [*(found.end() for found in _SENTENCE_END.finditer(text)), len(text)]
-            by_sentence: dict[int, list[Token]] = {}
-            for hit in self._hits(value, len(text), text_type):
-                by_sentence.setdefault(bisect_right(ends, hit.start), []).append(hit)
-            for index, hits in sorted(by_sentence.items()):
-                start = ends[index - 1] if index else 0
-                passages.append(_Passage(text, start, ends[index], offset + start, hits))
+            hits = yield from self._hits(value, len(text), text_type)
+            passages += yield from self._sentences(text, offset, hits)
             offset += len(text) + 1
         totals = Counter(hit.term for passage in passages for hit in passage.hits)
-        scores = [passage.score(totals, offset - 1) for passage in passages]
+        scores = []
+        for passage in passages:
+            scores.append(passage.score(totals, offset - 1))
+            if self.meter.spent(5 + len(passage.hits) // 8):
+                yield
         best = heapq.nlargest(self.options.passages_max, range(len(scores)), scores.__getitem__)
         return [(scores[index], list(passages[index].texts())) for index in sorted(best)]
 
-    def _hits(self, text: str, length: int, text_type: TextType) -> list[Token]:
+    def _sentences(self, text: str, offset: int, hits: list[Token]) -> Steps[list[_Passage]]:
+        """Return the sentences in which a hit begins."""
+        passages = []
+        start = taken = 0
+        for end in chain((found.end() for found in _SENTENCE_END.finditer(text)), [len(text)]):
+            if taken == len(hits):
+                break
+            stop = bisect_left(hits, end, taken, key=attrgetter("start"))
+            if stop > taken:
+                passages.append(_Passage(text, start, end, offset + start, hits[taken:stop]))
+            start, taken = end, stop
+            if self.meter.spent(3):
+                yield
+        return passages
+
+    def _hits(self, text: str, length: int, text_type: TextType) -> Steps[list[Token]]:
         """Return the tokens that match the query and lie within the first `length` characters."""
-        in_phrases = {
-            term for one in self.sought.phrases for _, terms in one.slots for term in terms
-        }
-        hits, candidates = [], []
+        in_phrases = {term for one in self.sought.phrases for term in one.terms()}
+        hits = []
+        candidates: dict[str, list[Token]] = {}
         for batch in text_type.analyzer.batches(text):
-            spend(20 * len(batch) + 100)
             if batch and batch[0].start >= length:
                 break
             for token in batch:
-                if token.end <= length and token.start < token.end:
+                if token.start < token.end <= length:
                     if token.term in self.sought.terms:
                         hits.append(token)
-                    elif token.term in in_phrases:
-                        candidates.append(token)
-        matched = {
-            position
-            for phrase in self.sought.phrases
-            for position in _phrase_positions(phrase, [*hits, *candidates])
-        }
-        hits += [token for token in candidates if token.position in matched]
-        return sorted(hits, key=lambda token: (token.start, token.end))
+                    if token.term in in_phrases:
+                        candidates.setdefault(token.term, []).append(token)
+            if self.meter.spent(3 * len(batch) + min(len(text), 1000) + len(in_phrases)):
+                yield
+        matched: set[tuple[str, int]] = set()
+        for phrase in self.sought.phrases:
+            yield from self._match_phrase(phrase, candidates, matched)
+        for term in candidates.keys() - self.sought.terms:
+            hits += [token for token in candidates[term] if (term, token.position) in matched]
+        return sorted(hits, key=attrgetter("start", "end"))
 
-
-def _phrase_positions(phrase: Phrase, tokens: list[Token]) -> Iterator[int]:
-    spend(len(phrase.slots) * len(tokens))
-    positions = [
-        sorted({token.position for token in tokens if token.term in terms})
-        for _, terms in phrase.slots
-    ]
-    if all(positions):
-        for moves, window in phrases.windows(positions, [offset for offset, _ in phrase.slots]):
-            if moves <= phrase.slop:
-                yield from window
+    def _match_phrase(
+        self, phrase: Phrase, tokens: dict[str, list[Token]], matched: set[tuple[str, int]]
+    ) -> Steps[None]:
+        """Add the terms and positions of a phrase's occurrences to `matched`."""
+        positions = []
+        for _, terms in phrase.slots:
+            positions.append(
+                sorted({one.position for term in terms for one in tokens.get(term, ())})
+            )
+            if not positions[-1]:
+                return
+            if self.meter.spent(len(positions[-1]) // 4):
+                yield
+        for window in phrases.windows(positions, [offset for offset, _ in phrase.slots]):
+            if window is not None and window[0] <= phrase.slop:
+                for (_, terms), position in zip(phrase.slots, window[1], strict=True):
+                    matched.update((term, position) for term in terms)
+            if self.meter.spent(4 * len(positions)):
+                yield
 
 
 class _Passage(Struct, frozen=True):
@@ -180,4 +206,4 @@ def prepare_highlighter(searcher: Searcher, options: HighlightOptions) -> Steps[
                 'with store: true and indexOptions: "offsets"'
             )
         fields += [(path, text_type) for text_type in usable]
-    return Highlighter(options, fields, searcher.sought, searcher.level.prefix)
+    return Highlighter(options, fields, searcher.sought, searcher.level.prefix, searcher.meter)

@@ -111,7 +111,9 @@ class Indexer:
         self, level: Level, doc: int, path: str, types: FieldTypes, value: Document
     ) -> Steps[None]:
         if "geo" in types:
-            self._meter.spent(_add_geometry(level, doc, path, types["geo"], value))
+            edge_count = _add_geometry(level, doc, path, types["geo"], value)
+            self.weight += edge_count
+            self._meter.add(20 + 2 * edge_count)
         if "document" in types:
             level.writable(path, "document", KeywordColumn).add(doc, None)
             yield from self._fields(level, doc, types["document"], f"{path}.", value)
@@ -132,7 +134,7 @@ class Indexer:
             analyzer = text_type.analyzer
             if analyzer.shortcut and (terms := analyzer.shortcut(text)) is not None:
                 self.weight += column.add(enumerate(terms))
-                self._meter.spent(len(terms))
+                self._meter.add(len(terms))
                 continue
             try:
                 for batch in analyzer.batches(text):
@@ -146,7 +148,7 @@ class Indexer:
                     if self._meter.spent(3 * len(batch) + min(len(text), 1000)):
                         yield
             except MongoError:
-                # A pattern of a custom analyzer timed out. A write cannot fail because of an index.
+                # A custom analyzer exceeded a limit. A write cannot fail because of an index.
                 yield
 
 
@@ -178,7 +180,7 @@ def _add_number(
 
 
 def _add_geometry(level: Level, doc: int, path: str, geo_type: GeoType, value: Document) -> int:
-    """Index a GeoJSON object if it is valid, and return the steps taken."""
+    """Index a GeoJSON object if it is valid, and return the number of its edges."""
     if value.get("type") != "Point" and not geo_type.index_shapes:
         return 0
     try:
@@ -191,4 +193,4 @@ def _add_geometry(level: Level, doc: int, path: str, geo_type: GeoType, value: D
         level.writable(path, "latitude", NumberColumn).add(doc, latitude)
     else:
         level.writable(path, "shape", KeywordColumn).add(doc, shape)
-    return 20 + len(shape.edges)
+    return len(shape.edges)

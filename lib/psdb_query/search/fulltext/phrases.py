@@ -5,8 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 
-def windows(positions: list[list[int]], offsets: list[int]) -> Iterator[tuple[int, list[int]]]:
+def windows(
+    positions: list[list[int]], offsets: list[int]
+) -> Iterator[tuple[int, list[int]] | None]:
     """Yield each locally closest arrangement of the terms: the moves it needs, and its positions.
+
+    None is yielded for each other arrangement, so that the caller can pause.
 
     Args:
         positions: The ascending positions of each term in the document. None may be empty.
@@ -24,10 +28,12 @@ def windows(positions: list[list[int]], offsets: list[int]) -> Iterator[tuple[in
 
     def separate() -> bool:
         """Give each repetition of a term in the phrase its own position in the document."""
-        while len(set(current)) < len(current):
-            later = next(slot for slot, at in enumerate(current) if current.index(at) < slot)
-            if not advance(later):
-                return False
+        taken = set()
+        for slot in range(len(current)):
+            while current[slot] in taken:
+                if not advance(slot):
+                    return False
+            taken.add(current[slot])
         return True
 
     def origins() -> list[int]:
@@ -42,4 +48,5 @@ def windows(positions: list[list[int]], offsets: list[int]) -> Iterator[tuple[in
         # The window shrinks for as long as its first term can advance and remain the first.
         while (more := advance(first) and separate()) and (starts := origins())[first] <= second:
             best = min(best, (max(starts) - starts[first], list(current)))
+            yield None
         yield best

@@ -74,7 +74,9 @@ class FullTextQuery(Struct, frozen=True, kw_only=True):
         if self.return_stored_source and level.mapping.stored_source is None:
             where = f"path '{level.path}'" if level.parent else "this index"
             raise search_error(f"returnStoredSource is set, but {where} has no storedSource")
-        searcher = Searcher(contents, snapshot, level, explains=self.score_details)
+        searcher = Searcher(
+            contents, snapshot, level, explains=self.score_details, is_partial=bool(scope.shard)
+        )
         for facet in self.facets.values():
             facet.locate(searcher)
         matches = yield from self.matches(searcher, scope)

@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable
-from functools import reduce
 from typing import Final, TypeAlias
 
 from psdb_base.numpy_import import np
 from psdb_query.search.fulltext.columns import Array
 from psdb_query.search.fulltext.matches import Matches, constant, runs
-from psdb_query.search.fulltext.searcher import Searcher
+from psdb_query.search.fulltext.searcher import Clause, Searcher, ready
+from psdb_query.search.model import Steps
 from psdb_query.search.options import Options
 
-Rescore: TypeAlias = Callable[[Searcher, Matches], Matches]
-_Expression: TypeAlias = Callable[[Searcher, Matches], Array]
+Rescore: TypeAlias = Callable[[Searcher, Matches], Clause]
+_Expression: TypeAlias = Callable[[Searcher, Matches], Steps[Array]]
 
 _EXPRESSIONS: Final = ("add", "constant", "gauss", "log", "log1p", "multiply", "path", "score")
 _EXPRESSION_NODES_MAX: Final = 100
@@ -22,7 +21,7 @@ _EXPRESSION_NODES_MAX: Final = 100
 
 def parse_score(parent: Options, name: str = "score") -> Rescore:
     if not parent.has(name):
-        return lambda _, matches: matches
+        return lambda _, matches: ready(matches)
     with parent.child(name) as options:
         kind = options.one_of(("boost", "constant", "function"))
         if kind == "function":
@@ -30,35 +29,63 @@ def parse_score(parent: Options, name: str = "score") -> Rescore:
         with options.child(kind) as modifier:
             if kind == "constant":
                 score = modifier.number("value", low=0)
-                return lambda _, matches: constant(matches.docs, f"constant({score:g})", score)
+                return lambda _, matches: ready(constant(matches.docs, "constant score", score))
             if modifier.one_of(("value", "path")) == "value":
                 factor = modifier.positive("value")
-                return lambda _, matches: matches.boosted(factor)
+                return lambda _, matches: ready(matches.boosted(factor))
             field = _field(modifier.string("path"), modifier.number("undefined", 0))
-            return _function(lambda searcher, matches: field(searcher, matches) * matches.scores)
+            return _function(_folded(np.multiply, [field, _relevance]))
 
 
 def _function(expression: _Expression) -> Rescore:
-    def rescore(searcher: Searcher, matches: Matches) -> Matches:
-        with np.errstate(all="ignore"):
-            values = expression(searcher, matches)
-            # A negative or undefined result, such as the logarithm of 0, scores 0.
-            return matches.rescored(np.where(values > 0, values, 0), "function score, from:")
+    def rescore(searcher: Searcher, matches: Matches) -> Clause:
+        values = yield from expression(searcher, matches)
+        # A negative or undefined result, such as the logarithm of 0, scores 0.
+        return matches.rescored(np.where(values > 0, values, 0), "function score, from:")
 
     return rescore
+
+
+def _relevance(searcher: Searcher, matches: Matches) -> Steps[Array]:
+    if searcher.meter.scanned(len(matches.docs)):
+        yield
+    return matches.scores.astype(float)
 
 
 def _field(path: str, undefined: float) -> _Expression:
     """Return the value of a numeric field, or the smallest if it has several."""
 
-    def evaluate(searcher: Searcher, matches: Matches) -> Array:
+    def evaluate(searcher: Searcher, matches: Matches) -> Steps[Array]:
         results = np.full(len(matches.docs), undefined)
         column = searcher.level.column(path, "number")
         if column is not None:
             docs, values = searcher.entries(column, searcher.mask(matches.docs))
             starts = runs(docs)
             results[np.searchsorted(matches.docs, docs[starts])] = np.fmin.reduceat(values, starts)
+            if searcher.meter.scanned(len(column.docs) + len(docs)):
+                yield
         return results
+
+    return evaluate
+
+
+def _mapped(function: Callable[[Array], Array], operand: _Expression) -> _Expression:
+    def evaluate(searcher: Searcher, matches: Matches) -> Steps[Array]:
+        values = yield from operand(searcher, matches)
+        with np.errstate(all="ignore"):
+            return function(values)
+
+    return evaluate
+
+
+def _folded(function: Callable[[Array, Array], Array], operands: list[_Expression]) -> _Expression:
+    def evaluate(searcher: Searcher, matches: Matches) -> Steps[Array]:
+        total = yield from operands[0](searcher, matches)
+        for operand in operands[1:]:
+            values = yield from operand(searcher, matches)
+            with np.errstate(all="ignore"):
+                total = function(total, values)
+        return total
 
     return evaluate
 
@@ -79,12 +106,10 @@ def _parse_gauss(options: Options) -> _Expression:
         raise options.error("cannot be 0", "scale")
     if not 0 < decay < 1:
         raise options.error("must be between 0 and 1, exclusive", "decay")
-
-    def evaluate(searcher: Searcher, matches: Matches) -> Array:
-        distances = np.maximum(np.abs(field(searcher, matches) - origin) - offset, 0)
-        return np.asarray(np.exp(math.log(decay) * (distances / scale) ** 2))
-
-    return evaluate
+    return _mapped(
+        lambda values: decay ** ((np.maximum(np.abs(values - origin) - offset, 0) / scale) ** 2),
+        field,
+    )
 
 
 class _ExpressionParser:
@@ -102,19 +127,16 @@ class _ExpressionParser:
                     operands = [*map(self.parse, options.children(kind, options.array(kind)))]
                     if len(operands) < 2:
                         raise options.error("must have at least 2 elements", kind)
-                    operation = np.add if kind == "add" else np.multiply
-                    return lambda searcher, matches: reduce(
-                        operation, (operand(searcher, matches) for operand in operands)
-                    )
+                    return _folded(np.add if kind == "add" else np.multiply, operands)
                 case "constant":
                     value = options.number(kind)
-                    return lambda _, matches: np.full(len(matches.docs), value)
+                    return _mapped(lambda scores: np.full_like(scores, value), _relevance)
                 case "gauss":
                     return _parse_gauss(options.child(kind))
                 case "log" | "log1p":
                     inner, shift = self.parse(options.child(kind)), int(kind == "log1p")
-                    return lambda searcher, matches: np.log10(inner(searcher, matches) + shift)
+                    return _mapped(lambda values: np.log10(values + shift), inner)
                 case "path":
                     return _parse_field(options)
             options.choice("score", ("relevance",))
-            return lambda _, matches: matches.scores.astype(float)
+            return _relevance

@@ -19,6 +19,7 @@ from psdb_query.search.fulltext.matches import (
     Matches,
     constant,
     detail,
+    distinct,
     single_precision,
 )
 from psdb_query.search.fulltext.slices import Meter
@@ -26,6 +27,7 @@ from psdb_query.search.fulltext.snapshot import Snapshot
 from psdb_query.search.model import Steps, search_error
 
 CLAUSES_MAX: Final = 1024
+_SPARSE_RATIO: Final = 16
 
 Clause: TypeAlias = Steps[Matches]
 Operator: TypeAlias = "Callable[[Searcher], Clause]"
@@ -41,6 +43,9 @@ class Phrase(Struct, frozen=True):
 
     slots: tuple[tuple[int, tuple[str, ...]], ...]
     slop: int = 0
+
+    def terms(self) -> set[str]:
+        return {term for _, terms in self.slots for term in terms}
 
 
 class Sought(Struct):
@@ -70,6 +75,7 @@ class Searcher(Struct, frozen=True):
 
     Attributes:
         explains: Whether score details are needed, which keeps the matches of every clause.
+        is_partial: Whether a router merges the results with those of other shards.
         facet: The facet for which this search ignores the clauses that do not affect it.
         excludes: Whether the current clause removes its matches from the result.
     """
@@ -78,6 +84,7 @@ class Searcher(Struct, frozen=True):
     snapshot: Snapshot
     level: Level
     explains: bool = False
+    is_partial: bool = False
     facet: str | None = None
     excludes: bool = False
     meter: Meter = field(default_factory=Meter)
@@ -156,27 +163,66 @@ class Searcher(Struct, frozen=True):
     ) -> Clause:
         """Evaluate a Boolean query. Without a required clause, one `should` clause must match."""
         groups = {"must": must, "filter": filters, "should": should, "mustNot": must_not}
-        size = len(self.live)
-        scores, required, optional = np.zeros(size), np.zeros(size, "i"), np.zeros(size, "i")
-        required_count = 0
+        tally = _Tally(len(self.live))
         parts = []
         for occurrence, clauses in groups.items():
             for clause in clauses:
                 matches = yield from clause
-                required_count += occurrence in ("must", "filter")
-                counts = optional if occurrence == "should" else required
-                counts[matches.docs] += -1 if occurrence == "mustNot" else 1
-                if occurrence in ("must", "should"):
-                    scores[matches.docs] += matches.scores
-                    if self.explains:
-                        parts.append(matches)
+                tally.add(occurrence, matches)
+                if self.explains and occurrence in ("must", "should"):
+                    parts.append(matches)
                 if self.meter.scanned(len(matches.docs)):
                     yield
-        minimum_should = max(minimum_should, required_count == 0)
-        docs = np.flatnonzero((required == required_count) & (optional >= minimum_should))
-        if self.meter.scanned(size // 8):
+        docs, sums = tally.result(minimum_should)
+        if self.meter.scanned(len(docs)):
             yield
-        return _summed(docs, scores[docs], parts) if len(docs) else NO_MATCHES
+        return _summed(docs, sums, parts) if len(docs) else NO_MATCHES
+
+
+class _Tally:
+    """The summed scores and the number of matching clauses of each document.
+
+    A few matches are collected and merged at the end. Many are added at once to arrays with an
+    element per document, so that the memory does not grow with the number of clauses.
+    """
+
+    def __init__(self, document_count: int) -> None:
+        self._document_count = document_count
+        self._required_count = self._match_count = 0
+        self._collected: list[tuple[str, Matches]] = []
+        self._totals: Array | None = None
+
+    def add(self, occurrence: str, matches: Matches) -> None:
+        self._required_count += occurrence in ("must", "filter")
+        self._match_count += len(matches.docs)
+        self._collected.append((occurrence, matches))
+        if self._match_count > self._document_count // _SPARSE_RATIO:
+            if self._totals is None:
+                self._totals = np.zeros((3, self._document_count))
+            self._flush(self._totals, lambda docs: docs)
+
+    def _flush(self, totals: Array, locate: Callable[[Array], Array]) -> None:
+        scores, required, optional = totals
+        for occurrence, matches in self._collected:
+            at = locate(matches.docs)
+            counts = optional if occurrence == "should" else required
+            counts[at] += -1 if occurrence == "mustNot" else 1
+            if occurrence in ("must", "should"):
+                scores[at] += matches.scores
+        self._collected.clear()
+
+    def result(self, minimum_should: int) -> tuple[Array, Array]:
+        """Return the matching documents and their scores."""
+        totals, candidates = self._totals, None
+        if totals is None:
+            listed = [NO_MATCHES.docs, *(matches.docs for _, matches in self._collected)]
+            candidates = distinct(np.sort(np.concatenate(listed)))
+            totals = np.zeros((3, len(candidates)))
+            self._flush(totals, candidates.searchsorted)
+        scores, required, optional = totals
+        minimum_should = max(minimum_should, self._required_count == 0)
+        at = np.flatnonzero((required == self._required_count) & (optional >= minimum_should))
+        return at if candidates is None else candidates[at], scores[at]
 
 
 def _summed(docs: Array, sums: Array, parts: list[Matches]) -> Matches:

@@ -13,7 +13,7 @@ T = TypeVar("T")
 
 BATCH: Final = 1024
 _SLICE_STEPS: Final = 4000
-_ELEMENTS_PER_STEP: Final = 64
+_ELEMENTS_PER_STEP: Final = 32
 
 
 class Meter:
@@ -21,6 +21,10 @@ class Meter:
 
     def __init__(self) -> None:
         self._steps = 0
+
+    def add(self, steps: int, *, elements: int = 0) -> None:
+        """Count work at a place where the caller cannot yield."""
+        self._steps += steps + elements // _ELEMENTS_PER_STEP
 
     def spent(self, steps: int) -> bool:
         """Count steps, and return whether the caller should yield."""

@@ -22,7 +22,7 @@ from psdb_base.numpy_import import np
 from psdb_query.search.fulltext.columns import Array, KeywordColumn
 from psdb_query.search.fulltext.matches import Matches, runs
 from psdb_query.search.fulltext.searcher import Searcher
-from psdb_query.search.fulltext.slices import sorted_in_slices
+from psdb_query.search.fulltext.slices import batched, sorted_in_slices
 from psdb_query.search.model import Steps, search_error
 from psdb_query.search.options import NUMBER_TYPES, Options
 
@@ -158,11 +158,17 @@ def _ranked_values(searcher: Searcher, column: Any, values: Array) -> Steps[tupl
         # NumPy sorts NaN last, and BSON first.
         shift = int(len(unique) > 0 and np.isnan(unique[-1]))
         return np.roll(unique, shift), (ranks + shift) % max(len(unique), 1)
-    listed = [column.distinct[code] for code in unique.tolist()]
-    ordered = yield from sorted_in_slices(range(len(listed)), listed.__getitem__, searcher.meter)
-    rank_of = np.empty(len(ordered), np.int64)
-    rank_of[ordered] = np.arange(len(ordered))
-    return [listed[index] for index in ordered], rank_of[ranks]
+    codes = yield from sorted_in_slices(
+        unique.tolist(), column.distinct.__getitem__, searcher.meter
+    )
+    rank_of = np.empty(len(column.distinct), np.int64)
+    ordered: list[Any] = []
+    for batch in batched(codes):
+        rank_of[batch] = np.arange(len(ordered), len(ordered) + len(batch))
+        ordered += [column.distinct[code] for code in batch]
+        if searcher.meter.spent(len(batch) // 2):
+            yield
+    return ordered, rank_of[values]
 
 
 def _field_ranks(searcher: Searcher, matches: Matches, key: SortKey) -> Steps[_FieldRanks]:

@@ -50,7 +50,7 @@ class TextField:
         """Return the ascending live occurrences of some terms."""
         found = self._column.occurrences(terms)
         found = found[self.searcher.are_live(found >> POSITION_BITS)]
-        self.searcher.meter.scanned(len(found))
+        self.searcher.meter.add(20, elements=len(found))
         return found if len(terms) == 1 else np.sort(found)
 
     def document_frequency(self, term: str) -> int:
@@ -73,7 +73,7 @@ class TextField:
         if frequency is None:
             several = len(variants) > 1
             frequency = max(map(self.document_frequency, variants)) if several else len(docs)
-        if self.searcher.meter.scanned(4 * len(docs)):
+        if self.searcher.meter.spent(100 + len(docs) // 8):
             yield
         return self.score(docs, counts, [frequency], "|".join(variants), boost)
 
@@ -103,7 +103,7 @@ class TextField:
             work = pattern.work
             candidates = [term for term in terms if term.startswith(prefix)] if prefix else terms
             found = list(filter(pattern.matches, candidates))
-            self.searcher.meter.spent(sum(map(len, candidates)) // 8 + 3 * (pattern.work - work))
+            self.searcher.meter.add(sum(map(len, candidates)) // 8 + 3 * (pattern.work - work))
             return found
 
         return self.selected(select)
@@ -172,9 +172,9 @@ class TextField:
         for index, doc in enumerate(docs.tolist()):
             positions = [by_terms[terms][doc] for _, terms in phrase.slots]
             count = 0.0
-            for moves, _ in phrases.windows(positions, offsets):
-                if moves <= phrase.slop:
-                    count += 1 / (1 + moves)
+            for window in phrases.windows(positions, offsets):
+                if window is not None and window[0] <= phrase.slop:
+                    count += 1 / (1 + window[0])
                 if self.searcher.meter.spent(4 * len(offsets)):
                     yield
             counts[index] = count

@@ -10,8 +10,10 @@ from typing import Final
 
 from psdb_query.search.fulltext.analysis.tokens import CharFilter, OffsetMap, Token
 from psdb_query.search.fulltext.slices import batched
+from psdb_query.search.model import search_error
 from psdb_query.search.options import LIST_LENGTH_MAX, Options
 
+_TEXT_LENGTH_MAX: Final = 64 * 1024 * 1024
 _MARKUP: Final = (
     r"(?is)<!--.*?(?:-->|\Z)|<(?P<raw>script|style)\b.*?(?:</(?P=raw)\s*>|\Z)"
     r"|<[/!?]?(?P<tag>[a-z][a-z0-9]*+)[^<>]*+>|&#?[a-z0-9]{1,32};"
@@ -63,6 +65,8 @@ def _replacing(pattern: re.Pattern[str], replace: Callable[[re.Match[str]], str]
                 parts += [kept, replacement]
                 offsets.filtered.append(offsets.filtered[-1] + len(kept) + len(replacement))
                 offsets.source.append(found.end())
+            if offsets.filtered[-1] > _TEXT_LENGTH_MAX:
+                raise search_error("A character filter produced too long a text")
             yield []
         parts.append(text[offsets.source[-1] :])
         return "".join(parts), offsets

@@ -21,9 +21,9 @@ from psdb_query.search.fulltext.analysis.tokenizers import (
     parse_pattern,
 )
 from psdb_query.search.fulltext.analysis.tokens import Batches, Token, TokenFilter
+from psdb_query.search.fulltext.analysis.word_delimiter import parse_word_delimiter
 from psdb_query.search.fulltext.slices import batched
 from psdb_query.search.options import Options
-from psdb_query.search.fulltext.analysis.word_delimiter import parse_word_delimiter
 from psdb_query.text.languages import snowball_stemmer
 
 _STEM_CACHE_MAX: Final = 50_000
@@ -265,7 +265,7 @@ def _regex(options: Options) -> TokenFilter:
         for found in all_matches(pattern, term):
             parts += [term[offset : found.start()], replacement]
             offset = found.end()
-            if first_only:
+            if first_only or len(parts) * len(replacement) > 2 * TERM_LENGTH_MAX:
                 break
         return "".join(parts) + term[offset:]
 
@@ -292,7 +292,7 @@ def _shingle(options: Options) -> TokenFilter:
 
     def combine(tokens: list[Token]) -> Iterator[Token]:
         for size in range(smallest, len(tokens) + 1):
-            term = " ".join(token.term for token in tokens[:size])
+            term = " ".join(token.term for token in tokens[:size])[: TERM_LENGTH_MAX + 1]
             yield replace(tokens[0], term=term, end=tokens[size - 1].end)
 
     return windows(largest, combine)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable, Generator, Iterable, Iterator
+from itertools import islice
 from typing import TypeAlias
 
 from msgspec import Struct
@@ -77,7 +78,8 @@ class Analyzer(Struct, frozen=True):
         batches = self._tokenize_filtered(text) if self.char_filters else self.tokenizer(text)
         for token_filter in self.token_filters:
             batches = token_filter.apply(batches)
-        return batches
+        # Chained n-gram filters could otherwise take time that is exponential in their number.
+        return islice(batches, 1000 + 2 * len(text))
 
     def normalize(self, pattern: str) -> str:
         """Apply case folding and similar filters to a string without tokenizing it."""

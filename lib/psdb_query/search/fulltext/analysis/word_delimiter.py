@@ -39,13 +39,17 @@ class _Output(Struct, frozen=True, rename="camel"):
             end = start + len(list(run))
             if self.concatenate_numbers if is_number else self.concatenate_words:
                 yield start, end
-            if len(parts) == 1 or (self.generate_number_parts if is_number else self.generate_word_parts):
+            if len(parts) == 1 or (
+                self.generate_number_parts if is_number else self.generate_word_parts
+            ):
                 yield from ((at, at + 1) for at in range(start, end))
             start = end
 
 
 def _part_pattern(options: Options) -> str:
-    letters = _UPPERCASE_THEN_OTHERS if options.boolean("splitOnCaseChange", True) else f"{_LETTER}++"
+    letters = (
+        _UPPERCASE_THEN_OTHERS if options.boolean("splitOnCaseChange", True) else f"{_LETTER}++"
+    )
     part = rf"\p{{N}}++|{letters}"
     if not options.boolean("splitOnNumerics", True):
         part = rf"(?:{part})(?:(?:(?<=\p{{N}})|(?=\p{{N}}))(?:{part}))*+"
@@ -67,7 +71,11 @@ def parse_word_delimiter(options: Options) -> TokenFilter:
         """Return the tokens for one word, with positions that count from 0."""
         term = token.term
         whole = Token(term, 0, token.start, token.end, token.keyword)
-        if len(term) > TERM_LENGTH_MAX or fold(term) in protected or (skips_keywords and token.keyword):
+        if (
+            len(term) > TERM_LENGTH_MAX
+            or fold(term) in protected
+            or (skips_keywords and token.keyword)
+        ):
             return [whole]
         found = list(find_parts(term))
         parts = [part[0] for part in found]

@@ -86,7 +86,7 @@ def parse_embedded_document(options: Options, parse: ParseOperator) -> Operator:
             description = f"{aggregate} of {counts[at]} embedded documents, of which the best is:"
             return detail(scores[at], description, [children.explain(best)])
 
-        return rescore(searcher, Matches(parents[starts], scores, explain))
+        return (yield from rescore(searcher, Matches(parents[starts], scores, explain)))
 
     return run
 

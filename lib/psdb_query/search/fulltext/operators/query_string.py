@@ -12,7 +12,7 @@ from typing import Final, TypeAlias
 
 from psdb_base.errors import MongoError
 from psdb_query.search.fulltext.fuzzy import Fuzzy
-from psdb_query.search.fulltext.matches import NO_MATCHES, Matches
+from psdb_query.search.fulltext.matches import NO_MATCHES
 from psdb_query.search.fulltext.operators.text import analyze, as_phrase, word_clauses
 from psdb_query.search.fulltext.paths import Path, text_field
 from psdb_query.search.fulltext.patterns import compile_regexp, compile_wildcard
@@ -192,7 +192,7 @@ def _words(path: str, text: str, slop: int | None) -> _Node:
 
 def _boosted(node: _Node, factor: float) -> _Node:
     def boost(clause: Clause) -> Clause:
-        matches: Matches = yield from clause
+        matches = yield from clause
         return matches.boosted(factor)
 
     def prepare(searcher: Searcher) -> Steps[Clause | None]:
@@ -211,6 +211,8 @@ def _boolean(members: list[tuple[str, _Node]]) -> _Node:
                 clauses[occurrence].append(clause)
         if not any(clauses.values()):
             return None
+        if len(members) == 1 and not clauses["must_not"]:
+            return clause
         return searcher.combine(
             must=clauses["must"], should=clauses["should"], must_not=clauses["must_not"]
         )

@@ -7,10 +7,15 @@ from collections.abc import Callable, Iterator
 from typing import Final, TypeAlias
 
 from psdb_base.numpy_import import np
-from psdb_query.search.fulltext.matches import Matches
 from psdb_query.search.fulltext.paths import Path, parse_paths, text_field
 from psdb_query.search.fulltext.scores import Rescore, parse_score
-from psdb_query.search.fulltext.searcher import Clause, Operator, Searcher, check_clause_count
+from psdb_query.search.fulltext.searcher import (
+    Clause,
+    Operator,
+    Searcher,
+    check_clause_count,
+    ready,
+)
 from psdb_query.search.model import Steps, search_error
 from psdb_query.search.options import Options
 
@@ -49,8 +54,8 @@ def parse_span(options: Options) -> Operator:
         counts = np.zeros(len(docs))
         for index, doc in enumerate(docs.tolist()):
             counts[index] = yield from _count(searcher, find, by_doc[doc])
-        matches: Matches = field.score(docs[counts > 0], counts[counts > 0], frequencies, "span")
-        return parser.rescore(searcher, matches)
+        matches = field.score(docs[counts > 0], counts[counts > 0], frequencies, "span")
+        return (yield from parser.rescore(searcher, matches))
 
     return run
 
@@ -76,7 +81,7 @@ class _Parser:
     def __init__(self) -> None:
         self.paths: set[Path] = set()
         self.terms: list[str] = []
-        self.rescore: Rescore = lambda _, matches: matches
+        self.rescore: Rescore = lambda _, matches: ready(matches)
 
     def parse(self, parent: Options, *, outermost: bool = False) -> _Find:
         parsers = {

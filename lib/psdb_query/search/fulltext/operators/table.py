@@ -87,6 +87,7 @@ class OperatorParser:
         def run(searcher: Searcher) -> Clause:
             if searcher.facet in unaffected:
                 return searcher.neutral()
-            return rescore(searcher, (yield from inner(searcher)))
+            matches = yield from inner(searcher)
+            return (yield from rescore(searcher, matches))
 
         return run

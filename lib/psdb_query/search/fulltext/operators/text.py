@@ -21,7 +21,7 @@ from psdb_query.search.options import Options
 
 def _each_field_and_query(options: Options, match: Callable[[TextField, str], Clause]) -> Operator:
     """Return an operator that sums the matches of every query string in every field."""
-    paths, queries = parse_paths(options), options.strings("query", limit=2048)
+    paths, queries = parse_paths(options), options.strings("query")
 
     def run(searcher: Searcher) -> Clause:
         fields = yield from text_fields(searcher, paths)
