@@ -103,7 +103,9 @@ class Results(Protocol):
         """Yield the hits in result order."""
         ...
 
-    def present(self, hit: Hit, document: Document) -> tuple[Document, dict[str, Any]] | None:
+    def present(
+        self, hit: Hit, document: Document
+    ) -> Steps[tuple[Document, dict[str, Any]] | None]:
         """Return the output document of a hit, and its metadata by `$meta` keyword.
 
         `document` is the current version, which may be newer than the indexed one. It must not be

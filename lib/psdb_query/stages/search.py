@@ -158,13 +158,13 @@ class SearchStage(Stage):
         while batch := list(islice(hits, size)):
             found = []
             for hit, document in zip(batch, collection.fetch([h.key for h in batch]), strict=True):
-                shown = None if document is None else results.present(hit, document)
+                if document is None:
+                    continue
+                shown = await _complete(results.present(hit, document), run)
                 if shown is not None:
                     meta = shown[1]
                     aliases = {_ALIASES[name]: meta[name] for name in meta if name in _ALIASES}
                     found.append((hit, shown[0], meta | aliases))
-                    if "searchHighlights" in meta:  # highlighting analyzes the document again
-                        await run.ports.checkpoint(YIELD_DOCUMENTS)
             if found:
                 yield found
             await run.ports.checkpoint(len(batch))

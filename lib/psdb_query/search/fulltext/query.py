@@ -128,7 +128,9 @@ class FullTextResults(Struct, frozen=True):
         assert self.ordering is not None
         return self.ordering.position(hit.part)
 
-    def present(self, hit: Hit, document: Document) -> tuple[Document, dict[str, Any]] | None:
+    def present(
+        self, hit: Hit, document: Document
+    ) -> Steps[tuple[Document, dict[str, Any]] | None]:
         level, position = self.searcher.level, self._position(hit)
         if level.parent is not None:
             elements = (value for value in values_at(document, level.path) if type(value) is dict)
@@ -138,7 +140,7 @@ class FullTextResults(Struct, frozen=True):
             document = element
         meta = {"searchScore": hit.score, "searchSequenceToken": position.to_token()}
         if self.highlighter is not None:
-            meta["searchHighlights"] = self.highlighter.highlights(document)
+            meta["searchHighlights"] = yield from self.highlighter.highlights(document)
         if self.query.score_details:
             meta["searchScoreDetails"] = self.matches.explain(hit.part)
         if self.query.return_stored_source and level.mapping.stored_source is not None:

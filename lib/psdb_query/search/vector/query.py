@@ -31,7 +31,8 @@ class VectorResults:
     def hits(self) -> Iterator[Hit]:
         return iter(self._hits)
 
-    def present(self, hit: Hit, document: Document) -> tuple[Document, dict[str, Any]]:
+    def present(self, hit: Hit, document: Document) -> Steps[tuple[Document, dict[str, Any]]]:
+        yield from ()
         return document, {"vectorSearchScore": hit.score}
 
     def merge_key(self, hit: Hit) -> bytes:
