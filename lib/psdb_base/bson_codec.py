@@ -11,7 +11,7 @@ from __future__ import annotations
 import re
 import struct
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
 import bson
@@ -92,6 +92,20 @@ def try_decode_fast(raw: bytes) -> Document | None:
 def decode_plain(raw: bytes) -> Document:
     """Decode, without validation, bytes that are known to be plain (see `is_plain`)."""
     return _c_decode(raw, OPTIONS)
+
+
+def decode_all_plain(raws: Iterable[bytes]) -> list[Document]:
+    """Decode documents like `decode_plain`, with a single call to the C codec."""
+    return _c_decode_all(b"".join(raws), OPTIONS)
+
+
+def has_plain_names(docs: list[Document]) -> bool:
+    """Return True only if the C codec encodes the documents and no field name begins with `$`."""
+    try:
+        raw = _c_encode({"": docs}, False, OPTIONS, False)
+    except _C_CODEC_ERRORS:
+        return False
+    return 0x24 not in raw or _DOLLAR_NAME.search(raw) is None
 
 
 def encode(doc: Mapping[str, Any]) -> bytes:

@@ -31,6 +31,7 @@ _LEVELS_MAX: Final = 10
 
 Each document level adds two levels to the diff, which must respect a message's nesting limit.
 """
+_NOT_WRITTEN: Final[Any] = object()
 
 
 class Appended(NamedTuple):
@@ -164,19 +165,20 @@ def _diff_values(
     """Record the change at `name`, if there is one, in `updated` or `inner`."""
     kind = type(old)
     if kind is type(new) and (kind is dict or kind is list) and levels:
+        compare: Any = _diff_objects if kind is dict else _diff_arrays
+        subpaths = None if along is None else along().get(name, _NOT_WRITTEN)
+        if type(subpaths) is dict:
+            if delta := compare(old, new, levels - 1, lambda: subpaths):
+                inner[name] = delta
+            return
         # Most values are unchanged, and comparing their BSON in C detects that quickly.
         if order.identical(old, new):
             return
-        compare: Any = _diff_objects if kind is dict else _diff_arrays
-        written_paths = {} if along is None else along()
-        if name in written_paths:
-            subpaths = written_paths[name]
-            if type(subpaths) is Appended:
-                subpaths = {} if _has_grown(old, new, subpaths.number) else None
-            if subpaths is None:
-                updated[name] = new
+        if along is not None and subpaths is not _NOT_WRITTEN:
+            if type(subpaths) is Appended and _has_grown(old, new, subpaths.number):
+                inner[name] = compare(old, new, levels - 1, dict)
             else:
-                inner[name] = compare(old, new, levels - 1, lambda: subpaths)
+                updated[name] = new
             return
         delta = compare(old, new, levels - 1)
         touched = len(delta.get("u", ())) + len(delta.get("i", ())) + len(delta.get("d", ()))

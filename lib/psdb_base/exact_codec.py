@@ -283,7 +283,7 @@ def _enter(
 # Traversal without decoding
 
 
-def _skip(raw: bytes, kind: int, start: int, end: int) -> int:
+def skip_value(raw: bytes, kind: int, start: int, end: int) -> int:
     """Return the offset after the value at `start`. Checks lengths but not content."""
     fixed = _FIXED.get(kind)
     if fixed is not None:
@@ -325,7 +325,7 @@ def iterate(raw: bytes) -> Iterator[tuple[str, int, int, int]]:
     while position < end:
         kind = raw[position]
         name, position = _read_cstring(raw, position + 1, end, None)
-        stop = _skip(raw, kind, position, end)
+        stop = skip_value(raw, kind, position, end)
         yield name, kind, position, stop
         position = stop
 
@@ -369,7 +369,7 @@ def check_depth(raw: bytes, limit: int) -> None:
         if not start:
             raise _invalid_bson("incorrect BSON length")
         if kind not in _NESTED:
-            position = _skip(raw, kind, start, end)
+            position = skip_value(raw, kind, start, end)
             continue
         if start + 4 <= end and 0 < (size := size_at(raw, start)[0]) <= safe_size:
             position = start + size
@@ -378,9 +378,9 @@ def check_depth(raw: bytes, limit: int) -> None:
             raise _too_deep(limit)
         ends.append(end)
         safe_size -= NESTED_LEVEL_BYTES_MIN
-        position, end = start + 4, _skip(raw, kind, start, end) - 1
+        position, end = start + 4, skip_value(raw, kind, start, end) - 1
         if kind == _CODE_WITH_SCOPE:
-            position = _skip(raw, _STRING, position, end) + 4
+            position = skip_value(raw, _STRING, position, end) + 4
 
 
 # Writing
@@ -533,7 +533,7 @@ def has_non_plain_values(raw: bytes) -> bool:
         if raw[position + 1] == 0x24:
             return True
         start = raw.index(b"\0", position) + 1
-        position = _skip(raw, kind, start, end)
+        position = skip_value(raw, kind, start, end)
         if kind == _DOUBLE:
             if raw[start + 6] >= 0xF0 and raw[start + 7] & 0x7F == 0x7F:
                 return True
@@ -541,5 +541,5 @@ def has_non_plain_values(raw: bytes) -> bool:
             ends.append(position - 1)
             position = start + 4
             if kind == _CODE_WITH_SCOPE:
-                position = _skip(raw, _STRING, position, end) + 4
+                position = skip_value(raw, _STRING, position, end) + 4
     return False

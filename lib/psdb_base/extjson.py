@@ -25,6 +25,7 @@ import re
 from binascii import a2b_base64, b2a_base64
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime, timedelta
+from functools import lru_cache
 from typing import Any, Final
 
 import orjson
@@ -54,7 +55,7 @@ LINE_SEPARATOR: Final = b",\n,"
 _ISO_END_MS: Final = 253_402_300_800_000
 """The first millisecond of the year 10000."""
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
-_EPOCH_NAIVE: Final = datetime(1970, 1, 1)  # noqa: DTZ001 -- appending "Z" is cheaper
+_TWO_DIGITS: Final = [f"{number:02}" for number in range(100)]
 _MILLISECOND: Final = timedelta(milliseconds=1)
 _OPTIONS: Final = (
     orjson.OPT_PASSTHROUGH_SUBCLASS
@@ -88,11 +89,20 @@ def _encode_code(value: Code) -> Any:
     return {"$code": str(value), "$scope": value.scope}
 
 
+@lru_cache(maxsize=4096)
+def _date_prefix(days: int) -> str:
+    return f'{{"$date":"{(_EPOCH + timedelta(days)).date()}T'
+
+
 def _encode_date(value: DatetimeMS) -> Any:
-    ms = int(value)
+    ms = value.__int__()  # a direct call is faster than a call back from `int`
     if 0 <= ms < _ISO_END_MS:
-        iso = (_EPOCH_NAIVE + timedelta(0, 0, 0, ms)).isoformat(timespec="milliseconds")
-        return _Fragment('{"$date":"%sZ"}' % iso)  # noqa: UP031 -- braces would be doubled
+        # Table lookups take a third of the time of `datetime.isoformat`.
+        hour, minute, second = ms // 3_600_000, ms // 60_000 % 60, ms // 1000 % 60
+        return _Fragment(
+            f"{_date_prefix(hour // 24)}{_TWO_DIGITS[hour % 24]}:{_TWO_DIGITS[minute]}:"
+            f'{_TWO_DIGITS[second]}.{_TWO_DIGITS[ms // 10 % 100]}{ms % 10}Z"}}'
+        )
     return {"$date": {"$numberLong": str(ms)}}
 
 
@@ -117,7 +127,7 @@ _ENCODERS: Final[dict[type, Callable[[Any], Any]]] = {
     Int64: lambda value: _Fragment(b'{"$numberLong":"%d"}' % value),
     MaxKey: lambda _: {"$maxKey": 1},
     MinKey: lambda _: {"$minKey": 1},
-    ObjectId: lambda value: _Fragment('{"$oid":"' + value.binary.hex() + '"}'),
+    ObjectId: lambda value: _Fragment(f'{{"$oid":"{value.binary.hex()}"}}'),
     Regex: _encode_regex,
     Timestamp: lambda value: {"$timestamp": {"t": value.time, "i": value.inc}},
 }
@@ -209,6 +219,19 @@ def joined_lines(docs: list[Document]) -> bytes:
     separated: list[Any] = [_Fragment(b"\n")] * (2 * len(docs) - 1)
     separated[::2] = docs
     return orjson.dumps(separated, _hook, _OPTIONS)[1:-1]
+
+
+def document_lines(docs: list[Document]) -> list[bytes]:
+    """Serialize documents like `document_line`, in one batch if all are plain."""
+    if docs and bson_codec.has_plain_names(docs):
+        try:
+            text = joined_lines(docs)
+        except orjson.JSONEncodeError:
+            pass
+        else:
+            if b"null" not in text:  # orjson also writes NaN and infinity as null
+                return text.split(LINE_SEPARATOR)
+    return [document_line(bson_codec.encode(doc), doc) for doc in docs]
 
 
 def plain_lines(

@@ -97,6 +97,7 @@ _RANKS: Final[dict[type, int]] = {
     Undefined: RANK_UNDEFINED,
 }
 
+_IDENTICAL_IF_EQUAL: Final = frozenset((bool, DatetimeMS, int, Int64, ObjectId, str))
 _LEAD_BIAS: Final = 2
 _EXACT_INT: Final = 1 << 53
 _INVERTED: Final = bytes(255 - byte for byte in range(256))
@@ -157,10 +158,23 @@ def key(value: Any, collation: Collation | None = None) -> bytes:
 
 
 def keys(values: list[Any], collation: Collation | None = None) -> list[bytes]:
-    """Return the keys of many values, avoiding a function call for positive integers."""
+    """Return the keys of many values, avoiding a function call for the most common types."""
+    kind = type(values[0]) if values else None
+    if kind is str and collation is None:
+        return [
+            b"%b%b\0\0" % (_STRING, value.encode())
+            if type(value) is str and "\0" not in value
+            else key(value)
+            for value in values
+        ]
+    if kind is DatetimeMS:
+        return [
+            _key_date(value, None) if type(value) is DatetimeMS else key(value, collation)
+            for value in values
+        ]
     return [
         _pack_number(_NUMBER_BYTE, -value)
-        if type(value) is int and 0 < value <= _EXACT_INT
+        if (type(value) is int or type(value) is float) and 0 < value <= _EXACT_INT
         else key(value, collation)
         for value in values
     ]
@@ -194,14 +208,16 @@ def equal(a: Any, b: Any, collation: Collation | None = None) -> bool:
 
 def identical(a: Any, b: Any) -> bool:
     """Return whether two values have the same BSON type and bits; 1 and 1.0 do not."""
-    kind = type(a)
-    if kind is type(b):
-        if kind is int or kind is str or kind is ObjectId or kind is bool or a is None:
-            return bool(a == b)
-    elif kind is Missing or type(b) is Missing:
-        return False
     if a is b:
         return True
+    kind = type(a)
+    if kind is type(b):
+        if kind in _IDENTICAL_IF_EQUAL or (kind is float and a and a == a):
+            return bool(a == b)
+        if (kind is dict or kind is list) and len(a) != len(b):
+            return False
+    elif kind is Missing or type(b) is Missing:
+        return False
     return bson_codec.encode({"": a}) == bson_codec.encode({"": b})
 
 

@@ -27,12 +27,20 @@ from __future__ import annotations
 import enum
 from typing import Any, Final, TypeAlias
 
-from bson.binary import OLD_BINARY_SUBTYPE
+from bson.binary import OLD_BINARY_SUBTYPE, Binary
+from bson.datetime_ms import DatetimeMS
+from bson.decimal128 import Decimal128
+from bson.int64 import Int64
 from bson.objectid import ObjectId
 from msgspec import Struct
 
 Document: TypeAlias = dict[str, Any]
 """A decoded document; values are those of the table above."""
+
+SCALAR_TYPES: Final = frozenset(
+    (Binary, bool, bytes, DatetimeMS, Decimal128, float, int, Int64, ObjectId, str)
+)
+"""The common types for which `{path: value}` is a plain equality, with a single index key."""
 
 
 class Missing(enum.Enum):

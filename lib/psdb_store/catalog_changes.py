@@ -263,7 +263,9 @@ class CatalogChanges:
         index = make_index(c, spec, engine.world.clock.now_ms())
         try:
             with self._index_build_context(c):
-                await builds.build(c, index, engine.options.slice_documents, progress)
+                await builds.build(
+                    c, index, engine.options.slice_documents, lambda: engine.log_end, progress
+                )
             with waiting():
                 async with self._exclusive(ns):
                     builds.check_not_aborted(c, index)

@@ -8,26 +8,27 @@ depends on it atomic.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import repeat
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from psdb_base import order
 from psdb_base.bson_codec import decode, encode, is_plain
-from psdb_base.diff import WrittenPathsGetter
+from psdb_base.diff import WrittenPathsGetter, diff
 from psdb_base.errors import Code, MongoError
-from psdb_base.extjson import document_line
+from psdb_base.extjson import document_line, document_lines
 from psdb_base.session_id import SessionId
 from psdb_base.shard_keys import KeyPattern
-from psdb_base.values import Document
+from psdb_base.values import MISSING, Document
 from psdb_store.indexes.builds import keys_or_none
-from psdb_store.indexes.index import duplicate_key_error
-from psdb_store.indexes.maintenance import plan_change, plan_keys
+from psdb_store.indexes.index import Index, duplicate_key_error
+from psdb_store.indexes.maintenance import plan_change, plan_keys, reindex_batch
 from psdb_store.log import effects
 from psdb_store.log.effects import key_line
 from psdb_store.log.entry import SessionPart
 from psdb_store.records.bulk_insert import insert_batch, supports_batch_insert
 from psdb_store.records.collection import Collection
 from psdb_store.records.mvcc import Applied, undo_effects
-from psdb_store.records.record import NOT_PLAIN, Record
+from psdb_store.records.record import NOT_PLAIN, Record, peek_all
 from psdb_store.records.sessions import pack_statements
 
 if TYPE_CHECKING:
@@ -201,6 +202,80 @@ class WriteUnit:
         self._applied.append((c, new, record))
         self._effects.append(effect)
         return new
+
+    def fields_for_update(self, c: Collection, names: frozenset[str]) -> list[str] | None:
+        """Return the top-level fields that `update_all` needs for an update of the fields `names`.
+
+        Return None if the collection's documents must be updated one at a time.
+        """
+        affected = [index for index in c.secondary if index.depends_on(names)]
+        if not self._takes_batches(c) or not all(index.is_ordinary for index in affected):
+            return None
+        return self._key_fields(c, affected) + sorted(names)
+
+    def update_all(
+        self,
+        c: Collection,
+        records: list[Record],
+        raws: list[bytes],
+        docs: list[Document],
+        old_docs: list[Document],
+        names: frozenset[str],
+        along: WrittenPathsGetter | None,
+    ) -> bool:
+        """Apply one operator-style update to distinct plain records, like `update` for each.
+
+        The documents need only have the fields of `fields_for_update`, which must not be None.
+        Return False, changing nothing, if a result is not plain or an index rejects it.
+        """
+        self._check(c)
+        diffs = document_lines(list(map(diff, old_docs, docs, repeat(along))))
+        rids = [record.rid for record in records]
+        keys = effects.key_lines(self._shard_key(c), docs)
+        affected = [index for index in c.secondary if index.depends_on(names)]
+        if EXACT_PREFIX in b"".join(diffs) or not reindex_batch(affected, rids, old_docs, docs):
+            return False
+        versions = list(map(Record, rids, raws, repeat(self._at), records))
+        for new, old in zip(versions, records, strict=True):
+            c.replace(new, old)
+        self._applied += zip(repeat(c), versions, records)
+        self._effects += effects.all_updated(c, rids, keys, diffs)
+        return True
+
+    def delete_all(self, c: Collection, records: list[Record]) -> bool:
+        """Delete distinct records, like `delete` for each.
+
+        Return False, changing nothing, if the collection requires deleting them one at a time.
+        """
+        self._check(c)
+        if not self._takes_batches(c):
+            return False
+        is_ordinary = all(index.is_ordinary for index in c.secondary)
+        docs = peek_all(records, self._key_fields(c, c.secondary) if is_ordinary else None)
+        rids = [record.rid for record in records]
+        encoded = effects.all_deleted(c, rids, effects.key_lines(self._shard_key(c), docs))
+        for index, (entries, _) in [(index, index.entries_of(docs, rids)) for index in c.secondary]:
+            index.discard_all(entries)
+        id_keys = order.keys([doc.get("_id", MISSING) for doc in docs], c.collation)
+        for record, id_key in zip(records, id_keys, strict=True):
+            c.mark_deleted(record, id_key, self._at)
+        self._applied += zip(repeat(c), repeat(None), records)
+        self._effects += encoded
+        return True
+
+    def _takes_batches(self, c: Collection) -> bool:
+        """Return whether changes need no write intent checks, pre-images or older log format."""
+        return (
+            c.intents is None
+            and not (c.building or c.is_timeseries or c.keeps_pre_images)
+            and self._writer.entry_format > 1
+        )
+
+    def _key_fields(self, c: Collection, indexes: list[Index]) -> list[str]:
+        """Return the top-level fields of the document key and of some ordinary indexes."""
+        pattern = self._shard_key(c)
+        names = ["_id", *(path.partition(".")[0] for path in (pattern.names if pattern else ()))]
+        return names + [name for index in indexes for name in index.key_fields or ()]
 
     def delete(self, c: Collection, record: Record, by: str = "") -> None:
         """Delete a record, given its latest version. `by` overrides the unit's origin."""

@@ -16,8 +16,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
-_THRESHOLDS: Final = (700, 10, 5)
-"""These allow at most one full collection per 46,000 or so new containers."""
+_THRESHOLDS: Final = (5000, 2, 2)
+"""These allow at most one full collection per 45,000 or so new containers.
+
+The first exceeds the containers of a typical batch of documents, which are thus freed unvisited.
+"""
 _SURVIVORS_MAX: Final = 20_000
 """The survivors of a full collection are frozen if there are more than this many."""
 

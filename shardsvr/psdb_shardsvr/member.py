@@ -74,6 +74,7 @@ from psdb_shardsvr.writes.deletes import DeleteExecutor
 from psdb_shardsvr.writes.documents import DocumentPreparer
 from psdb_shardsvr.writes.inserts import InsertExecutor
 from psdb_shardsvr.writes.selections import DocumentSelector
+from psdb_shardsvr.writes.statement_batches import StatementBatches
 from psdb_shardsvr.writes.updates import UpdateExecutor
 from psdb_shardsvr.writes.validation import Validators
 from psdb_shardsvr.writes.writer import WriterFactory
@@ -239,6 +240,9 @@ class Member(Node):
         )
         self.updates = UpdateExecutor(
             collections, self.selector, sections, self.validators, self.world.random
+        )
+        self.statement_batches = StatementBatches(
+            collections, self.versions, self.clock, self.world.random
         )
         self.deletes = DeleteExecutor(collections, self.selector, sections)
         self.pipelines = PipelineRunner(

@@ -26,6 +26,7 @@ from psdb_query.updates.state import REMOVED, UpdateState, dotted, element_text,
 
 _SCALARS: Final = (str, int, bool, Int64)
 """Types for which equal values of the same type have identical encodings."""
+_NATIVE_NUMBERS: Final = (int, float, Int64)
 
 
 def is_identical(old: Any, new: Any) -> bool:
@@ -101,6 +102,8 @@ class Arithmetic(Leaf):
                 f"{type_name(old)}",
             )
         new = self.compute(old, self.operand)
+        if type(new) is type(old) and type(old) in _NATIVE_NUMBERS:
+            return old if new == old else new
         if type(new) is float and type(old) is not float and type(self.operand) is not float:
             raise MongoError(
                 Code.BAD_VALUE,

@@ -11,7 +11,7 @@ first change below it, so inputs are never modified and unchanged values are sha
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, Final, TypeAlias
 
 from psdb_base.diff import Appended, WrittenPaths
@@ -89,14 +89,17 @@ class ObjectNode:
     def __init__(self) -> None:
         self.children: dict[str, Node] = {}
         self.positional: Node | None = None
-        self._items: tuple[tuple[str, Node], ...] | None = None
+        self._items: Iterable[tuple[str, Node]] | None = None
         self._cache: dict[str, tuple[tuple[str, Node], ...]] = {}
 
-    def items(self, state: UpdateState, path: Path) -> tuple[tuple[str, Node], ...]:
+    def items(self, state: UpdateState, path: Path) -> Iterable[tuple[str, Node]]:
         """Return (name, node) pairs in application order, with `$` resolved."""
         items = self._items
         if items is None:
-            items = self._items = in_order(self.children)
+            # A view, so that it reflects the children that `UpdateTemplates` replaces.
+            if len(self.children) > 1:
+                self.children = dict(in_order(self.children))
+            items = self._items = self.children.items()
         if self.positional is None:
             return items
         position = state.position

@@ -16,7 +16,7 @@ from psdb_query.describe import text_of
 from psdb_query.filters import tree
 from psdb_query.sizes import GUARDED_STAGES, check_expanded
 from psdb_query.updates import upserts
-from psdb_query.updates.nodes import Node, ObjectNode, has_positional, in_order, places
+from psdb_query.updates.nodes import Leaf, Node, ObjectNode, Path, has_positional, in_order, places
 from psdb_query.updates.parse import parse_array_filters, parse_operators
 from psdb_query.updates.pipeline import compile_stages
 from psdb_query.updates.state import UpdateState, element_text, immutable_id
@@ -83,18 +83,31 @@ class Update:
 class OperatorUpdate(Update):
     """An update that consists of operators, such as `{$set: {...}}`."""
 
-    __slots__ = ("_root",)
+    __slots__ = ("_has_checked_names", "_places", "_root")
     kind = "operators"
-
-    def along(self) -> WrittenPaths:
-        """Return the paths that the update writes."""
-        return places(self._root)
 
     def __init__(self, root: ObjectNode, ctx: CompileContext) -> None:
         super().__init__(ctx)
         self._root = root
         self.needs_position = has_positional(root)
         self.names = frozenset(root.children)
+        self._places: WrittenPaths | None = None
+        self._has_checked_names = any(name == "_id" or name[:1] == "$" for name in root.children)
+
+    def along(self) -> WrittenPaths:
+        """Return the paths that the update writes."""
+        if self._places is None:
+            self._places = places(self._root)
+        return self._places
+
+    def replace_leaf(self, path: Path, leaf: Leaf) -> None:
+        """Replace the operator at the end of a path that has no positional component."""
+        node: Any = self._root
+        for name in path[:-1]:
+            node = node.children[name]
+        if leaf.added is not None or node.children[path[-1]].added is not None:
+            self._places = None
+        node.children[path[-1]] = leaf
 
     def apply(
         self, doc: Document, env: Env, *, position: str | None = None, is_insert: bool = False
@@ -106,8 +119,8 @@ class OperatorUpdate(Update):
         except MongoError:
             self._check_id_first(doc, state)
             raise
-        if new is doc:
-            return doc
+        if new is doc or not self._has_checked_names:
+            return new
         for name, node in self._root.children.items():
             if name == "_id":
                 _check_id_kept(node, doc, new)

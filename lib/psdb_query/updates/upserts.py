@@ -9,7 +9,7 @@ from bson.objectid import ObjectId
 
 from psdb_base import order
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
+from psdb_base.values import SCALAR_TYPES, Document
 from psdb_query.context import CompileContext
 from psdb_query.describe import type_name
 from psdb_query.filters import compile_filter, tree
@@ -31,6 +31,9 @@ def initial_document(
     Raises:
         MongoError: NotSingleValueField (54) if a path occurs twice or is a prefix of another.
     """
+    if isinstance(filter_, dict) and len(filter_) == 1:
+        if type(filter_.get("_id")) in SCALAR_TYPES:
+            return dict(filter_)
     found: dict[str, Any] = {}
     for path, value in equalities(filter_, ctx):
         if id_only and path != "_id":
@@ -68,6 +71,9 @@ def check_id_fully_specified(filter_: Document | tree.Node, ctx: CompileContext)
 
 def equalities(filter_: Document | tree.Node, ctx: CompileContext) -> Iterator[tuple[str, Any]]:
     """Yield `(path, value)` for each equality that every matching document satisfies."""
+    if isinstance(filter_, dict) and SCALAR_TYPES.issuperset(map(type, filter_.values())):
+        if not any(path.startswith("$") for path in filter_):
+            return iter(filter_.items())
     node = compile_filter(filter_, ctx).tree if isinstance(filter_, dict) else filter_
     return _equalities(normalize_filter(fold_constants(node)), ctx)
 
@@ -122,6 +128,8 @@ def check_id(value: Any) -> None:
     field. DBRef fields are allowed, but raise InvalidDBRef (55) if they are incomplete or out of
     order.
     """
+    if type(value) in SCALAR_TYPES:
+        return
     kind = type_name(value)
     if kind in ("array", "regex", "undefined"):
         raise MongoError(Code.INVALID_ID_FIELD, f"The '_id' value cannot be of type {kind}")

@@ -50,8 +50,9 @@ _GENERIC: Final = frozenset(
 _FIELDS: Final[dict[str, tuple[tuple[str, ...], tuple[str, ...]]]] = {
     "_shardsvrDecideTransaction": (("commitTimestamp",), ("autocommit",)),
     "_shardsvrPrepareTransaction": ((), ("autocommit",)),
+    "aggregate": (("pipeline",), ("cursor",)),
     "commitTransaction": ((), ("autocommit", "recoveryToken")),
-    "find": (("filter",), ("batchSize", "limit", "singleBatch")),
+    "find": (("filter",), ("batchSize", "limit", "projection", "singleBatch", "skip", "sort")),
     "findAndModify": (("new", "query", "update", "upsert"), ()),
     "insert": (("documents",), ("autocommit", "ordered", "readConcern", "startTransaction")),
     "ping": ((), ()),
@@ -330,6 +331,7 @@ async def _learn(node: Node, connection: Connection, message: Message) -> Result
         or any(len(documents) != 1 for _, documents in message.sequences)
         or not message.generic.read_concern.keys() <= {"afterClusterTime"}
         or not _has_succeeded(reply[BODY_AT:])
+        or (name == "aggregate" and not _reads_collection(body))
     ):
         return reply
     try:
@@ -339,6 +341,12 @@ async def _learn(node: Node, connection: Connection, message: Message) -> Result
     connection.templates = (template, *connection.templates[: _TEMPLATES_MAX - 1])
     connection.shortcut = try_fast_path
     return reply
+
+
+def _reads_collection(body: Document) -> bool:
+    """Return whether an aggregation starts with `$match`, and so needed the right to `find`."""
+    stages = body.get("pipeline") or [{}]
+    return "writeConcern" not in body and next(iter(stages[0]), "") == "$match"
 
 
 def _has_succeeded(body: bytes) -> bool:

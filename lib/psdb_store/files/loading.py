@@ -317,9 +317,11 @@ class _Loader:
         unindexed = self._unindexed
         for at, index in enumerate(self._indexes if unindexed else ()):
             into, make = self._entries[at], index.key_maker
-            simple = index.simple_entries(list(unindexed.values()), list(unindexed))
-            if simple is not None:
-                into += simple
+            batch = index.batch_entries(list(unindexed.values()), list(unindexed))
+            if batch is not None:
+                into += batch[0]
+                for arrays in batch[1]:
+                    index.note_paths(arrays)
                 continue
             for rid, doc in unindexed.items():
                 try:

@@ -142,20 +142,23 @@ class BTree:
                 self.update(ordered[at:end])
             at = end
 
-    def discard(self, entry: bytes) -> None:
-        number = bisect_right(self._fences, entry)
-        leaf = self._leaves[number]
-        if not isinstance(leaf, list):
-            leaf = self._open(number)
-        at = bisect_left(leaf, entry)
-        if at == len(leaf) or leaf[at] != entry:
-            return
-        del leaf[at]
-        self.count -= 1
-        self.size_bytes -= len(entry)
-        self._sizes[number] = len(leaf)
-        if not leaf and self._fences:
-            del self._leaves[number], self._sizes[number], self._fences[max(0, number - 1)]
+    def difference_update(self, entries: Iterable[bytes]) -> None:
+        """Remove entries, ignoring those not present."""
+        fences, leaves, sizes = self._fences, self._leaves, self._sizes
+        for entry in entries:
+            number = bisect_right(fences, entry)
+            leaf = leaves[number]
+            if not isinstance(leaf, list):
+                leaf = self._open(number)
+            at = bisect_left(leaf, entry)
+            if at == len(leaf) or leaf[at] != entry:
+                continue
+            del leaf[at]
+            self.count -= 1
+            self.size_bytes -= len(entry)
+            sizes[number] -= 1
+            if not leaf and fences:
+                del leaves[number], sizes[number], fences[max(0, number - 1)]
 
     def _open(self, number: int) -> list[bytes]:
         """Unpack a leaf for writing. At the limit, repack the leaf that was unpacked first."""

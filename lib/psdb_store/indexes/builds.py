@@ -20,7 +20,7 @@ from psdb_store.indexes.index import Index, duplicate_key_error
 from psdb_store.indexes.keys import MultikeyPaths
 from psdb_store.indexes.restrictions import restriction_error
 from psdb_store.records.collection import Collection
-from psdb_store.records.record import Record
+from psdb_store.records.record import Record, peek_all
 
 _YIELDS_PER_BATCH: Final = 16
 """The number of yields to the event loop per batch.
@@ -28,22 +28,34 @@ _YIELDS_PER_BATCH: Final = 16
 A concurrent write needs several loop iterations, and generating keys (words, array elements, paths)
 costs more than scanning a document.
 """
+_QUIET_BATCHES: Final = 4
+"""After this many batches without any write, an ordinary index takes each batch in one step."""
 Progress: TypeAlias = Callable[[int, int], None] | None
 """Called with (records done, total). An exception that it raises aborts the build."""
 
 
 async def build(
-    c: Collection, index: Index, slice_documents: int, progress: Progress = None
+    c: Collection,
+    index: Index,
+    slice_documents: int,
+    log_end: Callable[[], int],
+    progress: Progress = None,
 ) -> None:
-    """Fill an index from a collection's records, yielding regularly to concurrent writes."""
+    """Fill an index from a collection's records, yielding regularly to concurrent writes.
+
+    `log_end` returns the index of the last log entry, which shows whether there are such writes.
+    """
     index.ready = False
     index.conflicts, index.skipped = {}, {}
     c.building[index.name] = index
     c.index_list_changed()
     index.removed = removed = set[bytes]()
     runs, done = SortedRuns(), 0
-    step = max(1, slice_documents // _YIELDS_PER_BATCH)
+    quiet, last_write = 0, log_end()
     for records in c.batches(slice_documents):
+        quiet, last_write = quiet + 1 if log_end() == last_write else 0, log_end()
+        is_whole = quiet > _QUIET_BATCHES and index.is_ordinary
+        step = slice_documents if is_whole else max(1, slice_documents // _YIELDS_PER_BATCH)
         for start in range(0, len(records), step):
             batch = records[start : start + step]
             runs.extend(_latest_entries(index, c, batch))
@@ -83,11 +95,16 @@ def _aborted(index: Index, reason: str) -> MongoError:
 
 def _latest_entries(index: Index, c: Collection, records: list[Record]) -> list[bytes]:
     """Compute the index entries of the current versions of these records."""
-    latest = list(filter(None, [c.get(record.rid) for record in records]))
-    docs, rids = [record.peek() for record in latest], [record.rid for record in latest]
-    return index.simple_entries(docs, rids) or [
-        entry for doc, rid in zip(docs, rids, strict=True) for entry in _entries_of(index, doc, rid)
-    ]
+    latest = list(filter(None, map(c.records.get, [record.rid for record in records])))
+    rids = [record.rid for record in latest]
+    docs = peek_all(latest, index.key_fields if index.is_ordinary else None)
+    batch = index.batch_entries(docs, rids)
+    if batch is None:
+        pairs = zip(docs, rids, strict=True)
+        return [entry for doc, rid in pairs for entry in _entries_of(index, doc, rid)]
+    for paths in batch[1]:
+        index.note_paths(paths)
+    return batch[0]
 
 
 def _entries_of(index: Index, doc: Document, rid: int) -> list[bytes]:
@@ -183,7 +200,8 @@ def index_entries(c: Collection, index: Index) -> list[bytes]:
 def record_entries(index: Index, records: list[Record]) -> list[bytes]:
     """Compute the entries of some records and update the index's multikey paths."""
     rids = [record.rid for record in records]
-    entries, arrays = index.entries_of([record.peek() for record in records], rids)
+    docs = peek_all(records, index.key_fields if index.is_ordinary else None)
+    entries, arrays = index.entries_of(docs, rids)
     for paths in arrays:
         index.note_paths(paths)
     return entries

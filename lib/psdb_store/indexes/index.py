@@ -10,7 +10,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterable, Iterator
 from itertools import islice, pairwise
-from operator import add
+from operator import itemgetter
 from typing import Any, Final
 
 from bson.datetime_ms import DatetimeMS
@@ -19,6 +19,7 @@ from psdb_base import order, paths
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import MISSING, UNDEFINED, Document
 from psdb_query.describe import text_of
+from psdb_store.indexes.batch_keys import batch_entries
 from psdb_store.indexes.btree import BTree
 from psdb_store.indexes.keys import KeyMaker, MultikeyPaths, is_descending
 from psdb_store.latch import Latch
@@ -27,6 +28,7 @@ _RID_BYTES: Final = 8
 _ENTRY_OVERHEAD_BYTES: Final = 6
 """The tree's overhead per entry: a length prefix and a share of the leaf."""
 _pack_rid: Final = struct.Struct(">Q").pack
+_rid_bytes: Final = itemgetter(slice(-_RID_BYTES, None))
 _ID_BYTES: Final = 100
 _DATE_LOW: Final = order.bracket(order.RANK_DATE)[0]
 
@@ -56,6 +58,7 @@ class Index:
         spec: The specification as `listIndexes` shows it.
         key_pattern: Maps field names to 1, -1, "hashed", …, in order.
         kind: The index type, a key of `kinds.KINDS`: "btree", "hashed", "wildcard", …
+        is_ordinary: Whether it has only ascending, descending and hashed fields, and `key_fields`.
         partial: The compiled filter of a partial index, otherwise None.
         collation: The compiled collation; None means binary comparison.
         expire_after_seconds: The lifetime for a TTL index, otherwise None.
@@ -98,6 +101,7 @@ class Index:
         self._masks: list[int] = [0] * len(spec["key"])
         self._make_keys = make_keys
         self.key_fields = _key_fields(spec, kind, partial)
+        self.is_ordinary = kind in ("btree", "hashed") and self.key_fields is not None
         self._tree: BTree | None = None
         self.update_spec(spec)
 
@@ -157,9 +161,9 @@ class Index:
         self, docs: list[Document], rids: list[int]
     ) -> tuple[list[bytes], list[MultikeyPaths]]:
         """Return the entries and multikey paths of a batch. Raises like `keys_of`."""
-        entries = self.simple_entries(docs, rids)
-        if entries is not None:
-            return entries, []
+        found = self.batch_entries(docs, rids)
+        if found is not None:
+            return found
         generated = list(map(self.key_maker, docs))
         return [
             key + _pack_rid(rid)
@@ -167,28 +171,30 @@ class Index:
             for key in keys
         ], [arrays for _, arrays in generated if arrays is not None]
 
-    def simple_entries(self, docs: list[Document], rids: list[int]) -> list[bytes] | None:
-        """Compute one entry per document in bulk; None unless each key is one top-level value."""
-        (name, direction), *others = self.key_pattern.items()
-        if others or self.kind != "btree" or self.partial is not None or self.sparse or "." in name:
+    def batch_entries(
+        self, docs: list[Document], rids: list[int]
+    ) -> tuple[list[bytes], list[MultikeyPaths]] | None:
+        """Return the result of `entries_of`, or None if keys must be generated per document."""
+        if not self.is_ordinary or self.partial is not None or self.sparse:
             return None
-        values = [doc.get(name) for doc in docs]
-        if list in set(map(type, values)):
-            return None
-        keys: Iterable[bytes] = order.keys(values, self.collation)
-        if is_descending(direction):
-            keys = map(order.descending, keys)
-        return list(map(add, keys, map(_pack_rid, rids)))
+        found = batch_entries(self.key_pattern, self.collation, docs, list(map(_pack_rid, rids)))
+        return found and (found[0], [] if found[1] is None else [found[1]])
 
     def has_same_keys(self, old: Document, new: Document) -> bool:
         """Return True if two versions of a document are certain to have the same keys.
 
         Most updates leave most indexed fields unchanged, so this usually avoids key generation.
         """
-        return self.key_fields is not None and all(
-            order.identical(old.get(name, MISSING), new.get(name, MISSING))
-            for name in self.key_fields
-        )
+        if self.key_fields is None:
+            return False
+        for name in self.key_fields:
+            if not order.identical(old.get(name, MISSING), new.get(name, MISSING)):
+                return False
+        return True
+
+    def depends_on(self, names: frozenset[str] | None) -> bool:
+        """Return whether a change to these top-level fields may change keys. None means all."""
+        return names is None or self.key_fields is None or not names.isdisjoint(self.key_fields)
 
     def scan(
         self,
@@ -229,6 +235,11 @@ class Index:
         # `end`.
         found = islice(tree.irange(start, end), limit)
         return [(entry[:-8], int.from_bytes(entry[-8:], "big")) for entry in found]
+
+    def rids(self, low: bytes, high: bytes, *, reverse: bool = False) -> Iterator[int]:
+        """Iterate over the record ids in the range [low, high), while the index is unchanged."""
+        entries = self._ordered().irange(low, high, (True, False), reverse)
+        return map(int.from_bytes, map(_rid_bytes, entries))
 
     def rids_between(self, low: bytes, high: bytes, limit: int) -> tuple[list[int], bytes]:
         """Return up to `limit` record ids in the range [low, high), and the next call's `low`."""
@@ -307,10 +318,13 @@ class Index:
     def discard(self, keys: Iterable[bytes], rid: int) -> None:
         """Remove a record's entries, ignoring those not present."""
         suffix = rid.to_bytes(_RID_BYTES, "big")
-        for key in keys:
-            self._ordered().discard(key + suffix)
-            if self.removed is not None:
-                self.removed.add(key + suffix)
+        self.discard_all([key + suffix for key in keys])
+
+    def discard_all(self, entries: list[bytes]) -> None:
+        """Remove encoded entries, ignoring those not present."""
+        self._ordered().difference_update(entries)
+        if self.removed is not None:
+            self.removed.update(entries)
 
     def fill(self, entries: list[bytes]) -> None:
         """Replace the contents with encoded entries, given in any order."""

@@ -67,13 +67,46 @@ def index_batch(indexes: list[Index], rids: list[int], docs: list[Document]) -> 
         planned = [(index, *index.entries_of(docs, rids)) for index in indexes]
     except MongoError:
         return False
-    for index, entries, _ in planned:
-        if index.unique or index.prepare_unique:
-            keys = [entry[:-8] for entry in entries]
-            if len(set(keys)) < len(keys) or index.conflict(keys, 0) is not None:
-                return False
+    if not all(_stays_unique(index, entries) for index, entries, _ in planned):
+        return False
     for index, entries, arrays in planned:
         for paths in arrays:
             index.note_paths(paths)
         index.add_all(entries)
     return True
+
+
+def reindex_batch(
+    indexes: list[Index], rids: list[int], old_docs: list[Document], docs: list[Document]
+) -> bool:
+    """Update the entries of a batch of changed documents, which have distinct record ids.
+
+    Return False, changing nothing, if any is rejected. A unique key that moves from one document to
+    another counts as rejected, because the outcome then depends on their order.
+    """
+    planned = []
+    for index in indexes:
+        try:
+            old = dict.fromkeys(index.entries_of(old_docs, rids)[0])
+            entries, arrays = index.entries_of(docs, rids)
+        except MongoError:
+            return False
+        new = dict.fromkeys(entries)
+        added = [entry for entry in new if entry not in old]
+        if not _stays_unique(index, added):
+            return False
+        planned.append((index, [entry for entry in old if entry not in new], added, arrays))
+    for index, removed, added, arrays in planned:
+        for paths in arrays:
+            index.note_paths(paths)
+        index.discard_all(removed)
+        index.add_all(added)
+    return True
+
+
+def _stays_unique(index: Index, added: list[bytes]) -> bool:
+    """Return whether an index that requires unique keys would still have them with new entries."""
+    if not (index.unique or index.prepare_unique):
+        return True
+    keys = [entry[:-8] for entry in added]
+    return len(set(keys)) == len(keys) and index.conflict(keys, 0) is None

@@ -15,7 +15,7 @@ from bson.objectid import ObjectId
 from psdb_base import diff as differences
 from psdb_base.bson_codec import encode
 from psdb_base.diff import WrittenPathsGetter
-from psdb_base.extjson import LINE_SEPARATOR, document_line, joined_lines
+from psdb_base.extjson import LINE_SEPARATOR, document_line, document_lines, joined_lines
 from psdb_base.shard_keys import KeyPattern
 from psdb_base.values import Document
 from psdb_store.records.collection import Collection
@@ -35,7 +35,16 @@ def key_line(pattern: KeyPattern | None, doc: Document) -> bytes:
         document_key = {"_id": doc["_id"]} if "_id" in doc else {}
     else:
         document_key = pattern.document_key(doc)
-    return document_line(encode(document_key), document_key)
+    return document_lines([document_key])[0]
+
+
+def key_lines(pattern: KeyPattern | None, docs: list[Document]) -> list[bytes]:
+    """Encode the document keys of a batch."""
+    if pattern is not None:
+        return document_lines(list(map(pattern.document_key, docs)))
+    if docs and type(docs[0].get("_id")) in (int, ObjectId):
+        return [key_line(None, doc) for doc in docs]
+    return document_lines([{"_id": doc["_id"]} if "_id" in doc else {} for doc in docs])
 
 
 def inserted(
@@ -85,12 +94,19 @@ def updated(
     """
     if kind != "replacement":
         delta = differences.diff(old_doc, doc, along)
-        delta_raw = encode(delta)
-        if kind == "operators" or len(delta_raw) < len(raw):
-            line = document_line(delta_raw, delta)
+        if kind == "operators" or len(encode(delta)) < len(raw):
+            (line,) = document_lines([delta])
             return line, b'%b%d,"k":%b,"diff":%b}' % (c.log_update, rid, key, line)
     line = document_line(raw, doc)
     return line, b'%b%d,"k":%b,"o":%b}' % (c.log_update, rid, key, line)
+
+
+def all_updated(
+    c: Collection, rids: list[int], keys: list[bytes], diffs: list[bytes]
+) -> list[bytes]:
+    """Encode updates, given the JSON of their document keys and diffs."""
+    form = c.log_update.replace(b"%", b"%%") + b'%d,"k":%b,"diff":%b}'
+    return list(map(form.__mod__, zip(rids, keys, diffs, strict=True)))
 
 
 def updated_format_1(
@@ -111,6 +127,12 @@ def updated_format_1(
 def deleted(c: Collection, rid: int, key: bytes, by: str = "") -> bytes:
     """Encode a delete. `by` is set if its origin differs from that of the entry."""
     return b'%b%d,"k":%b%b}' % (c.log_delete, rid, key, b',"by":"%b"' % by.encode() if by else b"")
+
+
+def all_deleted(c: Collection, rids: list[int], keys: list[bytes]) -> list[bytes]:
+    """Encode deletes, given the JSON of their document keys."""
+    form = c.log_delete.replace(b"%", b"%%") + b'%d,"k":%b}'
+    return list(map(form.__mod__, zip(rids, keys, strict=True)))
 
 
 def with_pre_image(effect: bytes, raw: bytes, doc: Document) -> bytes:

@@ -17,7 +17,7 @@ def supports_batch_insert(c: Collection) -> bool:
     return (
         not c.options
         and c.intents is None
-        and all(index.ready and index.kind in ("btree", "hashed") for index in c.secondary)
+        and all(index.ready and index.is_ordinary for index in c.secondary)
     )
 
 

@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from msgspec import Struct
 
-from psdb_base.bson_codec import decode, decode_plain
+from psdb_base.bson_codec import decode, decode_all_plain, decode_plain
+from psdb_base.raw_fields import FieldSelector
 from psdb_base.values import Document
 
 if TYPE_CHECKING:
@@ -87,6 +88,21 @@ class Record(Struct, eq=False, gc=False):
 def documents_of(records: list[Record]) -> list[Document]:
     """Return the decoded documents, avoiding a method call for those already cached."""
     return [doc if type(doc := record.doc) is dict else record.document() for record in records]
+
+
+def peek_all(records: list[Record], fields: Iterable[str] | None = None) -> list[Document]:
+    """Return the documents like `Record.peek`, decoding them in one batch.
+
+    With `fields`, the other top-level fields may be omitted.
+    """
+    raws = [record.raw for record in records if record.doc is None]
+    if fields is not None and (selector := FieldSelector(fields)).beats_decoding(raws):
+        raws = list(map(selector.select, raws))
+    decoded = decode_all_plain(raws)
+    if len(decoded) == len(records):
+        return decoded
+    rest = iter(decoded)
+    return [next(rest) if record.doc is None else record.peek() for record in records]
 
 
 class EvictedRecord(Record):

@@ -12,15 +12,17 @@ fast path writes none of those. Its checks of them are therefore valid for a `Me
 
 from __future__ import annotations
 
-from typing import ClassVar
+from typing import Any, ClassVar, Final
 
 from msgspec import Struct
 
+from psdb_base import bson_codec
 from psdb_base.errors import MongoError, without_traceback
 from psdb_base.shard_versions import RoutingMetadata
+from psdb_base.values import Document
 from psdb_server.dispatch.error_labels import labeled
 from psdb_server.dispatch.operations import Operation
-from psdb_server.dispatch.replies import document_elements, success
+from psdb_server.dispatch.replies import close_body, document_elements, success
 from psdb_server.dispatch.templates import Answer, RequestTemplate
 from psdb_server.node import Node
 from psdb_shardsvr.concurrency.fsync_lock import FsyncLock
@@ -28,6 +30,7 @@ from psdb_shardsvr.core.metadata_epoch import MetadataEpoch
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.maintenance.accounting import account
 from psdb_shardsvr.middleware.no_op import DeclaredStack
+from psdb_shardsvr.planning.lookups import BoundLookup, Order, bind_lookup
 from psdb_shardsvr.replication import replicated_writes
 from psdb_shardsvr.replication.replica_set import ReplicaSet
 from psdb_shardsvr.sharding.ownership import Ownership
@@ -37,6 +40,9 @@ from psdb_shardsvr.writes.documents import DocumentPreparer
 from psdb_store.records.collection import Collection
 from psdb_wire.connection import SENT, Connection
 from psdb_wire.frames import BODY_AT, OP_MSG, Message
+
+_LOOKUP_MS_MAX: Final = 5
+"""A generous bound on the duration of an index lookup."""
 
 
 class FastPathContext(Struct, frozen=True):
@@ -60,6 +66,12 @@ class FastPathContext(Struct, frozen=True):
     preparer: DocumentPreparer
 
 
+def varying_fields(template: RequestTemplate) -> Document:
+    """Return the request's variable fields, or {} if their names differ from the template's."""
+    fields = bson_codec.decode(close_body(template.elements))
+    return fields if tuple(fields) == template.varying else {}
+
+
 class FastPathCommand:
     """Executes the requests that match one request template.
 
@@ -68,16 +80,17 @@ class FastPathCommand:
 
     Attributes:
         counted: The `serverStatus` document counter that the command increments.
-        returns: The number of documents in a cursor reply.
+        returns: The number of documents in the latest cursor reply.
+        looks_up: The latest request looked up a document by `_id`.
         is_unsharded: The log identifies the collection's documents by `_id` alone.
         serves_sharded: The command respects `ownership`, so it may run on sharded collections.
         ownership: The ranges of a sharded collection that a routed request may read and write.
     """
 
     counted: ClassVar[str] = ""
-    returns: ClassVar[int | None] = None
+    returns: int | None = None
     writes: ClassVar[bool] = True
-    looks_up: ClassVar[bool] = True
+    looks_up = True
     is_statement: ClassVar[bool] = False
     serves_sharded: ClassVar[bool] = False
 
@@ -97,10 +110,26 @@ class FastPathCommand:
         self.wall_ms = node.world.clock.now_ms
         self._epoch = -1
         self._sent = b""
+        self._examined = (int(self.looks_up), int(self.looks_up))
 
     def execute(self, collection: Collection, template: RequestTemplate) -> bytes | None:
         """Return the reply's elements. If it returns None or raises, nothing has changed."""
         raise NotImplementedError
+
+    def lookup(self, collection: Collection, spec: Any, wanted: Order = ()) -> BoundLookup | None:
+        """Return a filter's index lookup, unless the log is likely to need its plan."""
+        if self.context.node.slow_ms < _LOOKUP_MS_MAX or self._nodes[-1].logs_all:
+            return None
+        return bind_lookup(collection, spec, wanted)
+
+    def used(self, lookup: BoundLookup | None) -> None:
+        """Note how the request found its documents: by a lookup, or else by `_id`."""
+        self.looks_up = lookup is None
+        if lookup is None:
+            self._examined = (1, 1)
+        else:
+            self._examined = (lookup.keys_examined, lookup.docs_examined)
+            lookup.count_access()
 
     def answer(self, template: RequestTemplate, connection: Connection) -> Answer:
         """Execute a request, or return None if it must take the general path."""
@@ -204,10 +233,10 @@ class FastPathCommand:
                 counters.statements[name] += 1
             if template.lsid is not None:
                 server.sessions.last_use[template.lsid] = started
-        counters, examined = node.operations.counters, self.looks_up
+        counters, (keys, docs) = node.operations.counters, self._examined
         if self.counted:
             counters.documents[self.counted] += 1
-        account(counters, collection, name, micros, examined, examined, self.returns)
+        account(counters, collection, name, micros, keys, docs, self.returns)
         if micros >= node.slow_ms * 1000 or template.node.logs_all:
             op = Operation(0, node.world.clock, connection, name, template.db)
             op.ns, op.by_id, op.returned = template.ns, self.looks_up, self.returns

@@ -1,47 +1,28 @@
-"""Fast-path implementations of `find`, `insert`, `update` and `findAndModify`."""
+"""Fast-path implementations of `insert`, `update` and `findAndModify`, and the table of all."""
 
 from __future__ import annotations
 
-import struct
 from functools import partial
 from typing import Any, Final
 
-from bson.binary import Binary
-from bson.int64 import Int64
-from bson.objectid import ObjectId
-
 from psdb_base import bson_codec, order
 from psdb_base.shard_versions import UNSHARDED, RoutingMetadata
-from psdb_base.values import Document
-from psdb_query.context import DEFAULT_CONTEXT
-from psdb_query.updates import Update, compile_update
+from psdb_query.updates.templates import UpdateTemplates
 from psdb_server.dispatch.replies import close_body, document_elements
 from psdb_server.dispatch.templates import FastPath, RequestTemplate
-from psdb_shardsvr.fast_path.base import FastPathCommand, FastPathContext
+from psdb_shardsvr.fast_path.base import FastPathCommand, FastPathContext, varying_fields
+from psdb_shardsvr.fast_path.reads import Aggregate, Find
 from psdb_shardsvr.fast_path.transactions import Commit, Decide, Prepare, StagedInsert
+from psdb_shardsvr.planning.lookups import is_by_id
 from psdb_shardsvr.writes import documents
 from psdb_store.log.entry import SessionPart
 from psdb_store.records.collection import Collection
-from psdb_store.records.record import Record
 from psdb_store.write_unit import insert_alone
 
-_POINTS: Final = frozenset({Binary, Int64, ObjectId, int, str})
-_QUICK: Final = frozenset({"$inc", "$max", "$min", "$mul", "$set", "$unset"})
-"""The update operators that need neither the clock nor expression evaluation."""
 _ONE: Final = bson_codec.encode({"n": 1})
 _INSERTED: Final = _ONE[4:-1]
 _MODIFIED: Final = bson_codec.encode({"n": 1, "nModified": 1})
 _FOUND: Final = document_elements({"lastErrorObject": {"n": 1, "updatedExisting": True}})
-_BY_INT: Final = b"\x03filter\0\x0e\0\0\0\x10_id\0"
-_BY_OBJECT_ID: Final = b"\x03filter\0\x16\0\0\0\x07_id\0"
-_ID_AT: Final = len(_BY_INT)
-_CURSOR: Final = struct.Struct("<8si12si3s")
-
-
-def _fields(template: RequestTemplate) -> Document:
-    """Return the request's variable fields, or {} if their names differ from the template's."""
-    fields = bson_codec.decode(close_body(template.elements))
-    return fields if tuple(fields) == template.varying else {}
 
 
 def _session(template: RequestTemplate, result: bytes) -> SessionPart | None:
@@ -49,48 +30,6 @@ def _session(template: RequestTemplate, result: bytes) -> SessionPart | None:
     if template.lsid is None or template.txn_number is None:
         return None
     return SessionPart(template.lsid, template.txn_number, [(0, 0, result)])
-
-
-def _record(collection: Collection, spec: Any) -> Record | None:
-    if type(spec) is not dict or len(spec) != 1 or type(spec.get("_id")) not in _POINTS:
-        return None
-    return collection.by_id(order.key(spec["_id"]))
-
-
-class Find(FastPathCommand):
-    """`find` of an existing document by `_id`."""
-
-    returns = 1
-    writes = False
-    serves_sharded = True
-
-    def __init__(
-        self, context: FastPathContext, template: RequestTemplate, routed: RoutingMetadata | None
-    ) -> None:
-        super().__init__(context, template, routed)
-        self._end = b"\0%b\0" % document_elements({"id": Int64(0), "ns": template.ns})
-
-    def execute(self, collection: Collection, template: RequestTemplate) -> bytes | None:
-        """Look up the document, reading ObjectId and int keys directly from the request bytes."""
-        kind, value = template.elements[:_ID_AT], template.elements[_ID_AT:]
-        if kind == _BY_OBJECT_ID and value[12:] == b"\0":
-            record = collection.by_id(order.OBJECT_ID_LEAD + value[:12])
-        elif kind == _BY_INT and value[4:] == b"\0":
-            record = collection.by_id(order.key(int.from_bytes(value[:4], "little", signed=True)))
-        elif kind.endswith(b"_id\0"):
-            record = _record(collection, _fields(template).get("filter"))
-        else:
-            return None
-        if record is None or not (self.ownership is None or self.ownership.owns(record.peek())):
-            return None
-        raw, end = record.raw, self._end
-        return (
-            _CURSOR.pack(
-                b"\x03cursor", len(raw) + len(end) + 23, b"\x04firstBatch", len(raw) + 8, b"\x030"
-            )
-            + raw
-            + end
-        )
 
 
 class Insert(FastPathCommand):
@@ -136,19 +75,23 @@ class Insert(FastPathCommand):
 
 
 class UpdateOne(FastPathCommand):
-    """`update` that modifies one existing document, selected by `_id`."""
+    """`update` that modifies one existing document, selected by `_id` or by an index lookup."""
 
     counted = "updated"
     is_statement = True
-    _latest: tuple[bytes, Update] | None = None
+
+    def __init__(
+        self, context: FastPathContext, template: RequestTemplate, routed: RoutingMetadata | None
+    ) -> None:
+        super().__init__(context, template, routed)
+        self._templates = UpdateTemplates()
 
     def execute(self, collection: Collection, template: RequestTemplate) -> bytes | None:
         raw = template.statement or template.only_element()
         statement = {} if raw is None else bson_codec.decode(raw)
-        if (
-            statement.pop("multi", False) is not False
-            or statement.pop("upsert", False) is not False
-        ):
+        if statement.pop("multi", False) is not False:
+            return None
+        if type(statement.pop("upsert", False)) is not bool:
             return None
         if len(statement) != 2:
             return None
@@ -164,17 +107,19 @@ class UpdateOne(FastPathCommand):
         wants_new: bool = False,
     ) -> bytes | None:
         """Modify a document and return the reply's elements, or None to use the general path."""
-        record = _record(collection, query)
-        if record is None or type(spec) is not dict or not spec or not _QUICK.issuperset(spec):
+        update = self._templates.bind(spec)
+        if update is None:
             return None
-        text = bson_codec.encode(spec)
-        if self._latest is None or self._latest[0] != text:
-            self._latest = text, compile_update(spec, DEFAULT_CONTEXT)
-        update = self._latest[1]
-        if update.needs_position or not record.is_plain:
+        lookup = None
+        if is_by_id(query):
+            record = collection.by_id(order.key(query["_id"]))
+        else:
+            lookup = self.lookup(collection, query)
+            record = None if lookup is None else next(iter(lookup.records(1) or ()), None)
+        if record is None or not record.is_plain:
             return None
         before, old = record.raw, record.peek()
-        raw, new = documents.prepare_update(update.apply(old, {}), old)
+        raw, new = documents.prepare_update(update.apply(old, {}), update.kind)
         if raw == before:
             return None
         result, elements = _MODIFIED, _MODIFIED[4:-1]
@@ -194,24 +139,26 @@ class UpdateOne(FastPathCommand):
         except BaseException:
             unit.abort()
             raise
+        self.used(lookup)
         return elements
 
 
 class FindAndModify(UpdateOne):
-    """`findAndModify` that modifies one existing document, selected by `_id`."""
+    """`findAndModify` that modifies one existing document, selected as by `UpdateOne`."""
 
     is_statement = False
 
     def execute(self, collection: Collection, template: RequestTemplate) -> bytes | None:
-        fields = _fields(template)
+        fields = varying_fields(template)
         wants_new = fields.get("new", False)
-        if type(wants_new) is not bool or fields.get("upsert", False) is not False:
+        if type(wants_new) is not bool or type(fields.get("upsert", False)) is not bool:
             return None
         query, spec = fields.get("query"), fields.get("update")
         return self.modify(collection, template, query, spec, wants_new=wants_new)
 
 
 _FAST_PATHS: Final[dict[str, type[FastPathCommand]]] = {
+    "aggregate": Aggregate,
     "find": Find,
     "findAndModify": FindAndModify,
     "insert": Insert,

@@ -10,7 +10,7 @@ from psdb_query.context import Env
 from psdb_query.filters import compile_filter, tree
 from psdb_query.filters.filter import walk
 from psdb_query.stages.meta import wanted_meta
-from psdb_query.stages.pipeline import Pipeline
+from psdb_query.stages.pipeline import Pipeline, needed_paths
 from psdb_shardsvr.pipelines.geo_near import NearSource, nearest_first
 from psdb_shardsvr.pipelines.sources import group_keys, shown_fields
 from psdb_shardsvr.planning import Plan, plan_query
@@ -69,6 +69,10 @@ def plan_source(
         keys = group_keys(state, pipeline, chosen, env, hint, shown)
         if keys is not None:
             return PlannedSource(keys, leading.after_match)
+        if not chosen.is_trivial and needed_paths(pipeline.stages[leading.after_match :]) == set():
+            query = Query(state, chosen, env, hint=hint, collation=context.collation)
+            query.count = query.counted_later = True
+            return PlannedSource(plan_query(query), leading.after_match)
     plan = plan_query(
         Query(
             state,

@@ -3,7 +3,8 @@
 `planner.plan_query` takes a `Query` and returns a `Plan`. The `access_paths` package enumerates
 candidate plans as trees of `nodes`, `multi_planner` picks the best by running them, and
 `plan_cache` remembers the winner. `execution` pulls records from the `stages` that the winning
-nodes open. `explain` and `summary` report on plans.
+nodes open. `explain` and `summary` report on plans. `lookups` reuses the plans of simple filters
+without any of these steps.
 """
 
 from psdb_shardsvr.planning.access_paths.hints import split_natural

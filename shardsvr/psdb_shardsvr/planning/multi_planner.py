@@ -84,13 +84,13 @@ class Outcome:
         number: The winner's position among the plans.
         execution: The winner's execution, ready to be resumed.
         trials: The trials of all plans; empty if there was no competition.
-        is_cached: Whether the winner came from the plan cache.
+        entry: The plan cache entry from which the winner came, if any.
     """
 
     number: int
     execution: Execution
     trials: list[Trial]
-    is_cached: bool = False
+    entry: Entry | None = None
 
 
 def choose(query: Query, plans: list[Node], fallbacks: Callable[[], list[Node]]) -> Outcome:
@@ -113,7 +113,7 @@ def choose(query: Query, plans: list[Node], fallbacks: Callable[[], list[Node]])
             cached = Trial(plans[entry.number], Execution(query, plans[entry.number]))
             cached.work_up_to(max(entry.allowance, FIRST_ROUND), query)
             if cached.has_enough(query) and not cached.failed:
-                return Outcome(entry.number, cached.execution, [], is_cached=True)
+                return Outcome(entry.number, cached.execution, [], entry)
         cache.evict(shape)
     if len(plans) == 1:
         sole = Trial(plans[0], Execution(query, plans[0]))

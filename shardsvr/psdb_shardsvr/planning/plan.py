@@ -56,7 +56,7 @@ class Plan:
         """
         trials = [] if self._outcome is None else self._outcome.trials
         rejected = [node for node in self._plans if node is not self.winner]
-        is_cached = self._outcome is not None and self._outcome.is_cached
+        is_cached = self._outcome is not None and self._outcome.entry is not None
         document = {
             "queryPlanner": explain.planner_section(
                 self.query, self.winner, rejected, is_cached=is_cached

@@ -8,11 +8,11 @@ As in MongoDB, `explain` neither reads nor writes the cache.
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 from psdb_base.values import Document
@@ -52,20 +52,41 @@ class Entry:
 class Cache:
     """The LRU plan cache of one collection."""
 
-    __slots__ = ("_entries", "_indexes")
+    __slots__ = ("_entries", "_indexes", "_lookups")
 
     def __init__(self) -> None:
         self._entries: OrderedDict[Shape, Entry] = OrderedDict()
-        self._indexes: Shape = ()
+        self._lookups: dict[Shape, Any] = {}
+        self._indexes: list[tuple[Document, bool]] = []
+
+    def _check_indexes(self, collection: Collection) -> None:
+        """Clear the cache if the indexes have changed.
+
+        Specifications are compared by identity, because `==` ignores the order of a key pattern.
+        """
+        indexes, known = collection.indexes.values(), self._indexes
+        if len(indexes) == len(known):
+            for index, (spec, multikey) in zip(indexes, known, strict=True):
+                if index.spec is not spec or index.multikey is not multikey:
+                    break
+            else:
+                return
+        self.clear()
+        self._indexes = [(index.spec, index.multikey) for index in indexes]
+
+    def lookups(self, collection: Collection) -> Mapping[Shape, Any]:
+        """Return the index lookups (see `lookups`) that are valid for the current indexes."""
+        self._check_indexes(collection)
+        return self._lookups
+
+    def add_lookup(self, shape: Shape, lookup: Any) -> None:
+        if len(self._lookups) >= ENTRIES_MAX:
+            self._lookups.clear()
+        self._lookups[shape] = lookup
 
     def find(self, collection: Collection, shape: Shape) -> Entry | None:
-        """Return the entry for a shape. Clears the cache first if the indexes have changed."""
-        indexes = tuple(
-            (index.name, index.hidden, index.multikey) for index in collection.indexes.values()
-        )
-        if indexes != self._indexes:
-            self._entries.clear()
-            self._indexes = indexes
+        """Return the entry for a shape, if it is valid for the current indexes."""
+        self._check_indexes(collection)
         entry = self._entries.get(shape)
         if entry is not None:
             entry.is_active = True
@@ -81,9 +102,11 @@ class Cache:
     def evict(self, shape: Shape) -> None:
         """Evict an entry whose plan did not perform as expected."""
         self._entries.pop(shape, None)
+        self._lookups.clear()
 
     def clear(self, shape: Shape | None = None) -> None:
-        """Remove the entries for one query shape, or all entries."""
+        """Remove the entries for one query shape, or all entries, and all lookups."""
+        self._lookups.clear()
         if shape is None:
             self._entries.clear()
             return

@@ -21,6 +21,7 @@ from psdb_shardsvr.planning.access_paths.enumeration import Candidate
 from psdb_shardsvr.planning.index_filters import allowed_indexes, apply_query_settings
 from psdb_shardsvr.planning.indexes import same_collation
 from psdb_shardsvr.planning.javascript import ScriptedPlan
+from psdb_shardsvr.planning.lookups import remember_lookup
 from psdb_shardsvr.planning.multi_planner import choose
 from psdb_shardsvr.planning.nodes import Node
 from psdb_shardsvr.planning.plan import Plan
@@ -49,6 +50,7 @@ def plan_query(query: Query) -> Plan:
     found, may_skip = _candidates(query, predicates)
     plans = [_finish(query, candidate) for candidate in found]
     if len(plans) == 1 and not may_skip:
+        remember_lookup(query, plans[0])
         return Plan(query, plans[0])
 
     def skips() -> list[Node]:
@@ -60,6 +62,8 @@ def plan_query(query: Query) -> Plan:
         ]
 
     outcome = choose(query, plans, skips)
+    if outcome.entry is not None or len(plans) == 1:
+        remember_lookup(query, plans[outcome.number], outcome.entry)
     return Plan(query, plans[outcome.number], plans, outcome)
 
 
@@ -84,7 +88,8 @@ def _scripted(query: Query) -> Plan:
 
 def _is_express(query: Query) -> bool:
     """Return whether the plan needs only the lookup and a projection applied by the caller."""
-    return not (query.count or query.distinct is not None or query.skip or query.sort is not None)
+    is_count = query.count and not query.counted_later
+    return not (is_count or query.distinct is not None or query.skip or query.sort is not None)
 
 
 def express_stage(query: Query) -> str:
@@ -172,7 +177,7 @@ def _finish(query: Query, candidate: Candidate) -> Node:
     if query.collection.is_clustered:
         candidate = clustered.adapt(query, candidate)
     node = candidate.node
-    if query.count:
+    if query.count and not query.counted_later:
         return nodes.Count(_skip_project_limit(query, node))
     covered = index_only.covered(query, candidate)
     if covered is not None:

@@ -47,6 +47,7 @@ class Query:
         collation: The compiled collation of the filter and the sort.
         min, max: Inclusive lower and exclusive upper bounds in the hinted index.
         count: Whether only the number of matches is needed. The rows may then be of any type.
+        counted_later: With `count`: the plan has no COUNT stage, because a pipeline counts.
         distinct: The field whose distinct values are needed. The plan may omit documents that
             contribute no new value.
         meta: Whether the caller needs record metadata (scores); see `Execution.meta`.
@@ -70,6 +71,7 @@ class Query:
     min: Document | None = None
     max: Document | None = None
     count: bool = False
+    counted_later: bool = False
     distinct: str | None = None
     meta: bool = False
     original_tree: tree.Node | None = None

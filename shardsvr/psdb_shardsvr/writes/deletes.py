@@ -12,6 +12,7 @@ from psdb_shardsvr.writes.selections import DocumentSelector, Selection, matchin
 from psdb_shardsvr.writes.writer import Writer
 from psdb_store.records.collection import Collection, Record
 from psdb_store.transactions.write_intents import IntentConflictError
+from psdb_store.write_unit import WriteUnit
 
 
 def _delete_some(
@@ -20,7 +21,9 @@ def _delete_some(
     """Delete records in one unit. Return the count, and the intent conflict that stopped it."""
     with writer.unit() as unit:
         done, conflict = 0, None
-        for record in records:
+        if len(records) > 1 and type(unit) is WriteUnit and unit.delete_all(collection, records):
+            done = len(records)
+        for record in records[done:]:
             try:
                 unit.delete(collection, record)
             except IntentConflictError as error:

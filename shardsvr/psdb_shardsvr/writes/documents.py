@@ -5,7 +5,6 @@ from __future__ import annotations
 import struct
 from typing import Any, Final
 
-from bson.int64 import Int64
 from bson.objectid import ObjectId
 from bson.regex import Regex
 
@@ -15,6 +14,7 @@ from psdb_base.exact_codec import NESTED_LEVEL_BYTES_MIN
 from psdb_base.limits import DOCUMENT_BYTES_MAX, NESTING_STORED_MAX
 from psdb_base.values import UNDEFINED, Document, RawRegex
 from psdb_query.describe import type_name
+from psdb_query.updates.update import Kind
 from psdb_server.arguments.empty_timestamps import with_current_time
 from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import Random
@@ -24,7 +24,6 @@ _ID_ELEMENT: Final = b"\x07_id\x00"
 _PLAIN_IDS: Final = frozenset(b"%c_id\x00" % kind for kind in b"\x01\x02\x05\x07\x09\x10\x12")
 """The first bytes of documents whose `_id` is a number, string, binary, ObjectId or date."""
 _SHALLOW_BYTES: Final = NESTED_LEVEL_BYTES_MIN * NESTING_STORED_MAX
-_KEPT_AS_IT_IS: Final = frozenset({Int64, bool, float, str})
 _EMPTY_TIMESTAMP: Final = b'{"t":0,"i":0}'
 
 
@@ -99,29 +98,26 @@ def too_large(size: int, what: str) -> MongoError:
     )
 
 
-def prepare_update(document: Document, old: Document | None = None) -> tuple[bytes, Document]:
-    """Encode an updated document and check the storage limits.
-
-    If it differs from `old` only in simple values, it is not decoded again and shares the rest.
-    """
-    raw = bson_codec.encode(document)
+def check_updated(raw: bytes) -> None:
+    """Raise if an updated document exceeds the size or nesting limit."""
     if len(raw) > DOCUMENT_BYTES_MAX:
         raise MongoError(
             Code.BSON_OBJECT_TOO_LARGE,
             f"Resulting document after update is larger than {DOCUMENT_BYTES_MAX}",
         )
-    if old is not None:
-        for name, value in document.items():
-            if (
-                value is not old.get(name)
-                and type(value) not in _KEPT_AS_IT_IS
-                and not (type(value) is int and -(2**31) <= value < 2**31)
-            ):
-                break
-        else:
-            return raw, document
-    bson_codec.check_depth(raw, NESTING_STORED_MAX)
-    return raw, bson_codec.decode(raw)
+    if len(raw) > _SHALLOW_BYTES:
+        bson_codec.check_depth(raw, NESTING_STORED_MAX)
+
+
+def prepare_update(document: Document, kind: Kind = "pipeline") -> tuple[bytes, Document]:
+    """Encode an updated document and check the storage limits.
+
+    Only the result of a pipeline is decoded again, to give computed values their stored types. The
+    others keep sharing their unchanged values with the old version, which makes the diff cheap.
+    """
+    raw = bson_codec.encode(document)
+    check_updated(raw)
+    return raw, bson_codec.decode(raw) if kind == "pipeline" else document
 
 
 class DocumentPreparer:

@@ -175,6 +175,8 @@ class DocumentSelector:
             if await self.writable(request, collection.name) is not collection:
                 return []
         state = self._collections.state_of(request.op, collection)
+        if [state.get(record.rid) for record in records] == records:
+            return records
         for record in records:
             latest = state.get(record.rid)
             if latest is record or (latest is not None and execution.matches(latest)):

@@ -17,12 +17,14 @@ from psdb_shardsvr.sharding.critical_sections import CriticalSections
 from psdb_shardsvr.transactions.waiting import ended
 from psdb_shardsvr.writes import documents, shard_key_change, units
 from psdb_shardsvr.writes.selections import DocumentSelector, Selection, matching, still_matching
+from psdb_shardsvr.writes.update_batches import update_batch
 from psdb_shardsvr.writes.update_outcomes import Outcomes
 from psdb_shardsvr.writes.upsert_retry import ATTEMPTS_MAX, should_retry
 from psdb_shardsvr.writes.validation import Validators
 from psdb_shardsvr.writes.writer import Unit, Writer
 from psdb_store.records.collection import Collection, Record
 from psdb_store.transactions.write_intents import IntentConflictError
+from psdb_store.write_unit import WriteUnit
 from psdb_world.ports import Random
 
 
@@ -182,6 +184,13 @@ class _Updater:
         """
         unit = self.writer.unit()
         try:
+            if len(records) > 1 and type(unit) is WriteUnit and not self.validate:
+                selection = self.selection
+                modified = update_batch(unit, self.collection, records, self.update, selection)
+                if modified is not None:
+                    self.result.matched += len(records)
+                    self.result.modified += modified
+                    return len(records), None
             for done, record in enumerate(records):
                 mark, matched = unit.savepoint(), self.result.matched
                 try:
@@ -203,7 +212,7 @@ class _Updater:
         self.result.matched += 1
         if new is old:
             return old, old
-        raw, new = documents.prepare_update(new)
+        raw, new = documents.prepare_update(new, self.update.kind)
         if raw == record.raw and self.update.kind == "operators":
             self.result.modified += 1  # such as `$inc` of NaN; there is nothing to write
             return old, old

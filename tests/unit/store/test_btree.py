@@ -43,7 +43,7 @@ def test_the_tree_behaves_like_a_sorted_set(small, seed):
             model.add(one)
         else:
             one = rng.choice([one, *model])
-            ours.discard(one)
+            ours.difference_update([one])
             model.discard(one)
         how = (rng.random() < 0.5, rng.random() < 0.5), rng.random() < 0.5
         assert list(ours.irange(low, high, *how)) == list(model.irange(low, high, *how))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from itertools import groupby, islice
-from operator import is_, methodcaller
+from operator import is_
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -21,9 +21,12 @@ from psdb_server.sessions.cursors import BatchSource, Cursor, batch_size_of
 from psdb_shardsvr.commands.writes import delete as delete_command
 from psdb_shardsvr.commands.writes import update as update_command
 from psdb_shardsvr.member import Member
+from psdb_shardsvr.writes.statement_batches import RunAhead
 from psdb_shardsvr.writes.writer import Writer
 
-_INSERTS_TOGETHER_MAX: Final = 1024
+_STEP_OPERATIONS_MAX: Final = 1024
+_UPDATE_FIELDS: Final = {"constants": "c", "filter": "q", "updateMods": "u"}
+"""The fields of an operation that have another name in a statement of `update`."""
 _DOCUMENT_AT: Final = len(b"size\x10insert\0nsIx\x03document\0")
 
 
@@ -40,6 +43,12 @@ class _Bulk:
         )
     )
     rows: list[Document] = field(default_factory=list)
+
+    @property
+    def has_stopped(self) -> bool:
+        """Whether an error has ended the command."""
+        stops = self.request.args.get("ordered", True) or self.writer.all_or_nothing
+        return bool(stops and self.counts["nErrors"])
 
     def on(self, index: int) -> tuple[Request[Member], str]:
         """Return a request for the namespace at `index`, and its collection."""
@@ -65,17 +74,11 @@ async def bulk_write(request: Request[Member]) -> Reply:
 
 
 async def _run_all(bulk: _Bulk, operations: list[Document]) -> None:
-    """Run the operations in order, batching consecutive inserts into one collection."""
-    args = bulk.request.args
+    """Run the operations in order, in steps of one kind on one collection."""
     first = 0
     for some in _steps(operations):
-        if "insert" in some[0]:
-            await _insert(bulk, first, some)
-        else:
-            row = await _run(bulk, first, some[0])
-            if row["ok"] == 0.0 or not args.get("errorsOnly", False):
-                bulk.rows.append(row)
-        if bulk.counts["nErrors"] and (args.get("ordered", True) or bulk.writer.all_or_nothing):
+        await (_insert if "insert" in some[0] else _run)(bulk, first, some)
+        if bulk.has_stopped:
             return
         first += len(some)
         if first < len(operations):
@@ -83,24 +86,36 @@ async def _run_all(bulk: _Bulk, operations: list[Document]) -> None:
 
 
 def _steps(operations: list[Document]) -> Iterator[list[Document]]:
-    """Yield runs of inserts into one collection, and every other operation on its own."""
-    for space, group in groupby(operations, methodcaller("get", "insert")):
-        while some := list(islice(group, 1 if space is None else _INSERTS_TOGETHER_MAX)):
+    """Yield runs of operations of one kind on one collection."""
+    for _, group in groupby(operations, lambda operation: next(iter(operation.items()))):
+        while some := list(islice(group, _STEP_OPERATIONS_MAX)):
             yield some
 
 
-async def _run(bulk: _Bulk, index: int, operation: Document) -> Document:
-    """Run one update or delete, and return its result document."""
-    kind = next(iter(operation))
-    bulk.request.op.moment = bulk.request.generic.moment  # each operation has its own `$$NOW`
-    try:
-        outcome = await _RUNNERS[kind](bulk, index, operation)
-    except MongoError as error:
-        if error.code in INTERRUPTION_CODES:
-            raise
-        bulk.writer.failed(error)
-        return _failed(bulk, index, error, updates=kind == "update")
-    return {"ok": 1.0, "idx": index, **outcome}
+async def _run(bulk: _Bulk, first: int, operations: list[Document]) -> None:
+    """Run updates or deletes on one collection, and record their results."""
+    kind, space = next(iter(operations[0].items()))
+    request, name = bulk.on(space)
+    as_statement, execute = _RUNNERS[kind]
+    statements = list(map(as_statement, operations))
+    ahead = request.node.statement_batches.begin(request, name, statements, bulk.writer, first)
+    for index, statement in enumerate(statements, first):
+        if index > first:
+            await request.op.checkpoint(1)
+        request.op.moment = request.generic.moment  # each operation has its own `$$NOW`
+        request.node.operations.counters.statements[kind] += 1
+        try:
+            outcome = await execute(bulk, request, name, statement, ahead, index)
+        except MongoError as error:
+            if error.code in INTERRUPTION_CODES:
+                raise
+            bulk.writer.failed(error)
+            bulk.rows.append(_failed(bulk, index, error, updates=kind == "update"))
+            if bulk.has_stopped:
+                return
+        else:
+            if not request.args.get("errorsOnly", False):
+                bulk.rows.append({"ok": 1.0, "idx": index, **outcome})
 
 
 def _failed(bulk: _Bulk, index: int, error: MongoError, *, updates: bool = False) -> Document:
@@ -144,25 +159,32 @@ async def _insert(bulk: _Bulk, first: int, operations: list[Document]) -> None:
     ]
 
 
-async def _update(bulk: _Bulk, index: int, operation: Document) -> Document:
-    request, name = bulk.on(operation["update"])
-    request.node.operations.counters.statements["update"] += 1
-    statement = {"q": operation["filter"], "u": operation["updateMods"]} | {
-        name: operation[name]
-        for name in (
-            "multi",
-            "upsert",
-            "upsertSupplied",
-            "arrayFilters",
-            "hint",
-            "collation",
-            "sort",
-        )
-        if name in operation
+def _update_statement(operation: Document) -> Document:
+    return {
+        _UPDATE_FIELDS.get(name, name): value
+        for name, value in operation.items()
+        if name != "update"
     }
-    if "constants" in operation:
-        statement["c"] = operation["constants"]
-    result = await update_command.run_statement(request, name, statement, bulk.writer, index)
+
+
+def _delete_statement(operation: Document) -> Document:
+    statement: Document = {"q": operation["filter"], "limit": 0 if operation.get("multi") else 1}
+    return statement | {
+        name: operation[name] for name in ("hint", "collation") if name in operation
+    }
+
+
+async def _update(
+    bulk: _Bulk,
+    request: Request[Member],
+    name: str,
+    statement: Document,
+    ahead: RunAhead,
+    index: int,
+) -> Document:
+    result = update_command.result_ahead(request, ahead, index)
+    if result is None:
+        result = await update_command.run_statement(request, name, statement, bulk.writer, index)
     counts = bulk.counts
     counts["nMatched"] += result.matched
     counts["nModified"] += result.modified
@@ -174,17 +196,25 @@ async def _update(bulk: _Bulk, index: int, operation: Document) -> Document:
     return outcome
 
 
-async def _delete(bulk: _Bulk, index: int, operation: Document) -> Document:
-    request, name = bulk.on(operation["delete"])
-    request.node.operations.counters.statements["delete"] += 1
-    statement: Document = {"q": operation["filter"], "limit": 0 if operation.get("multi") else 1}
-    statement |= {key: operation[key] for key in ("hint", "collation") if key in operation}
-    deleted = await delete_command.run_statement(request, name, statement, bulk.writer, index)
+async def _delete(
+    bulk: _Bulk,
+    request: Request[Member],
+    name: str,
+    statement: Document,
+    ahead: RunAhead,
+    index: int,
+) -> Document:
+    deleted = delete_command.count_ahead(request, ahead, index)
+    if deleted is None:
+        deleted = await delete_command.run_statement(request, name, statement, bulk.writer, index)
     bulk.counts["nDeleted"] += deleted
     return {"n": deleted}
 
 
-_RUNNERS: Final[dict[str, Any]] = {"delete": _delete, "update": _update}
+_RUNNERS: Final[dict[str, Any]] = {
+    "delete": (_delete_statement, _delete),
+    "update": (_update_statement, _update),
+}
 
 
 async def _reply(bulk: _Bulk) -> RawReply:

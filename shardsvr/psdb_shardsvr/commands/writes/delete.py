@@ -17,6 +17,7 @@ from psdb_server.dispatch.replies import write_error
 from psdb_shardsvr.commands.targets import name_of
 from psdb_shardsvr.maintenance import profiler
 from psdb_shardsvr.member import Member
+from psdb_shardsvr.writes.statement_batches import RunAhead
 from psdb_shardsvr.writes.writer import Writer
 
 
@@ -57,13 +58,16 @@ async def delete(request: Request[Member]) -> Reply:
     ordered = request.args.get("ordered", True)
     deleted = 0
     errors: list[Document] = []
+    ahead = request.node.statement_batches.begin(request, name, statements, writer)
     for index, statement in enumerate(statements):
         if index:
             await request.op.checkpoint(1)
         request.node.operations.counters.statements["delete"] += 1
         begun = profiler.mark(request.op)
         try:
-            gone = await run_statement(request, name, statement, writer, index)
+            gone = count_ahead(request, ahead, index)
+            if gone is None:
+                gone = await run_statement(request, name, statement, writer, index)
             deleted += gone
             profiler.note(request.op, begun, statement, {"ndeleted": gone})
         except MongoError as error:
@@ -77,6 +81,16 @@ async def delete(request: Request[Member]) -> Reply:
     if errors:
         reply["writeErrors"] = errors
     return reply
+
+
+def count_ahead(request: Request[Member], ahead: RunAhead, index: int) -> int | None:
+    """Return the number of documents that a statement deleted, if it runs as part of a batch."""
+    record = ahead.result(index)
+    if record is None:
+        return None
+    count: int = record["n"]
+    request.node.operations.counters.documents["deleted"] += count
+    return count
 
 
 async def run_statement(

@@ -16,6 +16,7 @@ from psdb_shardsvr.maintenance import profiler
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.writes import updates
 from psdb_shardsvr.writes.shard_key_change import LEAVING
+from psdb_shardsvr.writes.statement_batches import RunAhead
 from psdb_shardsvr.writes.updates import UpdateResult
 from psdb_shardsvr.writes.writer import Writer
 
@@ -37,13 +38,16 @@ async def update(request: Request[Member]) -> Reply:
     upserted: list[Document] = []
     leaving: list[Document] = []
     errors: list[Document] = []
+    ahead = request.node.statement_batches.begin(request, name, statements, writer)
     for index, statement in enumerate(statements):
         if index:
             await request.op.checkpoint(1)
         request.node.operations.counters.statements["update"] += 1
         begun = profiler.mark(request.op)
         try:
-            result = await run_statement(request, name, statement, writer, index)
+            result = result_ahead(request, ahead, index) or await run_statement(
+                request, name, statement, writer, index
+            )
         except MongoError as error:
             profiler.note(request.op, begun, statement, {}, error)
             if error.code in INTERRUPTION_CODES:
@@ -92,6 +96,15 @@ def check_stages(update: Any) -> None:
     for stage in update:
         if type(stage) is dict and len(stage) == 1:
             find_stage(next(iter(stage)))
+
+
+def result_ahead(request: Request[Member], ahead: RunAhead, index: int) -> UpdateResult | None:
+    """Return a statement's result if it runs as part of a batch."""
+    record = ahead.result(index)
+    if record is None:
+        return None
+    request.node.operations.counters.updated(record["nModified"], upserted="upserted" in record)
+    return updates.update_from_record(record)
 
 
 async def run_statement(

@@ -1,0 +1,269 @@
+"""Fast-path implementations of `find`, and of pipelines that amount to a `find` or a count.
+
+They answer a query by `_id`, or one that has a cached index lookup (see `planning.lookups`) and
+whose whole result fits in the first batch.
+"""
+
+from __future__ import annotations
+
+import struct
+from types import NoneType
+from typing import Any, Final
+
+from bson.int64 import Int64
+from msgspec import Struct, field
+
+from psdb_base import bson_codec, order
+from psdb_base.errors import MongoError
+from psdb_base.limits import FIRST_BATCH_COUNT, YIELD_BYTES
+from psdb_base.shard_versions import RoutingMetadata
+from psdb_base.values import Document
+from psdb_query.context import DEFAULT_CONTEXT
+from psdb_query.projection import compile_project, compile_projection
+from psdb_server.dispatch.replies import document_elements
+from psdb_server.dispatch.templates import RequestTemplate
+from psdb_shardsvr.fast_path.base import FastPathCommand, FastPathContext, varying_fields
+from psdb_shardsvr.planning.lookups import COUNT, KEYS_MAX, BoundLookup, Order, is_by_id
+from psdb_shardsvr.reads.projector import Projector
+from psdb_store.records.collection import Collection
+from psdb_store.records.record import Record
+
+_BY_INT: Final = b"\x03filter\0\x0e\0\0\0\x10_id\0"
+_BY_OBJECT_ID: Final = b"\x03filter\0\x16\0\0\0\x07_id\0"
+_ID_AT: Final = len(_BY_INT)
+_CURSOR: Final = struct.Struct("<8si12s")
+_CURSOR_OF_ONE: Final = struct.Struct("<8si12si3s")
+_FIRST_STAGE_AT: Final = len(b"\x04pipeline\0size\x030\0")
+_SELECTIONS_MAX: Final = 32
+
+
+class _Selection(Struct):
+    """What a request does with the matches of its filter.
+
+    Attributes:
+        counted: If they are only counted, the name of the result's field.
+        others: The fields that precede that one.
+    """
+
+    order: Order = ()
+    skip: int = 0
+    limit: int | None = None
+    projector: Projector | None = None
+    counted: str | None = None
+    others: Document = field(default_factory=dict)
+
+
+def _order_of(sort: Any) -> Order:
+    """Return the order of a sort specification. Raises ValueError unless it is a plain one."""
+    if type(sort) is not dict or not all(
+        type(way) is int and way in (1, -1) for way in sort.values()
+    ):
+        raise ValueError
+    return tuple(sort.items())
+
+
+def _amount(value: Any, minimum: int) -> int:
+    """Return a skip or a limit. Raises ValueError unless it is a plain one."""
+    if type(value) not in (int, Int64) or value < minimum:
+        raise ValueError
+    return int(value)
+
+
+def _only_fields(spec: Any) -> Document:
+    """Return a projection. Raises ValueError unless it only includes or excludes fields."""
+    if type(spec) is not dict or not all(type(value) in (bool, int) for value in spec.values()):
+        raise ValueError
+    if any("$" in path for path in spec):
+        raise ValueError
+    return spec
+
+
+class _Read(FastPathCommand):
+    """A command that replies with an exhausted cursor."""
+
+    writes = False
+    serves_sharded = True
+
+    def __init__(
+        self, context: FastPathContext, template: RequestTemplate, routed: RoutingMetadata | None
+    ) -> None:
+        super().__init__(context, template, routed)
+        self._end = b"%b\0" % document_elements({"id": Int64(0), "ns": template.ns})
+
+    def select(self, collection: Collection, spec: Any, selection: _Selection) -> bytes | None:
+        """Return the reply to a filter, or None if it needs the general path."""
+        skip, limit = selection.skip, selection.limit
+        if is_by_id(spec) and not (selection.order or skip or selection.counted):
+            return self.reply_with(collection.by_id(order.key(spec["_id"])), selection.projector)
+        lookup = self.lookup(collection, spec, selection.order)
+        if lookup is None:
+            return None
+        if selection.counted is not None:
+            count = lookup.count() if self.ownership is None else self._count_owned(lookup)
+            if count is None:
+                return None
+            count = max(0, count - skip if limit is None else min(count - skip, limit))
+            raws = [bson_codec.encode({**selection.others, selection.counted: count})] * (count > 0)
+        else:
+            records = lookup.records(skip + min(limit or FIRST_BATCH_COUNT, FIRST_BATCH_COUNT))
+            if records is None or not self._owns(records):
+                return None
+            del records[:skip]
+            raws = [record.raw for record in records]
+            if len(raws) == FIRST_BATCH_COUNT or sum(map(len, raws)) > YIELD_BYTES:
+                lookup.give_up()
+                return None
+            if selection.projector is not None:
+                raws = list(map(selection.projector, records))
+        self.used(lookup)
+        self.returns = len(raws)
+        batch = bson_codec.array_of(raws)
+        size = len(batch) + len(self._end) + 16
+        return _CURSOR.pack(b"\x03cursor", size, b"\x04firstBatch") + batch + self._end
+
+    def reply_with(self, record: Record | None, projector: Projector | None) -> bytes | None:
+        """Return the reply to a lookup by `_id`, or None if it found nothing."""
+        if record is None or not (self.ownership is None or self.ownership.owns(record.peek())):
+            return None
+        if self.returns != 1 or not self.looks_up:
+            self.returns = 1
+            self.used(None)
+        raw, end = record.raw if projector is None else projector(record), self._end
+        head = _CURSOR_OF_ONE.pack(
+            b"\x03cursor", len(raw) + len(end) + 24, b"\x04firstBatch", len(raw) + 8, b"\x030"
+        )
+        return b"%b%b\0%b" % (head, raw, end)
+
+    def _owns(self, records: list[Record]) -> bool:
+        """Return whether none of the records is an orphan."""
+        owned = self.ownership
+        return owned is None or all(owned.owns(record.document()) for record in records)
+
+    def _count_owned(self, lookup: BoundLookup) -> int | None:
+        records = lookup.records(KEYS_MAX + 1)
+        return len(records) if records is not None and self._owns(records) else None
+
+
+class Find(_Read):
+    """`find`, whose options are the same for all requests of a template."""
+
+    def __init__(
+        self, context: FastPathContext, template: RequestTemplate, routed: RoutingMetadata | None
+    ) -> None:
+        super().__init__(context, template, routed)
+        try:
+            self._selection: _Selection | None = _selection_of_find(template.body)
+        except (MongoError, ValueError):
+            self._selection = None
+        self._is_unordered = not (template.body.get("sort") or template.body.get("skip"))
+
+    def execute(self, collection: Collection, template: RequestTemplate) -> bytes | None:
+        """Run the query, reading an ObjectId or int `_id` directly from the request bytes."""
+        selection = self._selection
+        if selection is None:
+            return None
+        kind, value = template.elements[:_ID_AT], template.elements[_ID_AT:]
+        if self._is_unordered and kind == _BY_OBJECT_ID and value[12:] == b"\0":
+            key = order.OBJECT_ID_LEAD + value[:12]
+        elif self._is_unordered and kind == _BY_INT and value[4:] == b"\0":
+            key = order.key(int.from_bytes(value[:4], "little", signed=True))
+        else:
+            spec = varying_fields(template).get("filter") if template.varying else {}
+            if "batchSize" in template.body and selection.limit != 1 and not is_by_id(spec):
+                return None
+            return self.select(collection, spec, selection)
+        return self.reply_with(collection.by_id(key), selection.projector)
+
+
+def _selection_of_find(body: Document) -> _Selection:
+    selection = _Selection(
+        _order_of(body.get("sort", {})),
+        _amount(body.get("skip", 0), 0),
+        _amount(body.get("limit", 0), 0) or None,
+    )
+    if spec := _only_fields(body.get("projection", {})):
+        selection.projector = Projector(compile_projection(spec, DEFAULT_CONTEXT), {})
+    return selection
+
+
+class Aggregate(_Read):
+    """`aggregate` of a `$match`, optionally followed by `$sort`, `$skip`, `$limit` and one more.
+
+    That last stage is a `$project` of fields, or it counts the documents.
+    """
+
+    def __init__(
+        self, context: FastPathContext, template: RequestTemplate, routed: RoutingMetadata | None
+    ) -> None:
+        super().__init__(context, template, routed)
+        self._selections: dict[bytes, _Selection | None] = {}
+
+    def execute(self, collection: Collection, template: RequestTemplate) -> bytes | None:
+        elements = template.elements
+        size = int.from_bytes(elements[_FIRST_STAGE_AT : _FIRST_STAGE_AT + 4], "little")
+        rest = elements[_FIRST_STAGE_AT + size :]
+        if template.body.get("cursor") != {} or self._selections.get(rest, True) is None:
+            return None
+        pipeline = varying_fields(template).get("pipeline")
+        if type(pipeline) is not list or not pipeline or _stage(pipeline[0])[0] != "$match":
+            return None
+        if not elements.startswith(b"\x030\0", _FIRST_STAGE_AT - 3):
+            return None
+        if rest not in self._selections:
+            if len(self._selections) >= _SELECTIONS_MAX:
+                self._selections.clear()
+            try:
+                self._selections[rest] = _selection_of_stages(list(map(_stage, pipeline[1:])))
+            except (MongoError, ValueError):
+                self._selections[rest] = None
+        selection = self._selections[rest]
+        return selection and self.select(collection, pipeline[0]["$match"], selection)
+
+
+def _stage(stage: Any) -> tuple[str, Any]:
+    """Return the name and the argument of a stage; the name is empty if it is malformed."""
+    return next(iter(stage.items())) if type(stage) is dict and len(stage) == 1 else ("", None)
+
+
+def _selection_of_stages(stages: list[tuple[str, Any]]) -> _Selection:
+    """Return what the stages after a `$match` do. Raises ValueError if they do anything else."""
+    selection = _Selection()
+
+    def is_next(name: str) -> bool:
+        return bool(stages) and stages[0][0] == name
+
+    if is_next("$sort") and stages[0][1]:
+        selection.order = _order_of(stages.pop(0)[1])
+    if is_next("$skip"):
+        selection.skip = _amount(stages.pop(0)[1], 0)
+    if is_next("$limit"):
+        selection.limit = _amount(stages.pop(0)[1], 1)
+    if is_next("$project"):
+        projection = compile_project(_only_fields(stages.pop(0)[1]), DEFAULT_CONTEXT)
+        selection.projector = Projector(projection, {})
+    elif not selection.order and (is_next("$count") or is_next("$group")):
+        selection.order = COUNT
+        selection.others, selection.counted = _count_result(*stages.pop(0))
+    if stages:
+        raise ValueError
+    return selection
+
+
+def _count_result(name: str, spec: Any) -> tuple[Document, str]:
+    """Return the other fields and the name of the count that a `$count` or `$group` outputs."""
+    others: Document = {}
+    if name == "$group":
+        if (
+            type(spec) is not dict
+            or len(spec) != 2
+            or type(spec.get("_id", "")) not in (int, NoneType)
+        ):
+            raise ValueError
+        others["_id"] = spec["_id"]
+        (counted,) = spec.keys() - {"_id"}
+        if not order.identical(spec[counted], {"$sum": 1}):
+            raise ValueError
+        spec = counted
+    if type(spec) is not str or not spec.isalnum():
+        raise ValueError
+    return others, spec

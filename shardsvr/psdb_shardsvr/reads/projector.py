@@ -1,0 +1,34 @@
+"""Projection of stored records to BSON."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from psdb_base import bson_codec
+from psdb_base.raw_fields import FieldSelector
+from psdb_query.context import Env
+from psdb_query.projection import Projection
+from psdb_shardsvr.planning.access_paths.index_only import is_simple
+from psdb_store.records.record import Record
+
+_COPIED_FIELDS_MAX: Final = 6
+"""For more fields than this, decoding and encoding a small document is faster."""
+
+
+class Projector:
+    """Applies a projection to records. A few top-level fields are copied without decoding."""
+
+    __slots__ = ("_env", "_projection", "_selector")
+
+    def __init__(self, projection: Projection, env: Env) -> None:
+        self._projection = projection
+        self._env = env
+        self._selector = None
+        paths = projection.paths
+        if paths is not None and len(paths) <= _COPIED_FIELDS_MAX and is_simple(projection):
+            self._selector = FieldSelector(sorted(paths))
+
+    def __call__(self, record: Record) -> bytes:
+        if self._selector is not None and record.is_plain:
+            return self._selector.select(record.raw)
+        return bson_codec.encode(self._projection.apply(record.document(), self._env))

@@ -1,0 +1,119 @@
+"""Differential tests: writes by batch behave like writes of one document at a time.
+
+A collection that keeps pre-images takes no batches, so it serves as the reference.
+"""
+
+from __future__ import annotations
+
+import random
+import uuid
+
+import bson
+import pytest
+from bson import Binary, Decimal128, Int64
+from pymongo import DeleteOne, UpdateOne
+
+from support.servers import RawClient
+from support.slices import sample
+
+UPDATES = [
+    {"$inc": {"n": 1}},
+    {"$inc": {"n": 2**31 - 9}, "$set": {"sub.x": True}},
+    {"$inc": {"n": 0}},
+    {"$inc": {"u": 1}},
+    {"$inc": {"u": 1000}},
+    {"$max": {"k": 3}},
+    {"$mul": {"n": Decimal128("NaN")}},
+    {"$set": {"n": "text"}},
+    {"$set": {"n": 1, "gap": None}},
+    {"$set": {"n": float("inf")}},
+    {"$set": {"sub": {"$name": 1}}},
+    {"$set": {"sub": {"x": 1}}, "$setOnInsert": {"new": 1}},
+    {"$set": {"k": [1, 2]}},
+    {"$set": {"_id": 3}},
+    {"$unset": {"k": 1}},
+    {"$rename": {"n": "m"}},
+    {"$push": {"tags": {"t": 1}}},
+    {"$push": {"tags": {"$each": [{"t": 2}, {"t": 3}]}}},
+    {"$push": {"tags": {"$each": [{"t": 4}], "$slice": -2}}},
+    {"$pull": {"tags": {"t": 1}}},
+    {"$set": {"tags.$[].t": 7}},
+]
+
+
+def query(rng):
+    return rng.choice(
+        [
+            {"_id": rng.randrange(40)},
+            {"_id": rng.randrange(40)},
+            {"_id": rng.randrange(40), "k": rng.randrange(5)},
+            {"_id": rng.randrange(40), "k": {"$ne": 1}},
+        ]
+    )
+
+
+def command(rng):
+    kind, ordered = rng.randrange(7), rng.random() < 0.5
+    many = rng.choice([{}, {"k": rng.randrange(5)}, {"_id": {"$gt": rng.randrange(30)}}])
+    if kind < 3:
+        return {"update": "c", "updates": [{"q": many, "u": rng.choice(UPDATES), "multi": True}]}
+    if kind == 3:
+        return {"delete": "c", "deletes": [{"q": {**many, "k": rng.randrange(5)}, "limit": 0}]}
+    if kind == 4:
+        deletes = [{"q": rng.choice([query(rng), {"u": n * 10}]), "limit": 1} for n in range(4)]
+        return {"delete": "c", "deletes": deletes, "ordered": ordered}
+    updates = [
+        {"q": query(rng), "u": rng.choice([*UPDATES, {"k": 2}]), "upsert": rng.random() < 0.5}
+        for _ in range(12)
+    ]
+    updates += [{"q": {"u": n * 10}, "u": {"$set": {"seen": n}}} for n in range(4)]
+    return {"update": "c", "updates": updates, "ordered": ordered}
+
+
+def history(db, seed, padding, **options):
+    """Return the replies to random commands, with the data after each, and the change events."""
+    rng, seen = random.Random(seed), []
+    things = db.create_collection("c", **options)
+    things.create_index("u", unique=True, sparse=True)
+    things.create_index([("tags.t", 1), ("k", -1)])
+    with things.watch() as stream:
+        for number in range(36):
+            if number % 12 == 0:
+                things.delete_many({})
+                things.insert_many(
+                    {"_id": n, "u": n * 10, "pad": padding, "k": n % 5, "n": n, "tags": [{"t": n}]}
+                    for n in range(20)
+                )
+            seen += [db.command(command(rng)), *things.find()]
+        assert db.command("validate", "c")["valid"]
+        things.drop()
+        seen += [{name: event[name] for name in event if name != "_id"} for event in stream]
+    return [bson.encode({name: one[name] for name in one if "Time" not in name}) for one in seen]
+
+
+@pytest.mark.parametrize("padding", ["", "x" * 2000], ids=["small", "large"])
+@pytest.mark.parametrize("seed", sample(range(4)))
+def test_same_replies_documents_and_events(db, seed, padding):
+    reference = history(db, seed, padding, changeStreamPreAndPostImages={"enabled": True})
+    assert history(db, seed, padding) == reference
+
+
+def test_simple_statements_share_a_log_entry(db):
+    db.c.insert_many({"_id": n} for n in range(3))
+    with db.c.watch() as stream:
+        db.c.bulk_write([UpdateOne({"_id": n}, {"$set": {"v": n}}, upsert=True) for n in range(6)])
+        db.c.bulk_write([DeleteOne({"_id": n}) for n in range(6)])
+        assert len({next(stream)["clusterTime"] for _ in range(12)}) == 2
+
+
+def test_a_retried_batch_returns_its_first_results(db):
+    db.c.insert_many({"_id": n, "n": 0} for n in range(300))
+    updates = [{"q": {"_id": n % 310}, "u": {"$inc": {"n": 1}}, "upsert": True} for n in range(320)]
+    session = {"lsid": {"id": Binary.from_uuid(uuid.uuid4())}, "txnNumber": Int64(1)}
+    raw = RawClient(db.client.address)
+    for _ in range(2):
+        reply = raw.command({"update": "c", "updates": updates, **session, "$db": db.name})
+        assert (reply["n"], reply["nModified"]) == (320, 310)
+        assert reply["upserted"] == [{"index": n, "_id": n} for n in range(300, 310)]
+        assert [one["n"] for one in db.c.find()] == [2] * 10 + [1] * 300
+    raw.close()

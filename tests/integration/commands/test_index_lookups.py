@@ -1,0 +1,139 @@
+"""Differential tests: cached index lookups return what the general path returns."""
+
+from __future__ import annotations
+
+import random
+
+import bson
+import pytest
+from bson import DatetimeMS, Decimal128, Int64
+from pymongo import MongoClient
+
+VALUES = [0, 1, 2, 2.0, Int64(3), 2.5, float("nan"), Decimal128("1"), "a", "b", True, DatetimeMS(5)]
+INDEXES = [[("a", 1), ("b", -1)], [("s.x", -1)], [("tags", 1)], [("b", 1), ("n", 1)]]
+GENERAL = {"comment": "a request with a comment has no template"}
+COUNTING = {"$group": {"_id": 1, "n": {"$sum": 1}}}
+
+
+def filters(rng):
+    def one():
+        return rng.choice(VALUES)
+
+    return [
+        {"a": one()},
+        {"a": one(), "b": one()},
+        {"a": one(), "b": {"$gte": one(), "$lte": one()}},
+        {"a": {"$in": [one(), one(), one()]}},
+        {"a": one(), "b": {"$in": [one(), one()]}},
+        {"a": {"$gt": one()}, "other": {"$ne": one()}},
+        {"s.x": {"$lt": one()}},
+        {"tags": {"$in": [one(), one()]}},
+        {"_id": {"$in": [rng.randrange(130) for _ in range(5)]}},
+        {"_id": rng.randrange(130)},
+        {"_id": rng.randrange(130), "other": None},
+        {},
+    ]
+
+
+@pytest.fixture
+def things(server, db):
+    """A collection on a new connection, which has no templates yet."""
+    rng = random.Random(1)
+
+    def field():
+        return rng.choice([*VALUES, None, {"x": 1}])
+
+    db.c.insert_many(
+        {
+            "_id": n,
+            **{name: field() for name in ("a", "b", "other") if rng.random() < 0.9},
+            "n": n,
+            "s": {"x": field()},
+            "tags": [field(), field()],
+        }
+        for n in range(120)
+    )
+    for keys in INDEXES:
+        db.c.create_index(keys)
+    with MongoClient(server.uri, maxPoolSize=1) as client:
+        yield client[db.name].c
+
+
+def fast_requests(things):
+    return things.database.client.admin.command("serverStatus")["load"]["expressRequests"]
+
+
+def assert_same(things, make_command, rounds):
+    rng, before = random.Random(2), fast_requests(things)
+    for _ in range(rounds):
+        for spec in filters(rng):
+            command = make_command(spec)
+            fast, general = (things.database.command(command | more) for more in ({}, GENERAL))
+            assert bson.encode(fast["cursor"] | {"id": 0}) == bson.encode(
+                general["cursor"] | {"id": 0}
+            ), command
+            assert bool(fast["cursor"]["id"]) == bool(general["cursor"]["id"])
+    assert fast_requests(things) > before + rounds
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {},
+        {"sort": {"b": 1}, "limit": 3, "projection": {"n": 1, "b": True}},
+        pytest.param({"sort": {"a": -1, "b": 1}, "skip": 2}, marks=pytest.mark.long),
+        pytest.param({"projection": {"s.x": 0, "_id": 0}, "limit": 5}, marks=pytest.mark.long),
+    ],
+    ids=str,
+)
+def test_find(things, options):
+    assert_same(things, lambda spec: {"find": "c", "filter": spec, **options}, rounds=10)
+
+
+@pytest.mark.parametrize(
+    "stages",
+    [
+        [COUNTING],
+        [{"$sort": {"b": -1}}, {"$skip": 1}, {"$limit": 4}, {"$project": {"_id": 0, "n": 1}}],
+        pytest.param([{"$skip": 2}, {"$limit": 4}, {"$count": "n"}], marks=pytest.mark.long),
+    ],
+    ids=str,
+)
+def test_aggregate(things, stages):
+    def command(spec):
+        return {"aggregate": "c", "pipeline": [{"$match": spec}, *stages], "cursor": {}}
+
+    assert_same(things, command, rounds=10)
+
+
+def test_a_lookup_follows_changes_to_the_indexes(things):
+    def check(expected):
+        for _ in range(20):
+            found = things.find({"p": 1}, {"_id": 1}).sort("q", 1)
+            assert [one["_id"] for one in found] == expected
+
+    things.insert_many([{"_id": "x", "p": 1, "q": 2}, {"_id": "y", "p": 1, "q": 1}])
+    things.create_index([("p", 1), ("q", 1)], name="same")
+    before = fast_requests(things)
+    check(["y", "x"])
+    assert fast_requests(things) > before
+    things.drop_index("same")
+    things.create_index([("q", 1), ("p", 1)], name="same")
+    check(["y", "x"])
+    things.drop_index("same")
+    things.create_index([("p", 1), ("q", 1)], name="same")
+    check(["y", "x"])
+    things.update_one({"_id": "x"}, {"$set": {"q": [0, 5]}})
+    check(["x", "y"])
+
+
+def test_a_count_reads_only_the_index(things):
+    def counters():
+        scanned = things.database.client.admin.command("serverStatus")["metrics"]["queryExecutor"]
+        (stats,) = things.aggregate([{"$indexStats": {}}, {"$match": {"name": "a_1_b_-1"}}])
+        return scanned["scannedObjects"], stats["accesses"]["ops"]
+
+    expected = sum(one.get("a") == "a" for one in things.find())
+    documents, accesses = counters()
+    assert [things.count_documents({"a": "a"}) for _ in range(20)] == [expected] * 20
+    assert counters() == (documents, accesses + 20)
