@@ -3,7 +3,8 @@
 An encoded key sorts as MongoDB sorts shard key values. It is the concatenation of the prefix-free
 order keys of the pattern's fields, under the simple collation. The value of a hashed field is its
 64-bit hash. Chunk bounds are `{field: value}` documents, whose encoded keys are comparable with
-those of documents. Ranges include their minimum and exclude their maximum.
+those of documents. Ranges include their minimum and exclude their maximum, except that the last
+range also holds the documents whose shard key is MaxKey.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from psdb_base.shard_hash import hash64
 from psdb_base.values import MISSING, Document
 
 HASHED: Final = "hashed"
+_PAST_ALL_KEYS: Final = b"\xff"
 Range = tuple[bytes, bytes]
 """A half-open range of encoded keys."""
 
@@ -122,7 +124,12 @@ class KeyPattern:
                 f"the bound's fields ({', '.join(bound)}) are not those of the shard key "
                 f"({', '.join(self.names)})",
             )
-        return b"".join([order.key(bound[name]) for name in self.names])
+        key = b"".join([order.key(bound[name]) for name in self.names])
+        return key + _PAST_ALL_KEYS if self.is_highest(bound) else key
+
+    def is_highest(self, bound: Document) -> bool:
+        """Return whether a bound is the upper bound of the last chunk, where no split can be."""
+        return all(type(bound[name]) is MaxKey for name in self.names)
 
     def place(self, values: Document) -> Document:
         """Convert a result of `values` to the form of a chunk bound by applying the hash."""
@@ -136,7 +143,8 @@ class KeyPattern:
         There are fewer split points if the sample has too few distinct values.
         """
         keyed = sorted(
-            ((self.bound_key(bound), bound) for bound in sample), key=lambda pair: pair[0]
+            ((self.bound_key(bound), bound) for bound in sample if not self.is_highest(bound)),
+            key=lambda pair: pair[0],
         )
         distinct_positions = [
             position

@@ -5,13 +5,20 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Final
 
-from psdb.compat.cases import Step, View
+from psdb.compat.cases import Step, Topology, View
 from psdb_base.values import Document
 
 _DEPLOYMENT_FIELDS: Final = frozenset(
     {"$clusterTime", "$configTime", "$topologyTime", "electionId", "ok", "opTime", "operationTime"}
     | {"recoveryToken"}
 )
+_ROUTING_FIELDS: Final = {
+    "bulkWrite": ("retriedStmtIds",),
+    "count": ("shards",),
+    "createIndexes": ("createdCollectionAutomatically",),
+    "drop": ("nIndexesWas", "ns"),
+}
+"""Fields of a router's replies that describe how it divided the work, as `raw` does."""
 _ERROR_FIELDS: Final = ("index", "idx", "code", "errorLabels", "keyPattern", "keyValue", "errInfo")
 _GENERATED_FIELDS: Final = frozenset(
     {"clusterTime", "collectionUUID", "commitTimestamp", "dropTarget", "indexBuildUUID", "lsid"}
@@ -26,7 +33,7 @@ _EXECUTION_ERROR: Final = "xecutor error"
 """Part of MongoDB's message for an error that a document caused, rather than the command."""
 
 
-def answer_of(step: Step, reply: Document) -> Document:
+def answer_of(step: Step, reply: Document, topology: Topology) -> Document:
     """Return the answer in a reply whose `cursor`, if any, has been replaced by `documents`."""
     if not reply.get("ok"):
         failure: Document = {"error": _error(reply)}
@@ -45,7 +52,11 @@ def answer_of(step: Step, reply: Document) -> Document:
         return {"documents": [_oplog_entry(entry) for entry in reply["documents"]]}
     if step.fields:
         return {path: value_at(reply, path) for path in step.fields}
-    return _whole_reply(next(iter(step.command)), reply)
+    command = next(iter(step.command))
+    if topology is Topology.SHARDED:
+        omitted = _ROUTING_FIELDS.get(command, ())
+        reply = {name: value for name, value in reply.items() if name not in ("raw", *omitted)}
+    return _whole_reply(command, reply)
 
 
 def value_at(value: Any, path: str) -> Any:
@@ -72,10 +83,6 @@ def _whole_reply(command: str, reply: Document) -> Document:
         ]
     elif command == "listCollections":
         answer["documents"] = [_masked(entry) for entry in answer["documents"]]
-    elif "raw" in answer:  # a router's replies, by shard address
-        del answer["raw"]
-    elif command == "count":  # likewise, by shard name
-        answer.pop("shards", None)
     return answer
 
 

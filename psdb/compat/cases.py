@@ -41,6 +41,8 @@ class Leeway(StrEnum):
 
     ORDER = "order"
     """The order of the results."""
+    FIELD_ORDER = "field order"
+    """The order of the fields that an upsert copies from its filter."""
     SCAN_ORDER = "scan order"
     """Which document fails first, and what a write has changed by then."""
     NUMBER_TYPE = "number type"

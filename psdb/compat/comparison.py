@@ -82,7 +82,8 @@ def _same(expected: Any, actual: Any, leeway: tuple[Leeway, ...]) -> bool:
     if type(expected) is not type(actual):
         return False
     if isinstance(expected, dict):
-        return list(expected) == list(actual) and all(
+        names = sorted if Leeway.FIELD_ORDER in leeway else list
+        return names(expected) == names(actual) and all(
             _same(value, actual[name], leeway) for name, value in expected.items()
         )
     if isinstance(expected, list):

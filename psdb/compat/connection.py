@@ -64,7 +64,7 @@ class Connection:
                 cursors.append((step, reply["cursor"]))
             self._saved |= {name: value_at(reply, path) for name, path in step.save.items()}
             reply.pop("cursor", None)
-            answers.append(answer_of(step, reply))
+            answers.append(answer_of(step, reply, self.topology))
         for session, number in transactions.items():
             abort = {"abortTransaction": 1, "txnNumber": number, "autocommit": False}
             self.command(abort, "admin", session)

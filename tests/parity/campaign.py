@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 
 from parity import saved
+from parity.documented import documented_reason
 from parity.judge import Verdict
 from parity.known import known_differences
 from parity.reach import Reach
@@ -20,7 +21,7 @@ class Campaign:
     """The results so far, for all topologies.
 
     Attributes:
-        shrink_max: How many differences of one kind are shrunk and shown.
+        shrink_max: How many differences of one kind are shrunk.
         output: The file to which differences are appended.
     """
 
@@ -28,6 +29,7 @@ class Campaign:
         self.shrink_max, self.output = shrink_max, output
         self.counts = defaultdict(Counter)
         self.kinds = Counter()
+        self.documented = Counter()
         self.reach = Reach()
         self._batches = 0
 
@@ -40,7 +42,7 @@ class Campaign:
                 judge.psdb.restart()
             outcome = judge.judge(batch.collections, case)
             counts[outcome.verdict] += 1
-            if outcome.verdict is Verdict.NO_REFERENCE:
+            if outcome.expected is None:
                 print(f"\n{case.name}: MongoDB crashed or rejected the collections", flush=True)
                 if position == 0:
                     break
@@ -52,11 +54,16 @@ class Campaign:
                 if "setup" in outcome.difference.actual:
                     break
         for outcome in differences:  # afterwards, because shrinking replaces the collections
+            if reason := documented_reason(outcome.case, outcome.difference):
+                self.documented[reason] += 1
+                continue
             kind = (batch.area, *outcome.kind)
             self.kinds[kind] += 1
             if self.kinds[kind] <= self.shrink_max:
                 outcome = shrink(judge, outcome)
                 print("", f"[{topology}]", *_lines(outcome), sep="\n", flush=True)
+            else:
+                print("", *describe(outcome.case, outcome.difference), sep="\n", flush=True)
             saved.append(self.output, batch.area, outcome)
 
     def summary(self):
@@ -71,6 +78,8 @@ class Campaign:
         lines = columns(("", "cases", "differ", "agreement", "with data", "not counted"), rows)
         for (area, command, expected, actual), count in self.kinds.most_common():
             lines.append(f"{count:5} in {area}: {command}: MongoDB {expected}, PSDB {actual}")
+        for reason, count in self.documented.most_common():
+            lines.append(f"{count:5} documented: {reason}")
         for language, names in self.reach.missing().items():
             if names:
                 lines.append(f"Never reached, of the {language}: {' '.join(names)}")

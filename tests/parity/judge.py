@@ -7,6 +7,7 @@ from enum import Enum
 
 from msgspec.structs import replace
 
+from parity.documented import is_corrupt
 from parity.servers import Crash
 from psdb.compat.cases import Case, Collection, View
 from psdb.compat.comparison import Difference, first_difference
@@ -19,7 +20,7 @@ class Verdict(Enum):
     UNSPECIFIED = "unspecified"
     """MongoDB itself gives PSDB's answer on another run, with another plan or scan order."""
     NO_REFERENCE = "no reference"
-    """MongoDB crashed, or rejected the collections."""
+    """MongoDB crashed, rejected the collections, or returned corrupt data."""
 
 
 @dataclass(frozen=True)
@@ -61,6 +62,8 @@ class Judge:
             self._actual, difference = None, Difference(0, expected[0], {"crash": True})
         except SetupError as error:
             self._actual, difference = None, Difference(0, {}, {"setup": str(error)})
+        if difference is not None and is_corrupt(expected):
+            return Outcome(collections, case, Verdict.NO_REFERENCE, expected)
         verdict = Verdict.AGREES if difference is None else Verdict.DIFFERS
         return Outcome(collections, case, verdict, expected, difference)
 

@@ -9,6 +9,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from parity import saved
+from parity.documented import is_corrupt
 from parity.generators.areas import AREAS, generate
 from parity.judge import equivalent_collections
 from parity.reach import names_in
@@ -89,7 +90,7 @@ def _stable_answers(server, batch):
     for position, case in enumerate(batch.cases):
         first = answers[position]
         again = first and _answers(server, variant, case)
-        if not again or first_difference(case, first, again) is not None:
+        if not again or is_corrupt(first) or first_difference(case, first, again) is not None:
             answers[position] = None
     return answers
 

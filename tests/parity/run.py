@@ -6,6 +6,7 @@ Exits with 1 if it finds a difference. docs/internals/parity.md describes the me
 from __future__ import annotations
 
 import argparse
+import signal
 import sys
 import time
 from pathlib import Path
@@ -84,4 +85,5 @@ def main(arguments=None):
 
 
 if __name__ == "__main__":
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # stops the servers, too
     sys.exit(main())

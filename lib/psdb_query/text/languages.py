@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from psdb_query.text.stop_words import stop_words
+from psdb_query.text.mongodb_stop_words import text_index_stop_words
 
 NAMES: Final[dict[str, str]] = {
     "da": "danish",
@@ -84,7 +84,7 @@ def _language(name: str, version: int) -> Language:
     if name == "none":
         return Language(name, frozenset(), lambda word: word, version)
     stem = lru_cache(maxsize=_STEM_CACHE_MAX)(_stemmer(name))
-    return Language(name, stop_words(name), stem, version)
+    return Language(name, text_index_stop_words(name), stem, version)
 
 
 def snowball_stemmer(name: str) -> Callable[[str], str]:

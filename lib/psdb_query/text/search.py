@@ -2,7 +2,8 @@
 
 A document must contain at least one of the terms. Words in quotation marks form a phrase, which
 must occur verbatim; its words also count as terms. A hyphen negates the following word or phrase if
-it is at the start of the string or follows whitespace.
+it is at the start of the string or follows whitespace. The negation lasts until the next whitespace,
+so it covers every part of a hyphenated word.
 """
 
 from __future__ import annotations
@@ -114,5 +115,5 @@ def _parts(text: str, version: int) -> list[tuple[str, bool, bool]]:
             while at < count and not is_delimiter(text[at], version):
                 at += 1
             found.append((text[start:at], False, negated))
-            negated, before = False, text[at - 1]
+            before = text[at - 1]
     return found

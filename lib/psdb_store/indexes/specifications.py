@@ -160,8 +160,8 @@ def check(
         if name in _NOT_KEPT_FOR_ID and is_id_pattern(key):
             continue
         if name in _FLAGS:
-            if is_true(value):
-                result[name] = True
+            if is_true(value) or name == "sparse":  # MongoDB lists only this flag when it is false
+                result[name] = is_true(value)
             continue
         result[name] = value
     _normalize_collation(result, collection_collation, kind)
@@ -517,6 +517,6 @@ def _options(spec: Document) -> bytes:
         *_IDENTIFYING,
     )
     rest = {name: spec[name] for name in sorted(spec) if name not in ignored}
-    if rest.get("2dsphereIndexVersion") == 4:  # restored from MongoDB 8.3, where it is the default
+    if rest.get("2dsphereIndexVersion") == 4:  # the default was 3 before MongoDB 8.3
         rest["2dsphereIndexVersion"] = 3
     return order.key(rest)

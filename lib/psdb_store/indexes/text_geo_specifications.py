@@ -42,7 +42,7 @@ def normalize(spec: Document, kind: str) -> Document:
 
 
 def _normalize_2dsphere(spec: Document) -> Document:
-    version = spec.get("2dsphereIndexVersion", 3)
+    version = spec.get("2dsphereIndexVersion", 4)
     if _float(version) not in SPHERE_VERSIONS:
         raise _error(
             f"unsupported geo index version {{ 2dsphereIndexVersion : {text_of(version)} }}, only "

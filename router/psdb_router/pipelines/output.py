@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from operator import itemgetter
 from typing import Final
+
+from msgspec.structs import replace
 
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
@@ -152,6 +155,8 @@ class PipelineOutput:
         if statements[0].kind == "insert":
             writes = _inserts([statement.document for statement in statements])
         else:
+            if statements[0].upsert and statements[0].has_operators:
+                return await self._insert_or_update(target, statements, collation)
             writes = [
                 Write(number, "update", _update(statement, collation))
                 for number, statement in enumerate(statements)
@@ -166,6 +171,31 @@ class PipelineOutput:
                 "one document in the source collection",
             )
         return None
+
+    async def _insert_or_update(
+        self, target: MergeTarget, statements: list[MergeStatement], collation: Document
+    ) -> MongoError | None:
+        """Insert the documents that have no match unchanged, and then update the others.
+
+        A single upsert with update operators would sort the fields of the new documents.
+        """
+        db, name = target.database, target.collection
+        inserts = [
+            Write(number, "update", _update(_insert_only(statement), collation))
+            for number, statement in enumerate(statements)
+        ]
+        result = await self._run(db, name, inserts, ordered=False)
+        errors = result.errors
+        matched = sorted(result.done - {row["index"] for row in result.upserted})
+        if matched and target.when_matched != "keepExisting":
+            updates = [Write(n, "update", _update(statements[n], collation)) for n in matched]
+            errors += (await self._run(db, name, updates, ordered=False)).errors
+        return merge_update_error(min(errors, key=itemgetter(0))[1]) if errors else None
+
+
+def _insert_only(statement: MergeStatement) -> MergeStatement:
+    """Return an upsert of the statement's document that leaves a matching document unchanged."""
+    return replace(statement, update=[], constants={"new": statement.document})
 
 
 def _inserts(batch: list[Document]) -> list[Write]:

@@ -112,7 +112,7 @@ async def split_points(
             document = record.document()
             key = pattern.key(document)
             full = size >= bytes_max or (documents_max is not None and count >= documents_max)
-            if full and key != last:
+            if full and key != last and not pattern.is_highest(pattern.bound(document)):
                 points.append(pattern.bound(document))
                 size = count = 0
                 if points_max is not None and len(points) >= points_max:

@@ -81,6 +81,7 @@ def change_stream(source, shared):
     else:
         reading = watch({source.expand(("resumeAfter", "startAfter")): {"$saved": "token"}})
     leeway = (Leeway.ORDER,) if collection.shard_key else ()
+    leeway += writes.upsert_leeway(step.command for step in steps)
     events = Step(reading, session="S", view=View.EVENTS, leeway=leeway)
     return [opening, *steps, events], Effect.CATALOG if changes_catalog else Effect.DOCUMENTS
 
@@ -91,5 +92,6 @@ def oplog(source, shared):
     opening = Step(last, "local", view=View.STATUS, save={"ts": "documents.0.ts"})
     ours = {"$regex": f"^{DATABASE}\\."}
     query = {"ts": {"$gt": {"$saved": "ts"}}, "$or": [{"ns": ours}, {"o.applyOps.ns": ours}]}
-    entries = Step({"find": "oplog.rs", "filter": query}, "local", view=View.OPLOG)
+    leeway = writes.upsert_leeway(step.command for step in steps)
+    entries = Step({"find": "oplog.rs", "filter": query}, "local", view=View.OPLOG, leeway=leeway)
     return [opening, *steps, entries], Effect.CATALOG if changes_catalog else Effect.DOCUMENTS

@@ -190,5 +190,13 @@ def write(source, shared):
         # Drivers send retryable writes by default, and only those may change a shard key.
         if all(statement["limit"] for statement in command.get("deletes", ())):
             command, session = command | {"txnNumber": 1}, "A"
-    contents = Step({"find": "c"}, leeway=(Leeway.ORDER,))
-    return [Step(command, database, session, leeway=leeway), contents], Effect.DOCUMENTS
+    seeded = upsert_leeway([command])
+    contents = Step({"find": "c"}, leeway=(Leeway.ORDER, *seeded))
+    return [Step(command, database, session, leeway=leeway + seeded), contents], Effect.DOCUMENTS
+
+
+def upsert_leeway(commands):
+    """Return the leeway for upserts, whose documents get the filter's fields in any order."""
+    statements = (s for each in commands for s in each.get("updates", each.get("ops", [each])))
+    filters = (s.get("q") or s.get("query") or s["filter"] for s in statements if s.get("upsert"))
+    return (Leeway.FIELD_ORDER,) if any(len(each) > 2 for each in filters) else ()

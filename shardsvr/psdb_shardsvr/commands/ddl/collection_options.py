@@ -354,7 +354,7 @@ def changed_options(request: Request[Member], collection: Collection) -> Documen
     """Return a collection's complete options after a `collMod`."""
     args = request.args
     options = dict(resized_options(collection.options, args) or collection.options)
-    if "validator" in args:
+    if not args.keys().isdisjoint(("validationAction", "validationLevel", "validator")):
         options |= {"validationLevel": "strict", "validationAction": "error"} | {
             name: options[name]
             for name in ("validationLevel", "validationAction")

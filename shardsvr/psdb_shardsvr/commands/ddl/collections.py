@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Final
 
 from bson.int64 import Int64
 
@@ -272,13 +272,23 @@ async def coll_mod(request: Request[Member]) -> Reply:
             return reply
 
 
+_OPTION_ORDER: Final = (
+    *("capped", "size", "max", "autoIndexId", "changeStreamPreAndPostImages", "storageEngine"),
+    *("indexOptionDefaults", "validator", "validationLevel", "validationAction", "collation"),
+    *("clusteredIndex", "expireAfterSeconds", "timeseries"),
+)
+_VIEW_OPTION_ORDER: Final = ("viewOn", "pipeline", "collation")
+
+
 def describe_collection(collection: Collection, *, name_only: bool) -> Document:
     """Return a collection's entry for `listCollections`."""
     kind = "timeseries" if collection.is_timeseries else "collection"
     row: Document = {"name": collection.name, "type": "view" if collection.is_view else kind}
     if name_only:
         return row
-    row["options"] = {key: value for key, value in collection.options.items() if key != "uuid"}
+    options = {key: value for key, value in collection.options.items() if key != "uuid"}
+    names = _VIEW_OPTION_ORDER if collection.is_view else _OPTION_ORDER
+    row["options"] = {name: options[name] for name in names if name in options} | options
     row["info"] = {"readOnly": collection.is_view}
     if not collection.is_view and not collection.is_timeseries:
         row["info"]["uuid"] = collection.uuid

@@ -55,16 +55,7 @@ async def create_indexes(request: Request[Member]) -> Reply:
         raise MongoError(Code.BAD_VALUE, "Must specify at least one index to create")
     if request.args.get("commitQuorum") is not None:
         check_quorum(member, request.args["commitQuorum"])
-    ignore_unknown = request.args.get("ignoreUnknownIndexOptions", False)
-    for spec in specs:  # validate before the collection is created
-        checked = specifications.check(spec, ignore_unknown=ignore_unknown)
-        if request.generic.api_strict and specifications.index_kind(checked["key"]) == "text":
-            raise MongoError(
-                Code.API_STRICT_ERROR, "text indexes cannot be created with apiStrict: true"
-            )
-        if "partialFilterExpression" in checked:
-            compile_partial(checked)
-    _check_clustered(member.collections.latest(request.op, request.db, name), specs)
+    _check_before_creation(request, member.collections.latest(request.op, request.db, name))
     if request.op.snapshot is not None:
         return in_transactions.create_indexes(request, specs)
     while True:
@@ -79,6 +70,23 @@ async def create_indexes(request: Request[Member]) -> Reply:
             gone = collection.dropped or collection.name != name
             if not gone or (error.code != Code.NAMESPACE_NOT_FOUND and collection.next_rid > 1):
                 raise
+
+
+def _check_before_creation(request: Request[Member], collection: Collection | None) -> None:
+    """Validate the specifications first, so that a failed command creates no collection."""
+    specs = request.args["indexes"]
+    ignore_unknown = request.args.get("ignoreUnknownIndexOptions", False)
+    checked = [specifications.check(spec, ignore_unknown=ignore_unknown) for spec in specs]
+    for spec in checked:
+        if request.generic.api_strict and specifications.index_kind(spec["key"]) == "text":
+            raise MongoError(
+                Code.API_STRICT_ERROR, "text indexes cannot be created with apiStrict: true"
+            )
+        if "partialFilterExpression" in spec:
+            compile_partial(spec)
+    _check_clustered(collection, specs)
+    if collection is None:
+        _check_together([], checked)
 
 
 def _check_clustered(collection: Collection | None, specs: list[Document]) -> None:
@@ -111,7 +119,7 @@ async def _create_in(request: Request[Member], collection: Collection, *, existe
     if collection.is_timeseries:
         for spec in checked:
             timeseries.check_index(collection, spec)
-    _check_together(collection, checked)
+    _check_together([index.spec for index in collection.indexes.values()], checked)
     made: list[Index] = []
     try:
         for number, spec in enumerate(checked, 1):
@@ -133,8 +141,8 @@ async def _create_in(request: Request[Member], collection: Collection, *, existe
     if reply["numIndexesAfter"] == reply["numIndexesBefore"]:
         del reply["createdCollectionAutomatically"]
         reply["note"] = "all indexes already exist"
-    elif "commitQuorum" in request.args:
-        reply["commitQuorum"] = request.args["commitQuorum"]
+    elif "commitQuorum" in request.args or member.replica_set is not None:
+        reply["commitQuorum"] = request.args.get("commitQuorum", "votingMembers")
     return reply
 
 
@@ -169,12 +177,11 @@ def check_quorum(member: Member, quorum: Any) -> None:
         )
 
 
-def _check_together(collection: Collection, checked: list[Document]) -> None:
+def _check_together(present: list[Document], checked: list[Document]) -> None:
     """Check for conflicts with existing indexes and within the command, before any build.
 
     Exact duplicates are not conflicts, and are skipped later.
     """
-    present = [index.spec for index in collection.indexes.values()]
     for spec in checked:
         if specifications.same_or_conflict(present, spec) is None:
             present.append(spec)
@@ -198,7 +205,10 @@ def _progress(request: Request[Member], number: int, count: int) -> Callable[[in
 
 
 async def drop_indexes(request: Request[Member]) -> Reply:
-    """Drop indexes by name, names, key pattern, or all but `_id_` (`*`)."""
+    """Drop indexes by name, names, key pattern, or all but `_id_` (`*`).
+
+    Since MongoDB 8.3, an index that does not exist is skipped.
+    """
     member = request.node
     collection = find_collection(request)
     if collection is None:
@@ -206,7 +216,7 @@ async def drop_indexes(request: Request[Member]) -> Reply:
     collection = existing_collection(request)
     was = len(collection.indexes) + len(collection.building) - int(collection.is_clustered)
     target = request.args["index"]
-    if target == ["*"]:
+    if type(target) is list and "*" in target:
         target = "*"
     reply: Document = {"nIndexesWas": was}
     if target == "*":
@@ -217,7 +227,7 @@ async def drop_indexes(request: Request[Member]) -> Reply:
         for item in _as_list(target):
             if collection.is_clustered and _is_clustered_index(collection, item):
                 raise MongoError(_CLUSTERED, "It is illegal to drop the clusteredIndex")
-            names.append(_find(collection, item).name)
+            names += _names_of(collection, item)
     for name in names:
         if name == "_id_":
             raise MongoError(Code.INVALID_OPTIONS, "cannot drop _id index")
@@ -227,7 +237,7 @@ async def drop_indexes(request: Request[Member]) -> Reply:
             try:
                 await member.catalog.change(member.engine.drop_index(collection, name), request.op)
             except MongoError as error:
-                if target != "*" or error.code != Code.INDEX_NOT_FOUND:
+                if error.code != Code.INDEX_NOT_FOUND:
                     raise
     return reply
 
@@ -247,8 +257,6 @@ def _known(collection: Collection) -> list[Index]:
 
 def _as_list(target: Any) -> list[Any]:
     if type(target) is list:
-        if len(set(map(str, target))) < len(target):
-            raise MongoError(Code.INDEX_NOT_FOUND, f"an index is given twice: {text_of(target)}")
         if any(type(item) is not str for item in target):
             raise MongoError(
                 Code.TYPE_MISMATCH,
@@ -264,26 +272,21 @@ def _as_list(target: Any) -> list[Any]:
     )
 
 
-def _find(collection: Collection, target: Any) -> Index:
-    """Find an index by name or key pattern."""
+def _names_of(collection: Collection, target: Any) -> list[str]:
+    """Return the name of the index with a name or key pattern, or no name."""
     if type(target) is str:
-        index = collection.indexes.get(target) or collection.building.get(target)
-        if index is None:
-            raise MongoError(Code.INDEX_NOT_FOUND, f"index not found with name [{target}]")
-        return index
+        return [index.name for index in _known(collection) if index.name == target]
     found = [
-        index
+        index.name
         for index in _known(collection)
         if list(index.key_pattern.items()) == list(target.items())
     ]
-    if not found:
-        raise MongoError(Code.INDEX_NOT_FOUND, f"can't find index with key: {text_of(target)}")
     if len(found) > 1:
         raise MongoError(
             Code.AMBIGUOUS_INDEX_KEY_PATTERN,
             f"{len(found)} indexes found for key pattern; drop by name instead",
         )
-    return found[0]
+    return found
 
 
 async def list_indexes(request: Request[Member]) -> Reply:
@@ -296,7 +299,10 @@ async def list_indexes(request: Request[Member]) -> Reply:
     if collection.name == PROFILE:
         rows = []  # MongoDB's profile collection has no `_id` index
     if collection.is_clustered:
-        rows[0] = {**collection.options["clusteredIndex"], "clustered": True}
+        rows[0] = dict(collection.options["clusteredIndex"])
+        if "expireAfterSeconds" in collection.options:
+            rows[0]["expireAfterSeconds"] = int(collection.options["expireAfterSeconds"])
+        rows[0]["clustered"] = True
     if request.args.get("includeIndexBuildInfo"):
         if request.args.get("includeBuildUUIDs"):
             raise MongoError(
@@ -308,13 +314,25 @@ async def list_indexes(request: Request[Member]) -> Reply:
     return await cursor_reply(request, collection.ns, rows)
 
 
+_LISTED_ORDER: Final = (
+    *("v", "key", "name", "background", "unique", "hidden", "partialFilterExpression", "sparse"),
+    *("expireAfterSeconds", "storageEngine", "weights", "default_language", "language_override"),
+    *("textIndexVersion", "2dsphereIndexVersion", "bits", "min", "max", "bucketSize", "collation"),
+    *("wildcardProjection", "coarsestIndexedLevel", "finestIndexedLevel", "prepareUnique"),
+)
+
+
 def describe_index(index: Index) -> Document:
     """Return an index as `listIndexes` shows it."""
-    spec = dict(index.spec)
+    spec = {"v": 2} | index.spec
+    if "background" in spec:
+        spec["background"] = specifications.is_true(spec["background"])
+    if "expireAfterSeconds" in spec:
+        spec["expireAfterSeconds"] = int(clamp_to_long(spec["expireAfterSeconds"]))
     for name in ("min", "max"):  # of a 2d index
         if name in spec:
             spec[name] = to_double(spec[name])
-    return {"v": spec.pop("v", 2), "key": spec.pop("key"), "name": spec.pop("name"), **spec}
+    return {name: spec[name] for name in _LISTED_ORDER if name in spec} | spec
 
 
 async def rollback_indexes(request: Request[Member]) -> Reply:

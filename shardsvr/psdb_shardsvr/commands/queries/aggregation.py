@@ -100,7 +100,7 @@ class Aggregation:
         check_read_concern(spec, request.generic.read_concern.get("level"))
         if not args.get("fromRouter"):
             _check_score(self.pipeline)
-            _check_time_series_collations(request, given, context.collation)
+            _check_joined_collations(request, given, context.collation)
         scope = member.versions.scope(request, name) if name is not None else None
         self.ports = ports_for(
             request, name, scope, validates=not args.get("bypassDocumentValidation", False)
@@ -157,18 +157,19 @@ def _check_score(pipeline: Pipeline) -> None:
         raise MongoError(Code.BAD_VALUE, "cannot use sortKey $meta projection without a sort")
 
 
-def _check_time_series_collations(
+def _check_joined_collations(
     request: Request[Member], spec: list[Any], collation: Collation | None
 ) -> None:
-    """Raise OptionNotSupportedOnView (167) for a joined time series with another collation.
+    """Raise OptionNotSupportedOnView (167) for a joined view or time series of another collation.
 
     Only the client's stages are checked, so that views from earlier versions keep working.
     """
     for db, name in foreign_names(spec, request.db):
         found = request.node.engine.collection(db, name)
-        if found is None or not found.is_timeseries:
+        if found is None or not (found.is_timeseries or found.is_view):
             continue
-        if not same_collation(found.collation, collation):
+        own = request.node.contexts.context(found.options.get("collation")).collation
+        if not same_collation(own, collation):
             raise view_collation_error(found)
 
 
