@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from psdb_base.pausing import paced
 from psdb_base.values import MISSING, Document
 
 _POSITION_MAX: Final = 2**64 - 1
@@ -78,7 +79,7 @@ def _from_array(
 ) -> None:
     """Follow `parts[depth:]` from an intermediate array."""
     position = array_index(parts[depth])
-    for index, value in enumerate(values):
+    for index, value in enumerate(paced(values)):
         if type(value) is dict:
             _from_object(value, parts, depth, expand_leaf, found)
         if index == position:

@@ -21,7 +21,8 @@ import types
 from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator
 from contextvars import ContextVar
 from itertools import chain, islice
-from typing import Any, Final, TypeVar
+from operator import length_hint
+from typing import Any, Final, TypeVar, cast
 
 from greenlet import getcurrent, greenlet
 
@@ -39,8 +40,15 @@ LARGE_BYTES: Final = 256 * 1024
 CHUNK: Final = 1024
 
 _PURE_PACKAGES: Final = ("psdb_base.", "psdb_query.")
+_STATEFUL_PACKAGES: Final = (
+    "psdb_query.columnar.",
+    "psdb_query.search.fulltext.",
+    "psdb_query.search.vector.",
+)
+"""The parts of the pure packages that work on caches and indexes, which writes change."""
 _AWAITS: Final = 0x80 | 0x100 | 0x200
 """The code flags of coroutines, generator-based coroutines and asynchronous generators."""
+_CALLS_PER_COUNT: Final = 32
 _PAUSED: Final = object()
 _pausable: Final[set[types.CodeType]] = set()
 _pending = [0]
@@ -81,8 +89,8 @@ def pace_bytes(size: int) -> None:
 
 
 def paced(items: Iterable[T], steps: int = 1) -> Iterable[T]:
-    """Iterate over a sized collection, counting `steps` for each item."""
-    size = len(items) * steps  # type: ignore[arg-type]
+    """Iterate over items, counting `steps` for each. An iterator is read ahead in chunks."""
+    size = length_hint(items, CHUNK + 1) * steps
     if size <= CHUNK:
         if size > CHUNK // 32:
             pace(size)
@@ -98,6 +106,24 @@ def chunks(items: Iterable[T], steps: int = 1) -> Iterator[list[T]]:
         yield chunk
 
 
+def with_pause_points(functions: list[F]) -> list[F]:
+    """Return equivalent functions, for a loop that calls each in turn and counts nothing itself."""
+    functions = list(functions)
+    for at in range(_CALLS_PER_COUNT, len(functions), _CALLS_PER_COUNT):
+        functions[at] = counting(functions[at], _CALLS_PER_COUNT)
+    return functions
+
+
+def counting(function: F, steps: int) -> F:
+    """Return a function that counts `steps` before each call."""
+
+    def counted(*arguments: Any) -> Any:
+        pace(steps)
+        return function(*arguments)
+
+    return cast("F", counted)
+
+
 def may_pause(frame: types.FrameType | None) -> bool:
     """Return whether all functions from `frame` up to the hosted coroutine tolerate a pause."""
     callee_awaits = False
@@ -107,11 +133,15 @@ def may_pause(frame: types.FrameType | None) -> bool:
         if not (
             (awaits and callee_awaits)
             or code in _pausable
-            or frame.f_globals.get("__name__", "").startswith(_PURE_PACKAGES)
+            or _is_pure(frame.f_globals.get("__name__", ""))
         ):
             return False
         callee_awaits, frame = awaits, frame.f_back
     return frame is not None
+
+
+def _is_pure(module: str) -> bool:
+    return module.startswith(_PURE_PACKAGES) and not module.startswith(_STATEFUL_PACKAGES)
 
 
 class _Runner(greenlet):

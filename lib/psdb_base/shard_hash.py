@@ -21,6 +21,7 @@ from bson.objectid import ObjectId
 from psdb_base.bson_codec import encode, fields
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX
+from psdb_base.pausing import pace
 from psdb_base.values import MISSING
 
 _RANKS: Final = {
@@ -75,6 +76,7 @@ def _feed(digest: Any, kind: int, data: bytes) -> None:
     digest.update(_int32(_RANKS[kind]))
     stack = [fields(data)]
     while stack:
+        pace(2)
         element = next(stack[-1], None)
         if element is None:
             digest.update(_int32(0))

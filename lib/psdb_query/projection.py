@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from psdb_base.errors import MongoError
+from psdb_base.pausing import paced
 from psdb_base.values import Document
 from psdb_query.context import CompileContext
 from psdb_query.describe import type_name
@@ -54,7 +55,7 @@ class Projection:
         self.kind = parsed.kind
         self.needs_meta = parsed.meta
         leaves = list(_leaves(parsed.root, ""))
-        self.needs_position = any(isinstance(leaf, tree.Positional) for _, leaf in leaves)
+        self.needs_position = any(isinstance(leaf, tree.Positional) for _, leaf in paced(leaves))
         self.is_identity = parsed.kind == "exclusion" and not leaves
         self.added = frozenset(path for path, leaf in leaves if isinstance(leaf, tree.Compute))
         self.removed = frozenset(path for path, leaf in leaves if isinstance(leaf, tree.Drop))
@@ -133,7 +134,7 @@ def _prefixed(stage: str, build: Callable[[], Projection]) -> Projection:
 
 
 def _leaves(fields: tree.Fields, prefix: str) -> Iterator[tuple[str, tree.Leaf]]:
-    for name, child in fields.children.items():
+    for name, child in paced(fields.children.items()):
         path = prefix + name
         if isinstance(child, tree.Fields):
             yield from _leaves(child, path + ".")
@@ -147,7 +148,7 @@ def _dependencies(
     if kind != "inclusion":
         return None
     paths: set[str] = set()
-    for path, leaf in leaves:
+    for path, leaf in paced(leaves):
         if isinstance(leaf, tree.Compute):
             paths.update(leaf.expression.paths)
             # A nested field is set in each element of an array, so the array is needed too.

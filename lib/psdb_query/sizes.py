@@ -8,6 +8,7 @@ from bson.decimal128 import Decimal128
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import DOCUMENT_BYTES_MAX
+from psdb_base.pausing import CHUNK, pace, paced
 
 _FIXED: Final = {bool: 3, float: 10, int: 7, type(None): 3, Decimal128: 18}
 _SAMPLE: Final = 3
@@ -21,9 +22,10 @@ def size_of(value: Any) -> int:
     if kind in _FIXED:
         return _FIXED[kind]
     if kind is dict:
-        return 8 + sum(2 + len(name) + size_of(field) for name, field in value.items())
+        items = value.items() if len(value) <= CHUNK else paced(value.items())
+        return 8 + sum(2 + len(name) + size_of(field) for name, field in items)
     if kind is list:
-        return 8 + sum(map(size_of, value))
+        return 8 + sum(map(size_of, value if len(value) <= CHUNK else paced(value)))
     return 16 + (len(value) if isinstance(value, (bytes, str)) else 0)
 
 
@@ -74,6 +76,7 @@ def repeats(spec: Any) -> bool:
     seen: set[str] = set()
     pending = [spec]
     while pending:
+        pace(1)
         part = pending.pop()
         if type(part) is dict:
             pending += part.values()
@@ -94,11 +97,12 @@ def check_expanded(value: Any, operator: str) -> int:
     is memoized, so the check's cost is proportional to the size in memory.
     """
     parts = value.values() if type(value) is dict else value
-    if not any(type(part) in (dict, list) for part in parts):
+    if not any(type(part) in (dict, list) for part in paced(parts)):
         return 1 + len(value)
     sizes: dict[int, int] = {}
     pending = [value]
     while pending:
+        pace(1)
         part = pending[-1]
         if id(part) in sizes or type(part) not in (dict, list):
             pending.pop()

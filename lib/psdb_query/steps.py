@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.paced_sort import paced_sorted
 from psdb_base.pausing import CHECK as CHECK  # noqa: PLC0414 -- exported
 from psdb_base.pausing import CHUNK, pace, paced
 
@@ -79,10 +80,10 @@ def sorted_counted(
 ) -> list[Any]:
     """Sort an array by key, counting steps for the keys if it is very long."""
     if len(array) <= LONG_ARRAY:
-        return sorted(paced(array), key=key, reverse=descending)
+        return paced_sorted(array, key, reverse=descending)
     keys = [key(element) for element in _count_in_chunks(array)]
-    positions = sorted(range(len(array)), key=keys.__getitem__, reverse=descending)
-    return [array[position] for position in positions]
+    positions = paced_sorted(range(len(array)), keys.__getitem__, reverse=descending)
+    return [array[position] for position in paced(positions)]
 
 
 def _count_in_chunks(array: list[Any]) -> Iterator[Any]:

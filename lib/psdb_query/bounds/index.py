@@ -13,6 +13,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from psdb_base.paths import array_index
+from psdb_base.pausing import paced
 from psdb_query.bounds.expr import ExprComparison, comparison_bounds, comparisons
 from psdb_query.bounds.intervals import (
     UNBOUNDED,
@@ -81,7 +82,7 @@ class Predicates:
     def __init__(self, node: tree.Node, env: Env) -> None:
         self.conjuncts = conjuncts(node)
         self.by_path: dict[str, list[_Predicate]] = {}
-        for number, conjunct in enumerate(self.conjuncts):
+        for number, conjunct in enumerate(paced(self.conjuncts, 4)):
             if isinstance(conjunct, tree.ExprNode):
                 for found in comparisons(conjunct.spec, env):
                     self._add(found.path, _Predicate(found, number, (), whole=False))
@@ -97,7 +98,7 @@ class Predicates:
                 inner = (*scopes, (id(node), path))
                 self._collect(node.child, number, path + ".", inner, whole=False)
         elif isinstance(node, tree.And):
-            for child in node.children:
+            for child in paced(node.children, 4):
                 self._collect(child, number, prefix, scopes, whole=False)
         else:
             for path in _paths(node):
@@ -116,7 +117,7 @@ class Predicates:
 
 def _is_positive(node: tree.Node | ExprComparison) -> bool:
     if isinstance(node, tree.ElemMatchValue):
-        return any(map(_is_positive, node.children))
+        return any(map(_is_positive, paced(node.children)))
     return not isinstance(node, (tree.Bits, tree.Nor, tree.Not, tree.Size))
 
 
@@ -124,7 +125,7 @@ def conjuncts(node: tree.Node) -> list[tree.Node]:
     """Return the conjuncts of a node, flattening nested conjunctions."""
     if not isinstance(node, tree.And):
         return [node]
-    return [part for child in node.children for part in conjuncts(child)]
+    return [part for child in paced(node.children) for part in conjuncts(child)]
 
 
 def _paths(node: tree.Node) -> list[str]:
@@ -134,7 +135,7 @@ def _paths(node: tree.Node) -> list[str]:
 
 def _walk_paths(node: tree.Node) -> Iterator[str]:
     if isinstance(node, (tree.And, tree.Nor, tree.Or)):
-        for child in node.children:
+        for child in paced(node.children):
             yield from _walk_paths(child)
     elif isinstance(node, tree.Not):
         yield from _walk_paths(node.child)
@@ -161,7 +162,7 @@ def _starts_with_array_index(node: tree.Node) -> bool:
     if isinstance(node, tree.ElemMatchObject):
         return array_index(node.path.split(".", 1)[0]) is not None
     if isinstance(node, (tree.And, tree.Nor, tree.Or)):
-        return any(map(_starts_with_array_index, node.children))
+        return any(map(_starts_with_array_index, paced(node.children)))
     if isinstance(node, tree.Not):
         return _starts_with_array_index(node.child)
     if isinstance(node, _WITH_BOUNDS):
@@ -182,14 +183,14 @@ def project(node: tree.Node, path: str) -> tree.Node | None:
     if isinstance(node, tree.Not):
         return node if set(_whole_paths(node.child)) == {path} else None
     if isinstance(node, tree.And):
-        return _rebuilt(node, [project(child, path) for child in node.children], tree.And)
+        return _rebuilt(node, [project(child, path) for child in paced(node.children, 2)], tree.And)
     if isinstance(node, tree.Nor):
-        kept = [child for child in node.children if set(_whole_paths(child)) == {path}]
+        kept = [child for child in paced(node.children, 2) if set(_whole_paths(child)) == {path}]
         if len(kept) == len(node.children):
             return node
         return tree.Nor(tuple(kept)) if kept else None
     if isinstance(node, tree.Or):
-        parts = [project(child, path) for child in node.children]
+        parts = [project(child, path) for child in paced(node.children, 2)]
         if any(part is None for part in parts):
             return None
         return _rebuilt(node, parts, tree.Or)
@@ -199,7 +200,7 @@ def project(node: tree.Node, path: str) -> tree.Node | None:
 def _rebuilt(
     node: tree.And | tree.Or, parts: Sequence[tree.Node | None], make: type[tree.And | tree.Or]
 ) -> tree.Node | None:
-    if all(part is child for part, child in zip(parts, node.children, strict=True)):
+    if all(part is child for part, child in zip(paced(parts), node.children, strict=True)):
         return node
     kept = tuple(part for part in parts if part is not None)
     return make(kept) if kept else None
@@ -208,7 +209,7 @@ def _rebuilt(
 def _whole_paths(node: tree.Node) -> Iterator[str]:
     """Yield the paths of all predicates, with `""` for a predicate that provides no bounds."""
     if isinstance(node, (tree.And, tree.Nor, tree.Or)):
-        for child in node.children:
+        for child in paced(node.children):
             yield from _whole_paths(child)
     elif isinstance(node, tree.Not):
         yield from _whole_paths(node.child)
@@ -290,7 +291,9 @@ def _choices(
         # A shape is indexed under many cells, so the bounds of two conditions cannot be
         # intersected.
         nodes = [
-            predicate.node for predicate in found if not isinstance(predicate.node, ExprComparison)
+            predicate.node
+            for predicate in paced(found)
+            if not isinstance(predicate.node, ExprComparison)
         ]
         return [_Choice(field.places(node)) for node in nodes]
     if not field.mask:
@@ -298,14 +301,14 @@ def _choices(
     parts = field.path.split(".")
     innermost = ".".join(parts[: field.mask.bit_length()])
     groups: dict[Any, list[_Predicate]] = {}
-    for number, predicate in enumerate(found):
+    for number, predicate in enumerate(paced(found)):
         group = next((s for s in predicate.scopes if s[1] == innermost), number)
         groups.setdefault(group, []).append(predicate)
     return [_choice(group, field, scope) for group in groups.values()]
 
 
 def _choice(found: list[_Predicate], field: IndexField, scope: Scope) -> _Choice:
-    parts = [_bounds_of(predicate, scope) for predicate in found]
+    parts = [_bounds_of(predicate, scope) for predicate in paced(found, 4)]
     if field.mask and _has_array_index(field.path):
         # The index reads a numeric component as an array index. A filter also reads it as a field
         # name, which may be missing.
@@ -313,7 +316,7 @@ def _choice(found: list[_Predicate], field: IndexField, scope: Scope) -> _Choice
     if field.points_only:
         pairs = [
             (predicate, part)
-            for predicate, part in zip(found, parts, strict=True)
+            for predicate, part in zip(paced(found), parts, strict=True)
             if part.is_points
         ]
         if not pairs:
@@ -322,10 +325,12 @@ def _choice(found: list[_Predicate], field: IndexField, scope: Scope) -> _Choice
         return _Choice(FieldBounds(points.intervals, present=points.present))
     answered = frozenset(
         predicate.conjunct
-        for predicate, part in zip(found, parts, strict=True)
+        for predicate, part in zip(paced(found), parts, strict=True)
         if predicate.whole and part.exact
     )
-    scopes = set(found[0].scopes).intersection(*(predicate.scopes for predicate in found[1:]))
+    scopes = set(found[0].scopes).intersection(
+        *(predicate.scopes for predicate in paced(found[1:], 4))
+    )
     return _Choice(all_of(parts), answered, frozenset(scopes))
 
 

@@ -24,6 +24,8 @@ from bson.timestamp import Timestamp
 from msgspec import Struct
 
 from psdb_base import order
+from psdb_base.paced_sort import paced_sorted
+from psdb_base.pausing import paced
 from psdb_base.values import UNDEFINED, DBPointer, RawRegex
 from psdb_query.context import Collation
 from psdb_query.filters import tree
@@ -77,7 +79,7 @@ class FieldBounds(Struct, frozen=True):
     @property
     def is_points(self) -> bool:
         """Whether all intervals are points."""
-        return all(interval.is_point for interval in self.intervals)
+        return all(interval.is_point for interval in paced(self.intervals))
 
 
 UNBOUNDED: Final = FieldBounds(ALL)
@@ -95,7 +97,7 @@ def point(value: Any, collation: Collation | None = None) -> Interval:
 def union(parts: Iterable[Interval]) -> Intervals:
     """Sort intervals and merge those that touch or overlap."""
     merged: list[Interval] = []
-    for interval in sorted(parts, key=lambda part: part.low):
+    for interval in paced(paced_sorted(list(parts), lambda part: part.low)):
         if merged and interval.low <= merged[-1].high:
             last = merged[-1]
             if interval.high > last.high:
@@ -126,7 +128,7 @@ def complement(intervals: Intervals) -> Intervals:
     whole = ALL[0]
     low, low_value = whole.low, whole.low_value
     found: list[Interval] = []
-    for interval in intervals:
+    for interval in paced(intervals):
         if low < interval.low:
             found.append(Interval(low, interval.low, low_value, interval.low_value))
         low, low_value = interval.high, interval.high_value
@@ -138,7 +140,7 @@ def complement(intervals: Intervals) -> Intervals:
 def contains(intervals: Intervals, key: bytes) -> bool:
     """Return whether an encoded value lies in one of the intervals."""
     at = (key, 0)
-    return any(interval.low <= at < interval.high for interval in intervals)
+    return any(interval.low <= at < interval.high for interval in paced(intervals))
 
 
 def is_within(inner: Intervals, outer: Intervals) -> bool:
@@ -277,7 +279,7 @@ def _points(values: Iterable[Any], scope: Scope) -> FieldBounds:
     """Return the bounds of equality with any of the values."""
     parts: list[Interval] = []
     exact = True
-    for value in values:
+    for value in paced(values, 3):
         if value is None:
             # The null key also represents a missing field and, in an array on the path, a
             # non-object element, which does not match.
@@ -294,13 +296,13 @@ def _in(node: tree.In, scope: Scope) -> FieldBounds:
     found = _points(node.values, scope)
     if not node.regexes:
         return found
-    parts = [found, *(_regex(regex, scope) for regex in node.regexes)]
+    parts = [found, *(_regex(regex, scope) for regex in paced(node.regexes, 10))]
     return _any_of(parts)
 
 
 def _any_of(parts: list[FieldBounds]) -> FieldBounds:
     return FieldBounds(
-        union(interval for part in parts for interval in part.intervals),
+        union(interval for part in paced(parts) for interval in part.intervals),
         exact=all(part.exact for part in parts),
         present=all(part.present for part in parts),
     )
@@ -391,7 +393,7 @@ def _not(node: tree.Not, scope: Scope) -> FieldBounds:
 
 
 def _and(node: tree.And, scope: Scope) -> FieldBounds:
-    parts = [field_bounds(child, scope) for child in node.children]
+    parts = [field_bounds(child, scope) for child in paced(node.children, 4)]
     if scope.multikey and len(parts) > 1:
         # Different elements may satisfy different conditions, so only one provides the bounds.
         best = min(parts, key=looseness)
@@ -403,7 +405,7 @@ def _and(node: tree.And, scope: Scope) -> FieldBounds:
 def all_of(parts: Iterable[FieldBounds]) -> FieldBounds:
     """Intersect the bounds of predicates that one value must satisfy together."""
     intervals, exact, present = ALL, True, False
-    for part in parts:
+    for part in paced(parts, 4):
         intervals = intersect(intervals, part.intervals)
         exact = exact and part.exact
         present = present or part.present
@@ -411,11 +413,11 @@ def all_of(parts: Iterable[FieldBounds]) -> FieldBounds:
 
 
 def _or(node: tree.Or, scope: Scope) -> FieldBounds:
-    return _any_of([field_bounds(child, scope) for child in node.children])
+    return _any_of([field_bounds(child, scope) for child in paced(node.children, 4)])
 
 
 def _nor(node: tree.Nor, scope: Scope) -> FieldBounds:
-    return _and(tree.And(tuple(tree.Not(child) for child in node.children)), scope)
+    return _and(tree.And(tuple(tree.Not(child) for child in paced(node.children, 4))), scope)
 
 
 def _always(node: tree.Always, _scope: Scope) -> FieldBounds:
@@ -429,9 +431,9 @@ def looseness(bounds: FieldBounds) -> tuple[int, int]:
         return (0, count)
     if bounds.is_full:
         return (4, count)
-    if any(part.low[0] == MIN_KEY or part.high[0] == MAX_KEY for part in bounds.intervals):
+    if any(part.low[0] == MIN_KEY or part.high[0] == MAX_KEY for part in paced(bounds.intervals)):
         return (3, count)
-    open_ends = sum(_is_extent(part) for part in bounds.intervals)
+    open_ends = sum(_is_extent(part) for part in paced(bounds.intervals))
     return (2 if open_ends else 1, count)
 
 

@@ -17,6 +17,7 @@ from typing import Any, Final, TypeAlias
 from msgspec import Struct
 
 from psdb_base import order
+from psdb_base.pausing import paced
 from psdb_query.bounds.intervals import Cut, FieldBounds, Interval
 from psdb_query.bounds.keys import component_ends
 
@@ -62,7 +63,7 @@ def key_ranges(bounds: Sequence[FieldBounds], columns: Sequence[FieldEncoding]) 
     while at < len(fields) and bounds[at].is_points:
         if len(prefixes) * len(fields[at]) > RANGES_MAX:
             break
-        prefixes = [prefix + low for prefix in prefixes for low, _ in fields[at]]
+        prefixes = [prefix + low for prefix in paced(prefixes) for low, _ in fields[at]]
         at += 1
     points = at
     ranges: Sequence[Range]
@@ -70,7 +71,7 @@ def key_ranges(bounds: Sequence[FieldBounds], columns: Sequence[FieldEncoding]) 
         ranges = [(prefix + low, prefix + high) for prefix in prefixes for low, high in fields[at]]
         at += 1
     else:
-        ranges = [(prefix, prefix + PREFIX_END) for prefix in prefixes]
+        ranges = [(prefix, prefix + PREFIX_END) for prefix in paced(prefixes)]
     rest = range(at, len(fields))
     checked = [number for number in rest if not bounds[number].is_full]
     check = KeyCheck(fields, columns, checked) if checked else None
@@ -82,11 +83,13 @@ def _byte_intervals(bounds: FieldBounds, column: FieldEncoding) -> list[Range]:
         if not bounds.is_points:
             return [(b"", PREFIX_END)]
         make = column.point_key
-        keys = {make(interval.low_value) for interval in bounds.intervals}
+        keys = {make(interval.low_value) for interval in paced(bounds.intervals)}
         return [(key, key + PREFIX_END) for key in sorted(keys)]
     if column.descending:
-        return [_inverted(interval) for interval in reversed(bounds.intervals)]
-    return [(_cut_key(interval.low), _cut_key(interval.high)) for interval in bounds.intervals]
+        return [_inverted(interval) for interval in paced(reversed(bounds.intervals))]
+    return [
+        (_cut_key(interval.low), _cut_key(interval.high)) for interval in paced(bounds.intervals)
+    ]
 
 
 def _cut_key(cut: Cut) -> bytes:
@@ -119,7 +122,11 @@ class KeyCheck:
         last = checked[-1]
         self._descending = tuple(column.descending for column in columns[: last + 1])
         self._fields = [
-            (number, [low for low, _ in fields[number]], [high for _, high in fields[number]])
+            (
+                number,
+                [low for low, _ in paced(fields[number])],
+                [high for _, high in fields[number]],
+            )
             for number in checked
         ]
 

@@ -15,6 +15,8 @@ from msgspec.structs import replace
 
 from psdb_base import order
 from psdb_base.errors import Code, MongoError
+from psdb_base.paced_sort import paced_sorted
+from psdb_base.pausing import paced
 from psdb_query import numeric
 from psdb_query.accumulators.sums import Total
 from psdb_query.context import CompileContext, Env
@@ -73,13 +75,13 @@ def _average(values: list[Any], _ctx: CompileContext) -> Any:
 
 def doubles_of(values: list[Any]) -> list[float]:
     """Return the numbers among `values` as doubles."""
-    return [numeric.to_double(value) for value in values if type(value) in numeric.RANKS]
+    return [numeric.to_double(value) for value in paced(values) if type(value) in numeric.RANKS]
 
 
 def standard_deviation(numbers: list[float], *, sample: bool) -> float | None:
     """Return the standard deviation by Welford's method, or None if it is undefined."""
     count, mean, squares = 0, 0.0, 0.0
-    for number in numbers:
+    for number in paced(numbers):
         count += 1
         delta = number - mean
         if delta != 0:
@@ -184,7 +186,7 @@ def _sorted_numbers(value: Any) -> list[float]:
     """Return the numbers of an array, without NaN, or a single number, which may be NaN."""
     if type(value) is not list:
         return list(doubles_of([value]))
-    return sorted(number for number in doubles_of(value) if not math.isnan(number))
+    return paced_sorted([number for number in paced(doubles_of(value)) if not math.isnan(number)])
 
 
 def _compile_median(spec: Any, ctx: CompileContext) -> Expr:

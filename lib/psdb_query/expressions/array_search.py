@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from psdb_base import order, paths
 from psdb_base.errors import MongoError
+from psdb_base.pausing import paced
 from psdb_base.values import MISSING
 from psdb_query.accumulators.n_argument import check_n
 from psdb_query.context import CompileContext, Env
@@ -36,7 +37,7 @@ def _compile_in(spec: Any, ctx: CompileContext) -> Expr:
     collation = ctx.collation
     key = partial(order.key, collation=collation)
     if haystack.is_constant:
-        haystack_keys = frozenset(map(key, _haystack(haystack.value)))
+        haystack_keys = frozenset(map(key, paced(_haystack(haystack.value))))
         return derive(lambda doc, env: key(read_needle(doc, env)) in haystack_keys, operands)
 
     def evaluate(doc: Any, env: Env) -> bool:
@@ -83,7 +84,7 @@ def _compile_index_of(spec: Any, ctx: CompileContext) -> Expr:
         limits = [_index_bound(read(doc, env), which) for read, which in bounds]
         start = limits[0] if limits else 0
         end = min(len(array), limits[1]) if len(limits) == 2 else len(array)
-        for index in range(start, end):
+        for index in paced(range(start, end)):
             if order.equal(array[index], value, collation):
                 return index
         return -1
@@ -328,7 +329,7 @@ def _n_operator(name: str, not_object: int, choose: _Choose) -> Operator:
 
 
 def _extremes(array: list[Any], count: int, ctx: CompileContext, *, greatest: bool) -> list[Any]:
-    values = [element for element in array if not is_nullish(element)]
+    values = [element for element in paced(array) if not is_nullish(element)]
     key = partial(order.key, collation=ctx.collation)
     return sorted_counted(values, key, descending=greatest)[:count]
 

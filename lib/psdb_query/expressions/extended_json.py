@@ -22,6 +22,7 @@ from bson.timestamp import Timestamp
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.exact_codec import make_regex, regex_options
+from psdb_base.pausing import paced
 from psdb_base.values import MISSING, UNDEFINED, DBPointer, Document, Symbol, raw_bytes
 from psdb_query.context import CompileContext, Env
 from psdb_query.dates import calendar
@@ -66,7 +67,7 @@ _ISO_DATES: Final = range(32_535_215_999_000)
 def _serialize(value: Any, *, relaxed: bool) -> Any:
     kind = type_name(value)
     if kind == "object":
-        return {name: _serialize(field, relaxed=relaxed) for name, field in value.items()}
+        return {name: _serialize(field, relaxed=relaxed) for name, field in paced(value.items())}
     if kind == "array":
         return [_serialize(element, relaxed=relaxed) for element in counted_if_long(value)]
     if relaxed and kind in _JSON_SCALARS and (kind != "double" or math.isfinite(value)):
@@ -142,7 +143,7 @@ def _read_object(value: Document) -> Any:
     for name in value:
         if name in _READERS or name in ("$code", "$id", "$ref", "$scope"):
             raise _failure(f"{name} must be the first field in the object")
-    return {name: _deserialize(field) for name, field in value.items()}
+    return {name: _deserialize(field) for name, field in paced(value.items())}
 
 
 def _typed(name: str, value: Any, *kinds: str) -> Any:

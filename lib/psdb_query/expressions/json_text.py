@@ -13,6 +13,7 @@ from typing import Any, Final
 import orjson
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import paced
 from psdb_query import numeric
 from psdb_query.expressions.core import is_nullish
 from psdb_query.sizes import check_expanded, check_text_length, checked_text
@@ -37,7 +38,7 @@ def write_json(value: Any, scalar_text: Callable[[Any], str]) -> str:
 def _pieces(value: Any, scalar_text: Callable[[Any], str]) -> Iterator[str]:
     if type(value) is dict:
         yield "{"
-        for at, (name, field) in enumerate(value.items()):
+        for at, (name, field) in enumerate(paced(value.items(), 3)):
             yield f"{',' if at else ''}{_quoted(name)}:"
             yield from _pieces(field, scalar_text)
         yield "}"
@@ -83,7 +84,7 @@ def _to_bson(value: Any, depth: int) -> Any:
         return [_to_bson(element, depth + 1) for element in counted_if_long(value)]
     if any("\0" in name for name in value):
         raise _invalid(": Illegal embedded null byte")
-    return {name: _to_bson(field, depth + 1) for name, field in value.items()}
+    return {name: _to_bson(field, depth + 1) for name, field in paced(value.items())}
 
 
 def _invalid(detail: str = "") -> MongoError:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from psdb_base.errors import MongoError
+from psdb_base.pausing import paced
 from psdb_base.values import MISSING, Document
 from psdb_query.context import CompileContext, Env
 from psdb_query.describe import type_name, value_text
@@ -35,7 +36,7 @@ def _compile_merge(spec: Any, ctx: CompileContext) -> Expr:
         values = [read(doc, env) for read in evaluates]
         if has_single_operand and type(values[0]) is list:
             values = values[0]  # a single operand may be an array of the objects to merge
-        for value in values:
+        for value in paced(values):
             if type(value) is dict:
                 result.update(value)
             elif not is_nullish(value):
@@ -191,7 +192,7 @@ def _to_array(value: Any) -> Any:
         raise MongoError(
             40390, f"$objectToArray requires a document input, found: {type_name(value)}"
         )
-    return [{"k": name, "v": part} for name, part in value.items()]
+    return [{"k": name, "v": part} for name, part in paced(value.items())]
 
 
 def _to_object(array: Any) -> Any:
@@ -205,9 +206,9 @@ def _to_object(array: Any) -> Any:
         return {}
     first = type(array[0])
     if first is list:
-        return dict(map(_pair_of_array, array))
+        return dict(map(_pair_of_array, paced(array)))
     if first is dict:
-        return dict(map(_pair_of_object, array))
+        return dict(map(_pair_of_object, paced(array)))
     raise MongoError(
         40398, f"Unrecognised input type format for $arrayToObject: {type_name(array[0])}"
     )

@@ -14,6 +14,7 @@ from bson.regex import Regex
 
 from psdb_base.errors import MongoError
 from psdb_base.exact_codec import regex_options
+from psdb_base.pausing import pace
 from psdb_base.values import RawRegex
 from psdb_query.context import CompileContext, Env
 from psdb_query.expressions.core import (
@@ -136,6 +137,7 @@ def _find_all(compiled: CompiledRegex | None, text: str | None) -> list[dict[str
                 51151, "$regexFindAll: the size of buffer to store output exceeded the 64MB limit"
             )
         found.append(_match_document(match))
+        pace(2)
         start = match.end() + (match.end() == match.start())
         if start >= len(text):
             return found

@@ -9,6 +9,8 @@ from typing import Any, Final
 
 from psdb_base import order
 from psdb_base.errors import MongoError
+from psdb_base.paced_sort import paced_sorted
+from psdb_base.pausing import paced
 from psdb_query.context import Collation, CompileContext, Env
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import (
@@ -36,7 +38,7 @@ def _keyed(array: list[Any], collation: Collation | None) -> _Keyed:
 
 
 def _sorted_values(elements: _Keyed) -> list[Any]:
-    return [elements[key] for key in sorted(elements)]
+    return [elements[key] for key in paced(paced_sorted(elements))]
 
 
 def _not_array(code: int, name: str, value: Any) -> MongoError:
@@ -88,7 +90,7 @@ def _common(left: _Keyed, right: _Keyed) -> _Keyed:
     """Return the intersection, taking each element from the smaller set."""
     if len(left) > len(right):
         left, right = right, left
-    return {key: value for key, value in left.items() if key in right}
+    return {key: value for key, value in paced(left.items()) if key in right}
 
 
 def _compile_difference(spec: Any, ctx: CompileContext) -> Expr:
@@ -102,7 +104,9 @@ def _compile_difference(spec: Any, ctx: CompileContext) -> Expr:
             return None
         _check_pair("$setDifference", left, right, 17048, 17049)
         removed = _keyed(right, collation)
-        return [value for key, value in _keyed(left, collation).items() if key not in removed]
+        return [
+            value for key, value in paced(_keyed(left, collation).items()) if key not in removed
+        ]
 
     return derive(evaluate, operands)
 
@@ -175,7 +179,7 @@ def _all_true(array: Any) -> bool:
         raise MongoError(
             17040, f"$allElementsTrue's argument must be an array, but is {type_name(array)}"
         )
-    return all(map(truthy, array))
+    return all(map(truthy, paced(array)))
 
 
 def _any_true(array: Any) -> bool:
@@ -183,7 +187,7 @@ def _any_true(array: Any) -> bool:
         raise MongoError(
             17041, f"$anyElementTrue's argument must be an array, but is {type_name(array)}"
         )
-    return any(map(truthy, array))
+    return any(map(truthy, paced(array)))
 
 
 OPERATORS: Final[dict[str, Operator]] = {

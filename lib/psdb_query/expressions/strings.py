@@ -17,6 +17,7 @@ from bson.int64 import Int64
 from bson.timestamp import Timestamp
 
 from psdb_base.errors import MongoError
+from psdb_base.pausing import CHUNK, pace
 from psdb_base.values import Symbol
 from psdb_query import numeric
 from psdb_query.context import CompileContext, Env
@@ -281,8 +282,12 @@ def _trim(text: str, characters: str, *, left: bool, right: bool) -> str:
     start, end = 0, len(text)
     while left and start < end and text[start] in trimmed:
         start += 1
+        if not start % CHUNK:
+            pace(CHUNK // 8)
     while right and start < end and text[end - 1] in trimmed:
         end -= 1
+        if not end % CHUNK:
+            pace(CHUNK // 8)
     return text[start:end]
 
 

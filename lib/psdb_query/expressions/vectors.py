@@ -8,6 +8,7 @@ from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
 from psdb_base.errors import MongoError
+from psdb_base.pausing import paced
 from psdb_query import numeric
 from psdb_query.context import CompileContext, Env
 from psdb_query.describe import type_name
@@ -35,9 +36,9 @@ def _vector(name: str, value: Any, which: str, code: int) -> Vector:
         raise MongoError(
             10413200, f"Arguments to {name} must be arrays, but found type: {type_name(value)}"
         )
-    if not all(map(numeric.is_number, value)):
+    if not all(map(numeric.is_number, paced(value))):
         raise MongoError(code, f"All elements in the {which} argument to {name} must be numeric")
-    return list(map(numeric.to_double, value))
+    return list(map(numeric.to_double, paced(value)))
 
 
 def _parse(name: str, spec: Any) -> tuple[list[Any], bool]:

@@ -12,6 +12,7 @@ from typing import Any, Final, TypeAlias
 from psdb_base import order
 from psdb_base.errors import Code, MongoError
 from psdb_base.exact_codec import regex_options
+from psdb_base.pausing import CHUNK, paced, with_pause_points
 from psdb_base.values import MISSING, Symbol
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import predicates, tree
@@ -59,7 +60,7 @@ def _test_in(node: tree.In, ctx: CompileContext) -> Test:
     among = predicates.membership(node.values, ctx.collation)
     if not node.regexes:
         return among
-    tests = [_test_regex(regex, ctx) for regex in node.regexes]
+    tests = [_test_regex(regex, ctx) for regex in paced(node.regexes, 50)]
 
     def test(value: Any) -> bool:
         return among(value) or any(found(value) for found in tests)
@@ -123,7 +124,7 @@ def elem_match_position(
 
         def value_position(array: Any) -> int | None:
             if array.__class__ is list:
-                for index, element in enumerate(array):
+                for index, element in enumerate(paced(array)):
                     if all(test(element) for test in tests):
                         return index
             return None
@@ -133,7 +134,7 @@ def elem_match_position(
 
     def object_position(array: Any) -> int | None:
         if array.__class__ is list:
-            for index, element in enumerate(array):
+            for index, element in enumerate(paced(array)):
                 kind = element.__class__
                 if kind is dict:
                     if match(element, _NO_ENV):
@@ -219,7 +220,7 @@ def _match_leaf(node: Any, ctx: CompileContext) -> Match:
     def match_field(document: Any, _env: Env) -> bool:
         value = document.get(name, MISSING)
         if value.__class__ is list:
-            for element in value:
+            for element in value if len(value) <= CHUNK else paced(value):
                 if test(element):
                     return True
         return test(value)
@@ -230,7 +231,7 @@ def _match_leaf(node: Any, ctx: CompileContext) -> Match:
 def _match_every_value(path: str, values: list[Any], ctx: CompileContext) -> Match:
     """Compile the conjunction of `path == value` for all `values`, none of which is null."""
     parts, collation = tuple(path.split(".")), ctx.collation
-    keys = frozenset(order.key(value, collation) for value in values)
+    keys = frozenset(order.key(value, collation) for value in paced(values))
 
     def match_every_value(document: Any, _env: Env) -> bool:
         found: set[bytes] = set()
@@ -248,12 +249,12 @@ def _match_every_value(path: str, values: list[Any], ctx: CompileContext) -> Mat
 def _conjuncts(children: tuple[tree.Node, ...], ctx: CompileContext) -> list[Match]:
     """Compile the children of an `And`, merging numerous equalities on one path into a set."""
     if len(children) < _EQUALITY_SET_MIN:
-        return [compile_match(child, ctx) for child in children]
+        return [compile_match(child, ctx) for child in paced(children, 10)]
     by_path: dict[str | None, list[Any]] = {}
-    for child in children:
+    for child in paced(children):
         by_path.setdefault(_equality_path(child), []).append(child)
     matches: list[Match] = []
-    for child in children:
+    for child in paced(children, 2):
         path = _equality_path(child)
         group = by_path[path]
         if path is None or len(group) < _EQUALITY_SET_MIN:
@@ -261,7 +262,7 @@ def _conjuncts(children: tuple[tree.Node, ...], ctx: CompileContext) -> list[Mat
         elif child is group[0]:
             # The first equality rejects most documents without computing any key.
             matches.append(compile_match(child, ctx))
-            matches.append(_match_every_value(path, [equal.value for equal in group], ctx))
+            matches.append(_match_every_value(path, [equal.value for equal in paced(group)], ctx))
     return matches
 
 
@@ -272,7 +273,7 @@ def _equality_path(node: tree.Node) -> str | None:
 
 
 def _match_and(node: tree.And, ctx: CompileContext) -> Match:
-    matches = _conjuncts(node.children, ctx)
+    matches = with_pause_points(_conjuncts(node.children, ctx))
     if not matches:
         return lambda _document, _env: True
     if len(matches) == 2:
@@ -289,7 +290,7 @@ def _match_and(node: tree.And, ctx: CompileContext) -> Match:
 
 
 def _match_or(node: tree.Or, ctx: CompileContext) -> Match:
-    matches = [compile_match(child, ctx) for child in node.children]
+    matches = with_pause_points([compile_match(child, ctx) for child in paced(node.children, 10)])
 
     def match_any(document: Any, env: Env) -> bool:
         for match in matches:  # noqa: SIM110 -- a generator would cost a frame

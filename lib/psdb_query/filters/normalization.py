@@ -12,6 +12,8 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from psdb_base.paced_sort import paced_sorted
+from psdb_base.pausing import paced
 from psdb_query.filters import tree
 from psdb_query.filters.operands import is_regex
 
@@ -51,14 +53,14 @@ _RANKS: Final = {kind: rank for rank, kind in enumerate(_KINDS)}
 def normalize_filter(node: tree.Node) -> tree.Node:
     """Return the normalized form of a filter."""
     if isinstance(node, (tree.And, tree.Or)):
-        children = sorted(_flattened_children(node), key=_rank)
+        children = paced_sorted(list(_flattened_children(node)), _rank)
         if len(children) == 1:
             return children[0]
         same = _as_in(children) if isinstance(node, tree.Or) else None
         return same or replace(node, children=tuple(children))
     if isinstance(node, tree.Nor):
         return replace(
-            node, children=tuple(sorted(map(normalize_filter, node.children), key=_rank))
+            node, children=tuple(sorted(map(normalize_filter, paced(node.children, 3)), key=_rank))
         )
     if isinstance(node, (tree.ElemMatchObject, tree.Not)):
         return replace(node, child=normalize_filter(node.child))
@@ -80,10 +82,10 @@ _FALSE: Final = tree.Always(value=False)
 
 def _fold_list(node: tree.And | tree.Or | tree.Nor) -> tree.Node:
     decisive = not isinstance(node, tree.And)  # a child with this value determines the result
-    children = [fold_constants(child) for child in node.children]
+    children = [fold_constants(child) for child in paced(node.children, 2)]
     if tree.Always(decisive) in children:
         return tree.Always(isinstance(node, tree.Or))
-    rest = tuple(child for child in children if not isinstance(child, tree.Always))
+    rest = tuple(child for child in paced(children) if not isinstance(child, tree.Always))
     return replace(node, children=rest) if rest else tree.Always(not isinstance(node, tree.Or))
 
 
@@ -91,7 +93,7 @@ def _never_matches(node: tree.Node) -> bool:
     if isinstance(node, tree.ElemMatchObject):
         return fold_constants(node.child) == _FALSE
     if isinstance(node, tree.ElemMatchValue):
-        return _FALSE in map(fold_constants, node.children)
+        return _FALSE in map(fold_constants, paced(node.children))
     if isinstance(node, tree.SampleRate):
         return node.rate == 0
     return isinstance(node, tree.In) and not node.values and not node.regexes
@@ -101,7 +103,7 @@ def _flattened_children(node: tree.And | tree.Or) -> list[tree.Node]:
     """Return the normalized children, followed by those of nested nodes of the same class."""
     direct: list[tree.Node] = []
     inner: list[tree.Node] = []
-    for child in map(normalize_filter, node.children):
+    for child in map(normalize_filter, paced(node.children, 3)):
         if isinstance(child, (tree.And, tree.Or)) and type(child) is type(node):
             inner += child.children
         else:
@@ -114,7 +116,7 @@ def _as_in(children: list[tree.Node]) -> tree.In | None:
     values: list[Any] = []
     regexes: list[tree.Regex] = []
     paths: list[str] = []
-    for child in children:
+    for child in paced(children):
         if isinstance(child, tree.Regex):
             regexes.append(child)
         elif isinstance(child, tree.Compare) and child.op == "$eq" and not is_regex(child.value):

@@ -14,6 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import paced
 from psdb_base.values import UNDEFINED, Document
 from psdb_query.context import CompileContext
 from psdb_query.filters import operands, tree
@@ -70,7 +71,7 @@ def parse_filter(spec: Any, ctx: CompileContext, *, literal: bool = False) -> tr
 def parse_document(spec: Document, scope: Scope) -> tree.Node:
     """Parse a document of conditions that must all hold."""
     nodes: list[tree.Node] = []
-    for name, value in spec.items():
+    for name, value in paced(spec.items(), 5):
         if name.startswith("$"):
             parser = PATHLESS.get(name)
             if parser is None:
@@ -145,7 +146,7 @@ def _parse_list(name: str, value: Any, scope: Scope) -> tuple[tree.Node, ...]:
     joins_one = name == "$or" and len(value) == 1
     inner = scope.deeper(near=scope.near and (name == "$and" or joins_one))
     nodes = []
-    for item in value:
+    for item in paced(value, 5):
         if item.__class__ is not dict:
             raise bad_value("$or/$and/$nor entries need to be full objects")
         nodes.append(parse_document(item, inner))
@@ -157,7 +158,7 @@ def _parse_and(name: str, value: Any, scope: Scope) -> tree.Node:
     if scope.literal:
         return tree.And(parsed)
     nodes: list[tree.Node] = []
-    for node in parsed:
+    for node in paced(parsed):
         # The planner and the batch evaluator expect flat conjunctions.
         nodes.extend(node.children if isinstance(node, tree.And) else (node,))
     return all_of(nodes)
@@ -274,7 +275,7 @@ def _parse_in(path: str, name: str, value: Any) -> tree.In:
         raise bad_value(f"{name} needs an array")
     values: list[Any] = []
     regexes: list[tree.Regex] = []
-    for item in value:
+    for item in paced(value):
         if is_operators(item):
             raise bad_value("cannot nest $ under $in")
         if is_regex(item):
@@ -357,12 +358,12 @@ def _field_all(path: str, _spec: Document, value: Any, scope: Scope) -> tree.Nod
         raise bad_value("$all needs an array")
     nodes: list[tree.Node] = []
     if value and _first_name(value[0]) == "$elemMatch":
-        for item in value:
+        for item in paced(value):
             if _first_name(item) != "$elemMatch":
                 raise bad_value("$all/$elemMatch has to be consistent")
             nodes.append(parse_elem_match(path, item["$elemMatch"], scope))
     else:
-        nodes.extend(_parse_all_item(path, item) for item in value)
+        nodes.extend(_parse_all_item(path, item) for item in paced(value, 2))
     if scope.literal:
         return tree.And(tuple(nodes) or (tree.Always(value=False),), (path, value))
     return all_of(nodes) if nodes else tree.Always(value=False)

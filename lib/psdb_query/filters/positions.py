@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
 from psdb_base.paths import array_index
+from psdb_base.pausing import paced
 from psdb_base.values import MISSING
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import tree
@@ -88,7 +89,7 @@ def _walk(document: Any, parts: tuple[str, ...], at: int, test: Test, *, element
     value = document.get(parts[at], MISSING)
     if at + 1 == len(parts):
         if elements and value.__class__ is list:
-            for index, element in enumerate(value):
+            for index, element in enumerate(paced(value)):
                 if test(element):
                     return index
         return NO_INDEX if test(value) else False
@@ -101,7 +102,7 @@ def _walk(document: Any, parts: tuple[str, ...], at: int, test: Test, *, element
 
 def _walk_array(array: Any, parts: tuple[str, ...], at: int, test: Test, *, elements: bool) -> Any:
     position = array_index(parts[at])
-    for index, element in enumerate(array):
+    for index, element in enumerate(paced(array)):
         if element.__class__ is dict and (
             _walk(element, parts, at, test, elements=elements) is not False
         ):

@@ -22,6 +22,7 @@ from bson.min_key import MinKey
 from bson.objectid import ObjectId
 
 from psdb_base import order
+from psdb_base.pausing import paced
 from psdb_base.values import MISSING, UNDEFINED, Symbol, raw_bytes
 from psdb_query.filters.traverse import Test
 from psdb_query.filters.tree import BitsOp, CompareOp
@@ -171,17 +172,17 @@ def never(_value: Any) -> bool:
 
 def membership(values: tuple[Any, ...], collation: Any = None) -> Test:
     """Compile equality with any of `values` as a set lookup."""
-    kinds = {value.__class__ for value in values}
+    kinds = {value.__class__ for value in paced(values)}
     null = None.__class__ in kinds
-    present = [value for value in values if value is not None]
+    present = [value for value in paced(values) if value is not None]
     kinds.discard(None.__class__)
     if kinds == {str} and collation is None:
-        return _in_strings(frozenset(present), null=null)
+        return _in_strings(frozenset(paced(present)), null=null)
     if kinds and kinds <= {int, Int64}:
-        return _in_integers(frozenset(int(value) for value in present), null=null)
+        return _in_integers(frozenset(int(value) for value in paced(present)), null=null)
     if kinds == {ObjectId}:
-        return _in_object_ids(frozenset(present), null=null)
-    keys = frozenset(order.key(value, collation) for value in present)
+        return _in_object_ids(frozenset(paced(present)), null=null)
+    keys = frozenset(order.key(value, collation) for value in paced(present))
 
     def test(value: Any) -> bool:
         if value is None or value is MISSING:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import paced
 from psdb_query.context import CompileContext
 from psdb_query.filters import tree
 from psdb_query.filters.filter import Filter, compile_filter, walk
@@ -15,7 +16,7 @@ _NEAR: Final = ("$geoNear", "$near", "$nearSphere")
 def has_operator(spec: Any, *names: str) -> bool:
     """Return whether a filter contains any of the named operators at any depth."""
     if type(spec) is list:
-        return any(has_operator(item, *names) for item in spec)
+        return any(has_operator(item, *names) for item in paced(spec, 3))
     return type(spec) is dict and any(
         name in names or (name not in _OPAQUE_OPERANDS and has_operator(value, *names))
         for name, value in spec.items()

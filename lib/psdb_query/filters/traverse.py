@@ -16,6 +16,7 @@ from collections.abc import Callable
 from typing import Any, TypeAlias
 
 from psdb_base.paths import array_index
+from psdb_base.pausing import CHUNK, paced
 from psdb_base.values import MISSING
 
 Test: TypeAlias = Callable[[Any], bool]
@@ -47,7 +48,7 @@ def _last_field(name: str, test: Test, *, elements: bool) -> Walk:
     def match_field(document: Any) -> bool:
         value = document.get(name, MISSING)
         if value.__class__ is list:
-            for element in value:
+            for element in value if len(value) <= CHUNK else paced(value):
                 if test(element):
                     return True
         return test(value)
@@ -74,7 +75,8 @@ def _array_walk(part: str, inner: Walk, after: Walk) -> Walk:
     if position is None:
 
         def match_elements(array: Any) -> bool:
-            for element in array:  # noqa: SIM110 -- a generator would cost a frame
+            elements = array if len(array) <= CHUNK else paced(array)
+            for element in elements:  # noqa: SIM110 -- a generator would cost a frame
                 if element.__class__ is dict and inner(element):
                     return True
             return False
@@ -82,7 +84,7 @@ def _array_walk(part: str, inner: Walk, after: Walk) -> Walk:
         return match_elements
 
     def match_elements_or_position(array: Any) -> bool:
-        for element in array:
+        for element in array if len(array) <= CHUNK else paced(array):
             if element.__class__ is dict and inner(element):
                 return True
         return position < len(array) and after(array[position])

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Any, Final, TypeAlias
 
+from psdb_base.pausing import paced
 from psdb_query.geo import sphere
 from psdb_query.geo.cells import CELL_RADII, ROOTS, Cell, center_of, children_of
 from psdb_query.geo.edge_index import Arc
@@ -107,7 +108,7 @@ def cover_geometry(geometry: Geometry, cells_max: int = CELLS_MAX) -> list[Cell]
     """Cover points, lines and polygons."""
     primitives = _Primitives(
         list(geometry.points),
-        [arc for line in geometry.lines for arc in pairwise(line)],
+        [arc for line in paced(geometry.lines) for arc in pairwise(line)],
         [(polygon, list(polygon.edges())) for polygon in geometry.polygons],
     )
     bound = _bounding_cap(geometry)
@@ -142,7 +143,7 @@ def _arcs_within(arcs: list[Arc], center: Vector, reach: float) -> list[Arc]:
     dist = math.dist
     return [
         arc
-        for arc in arcs
+        for arc in paced(arcs, 3)
         if (gap := dist(center, arc[0]) - chord) < -_SLACK
         or (gap <= dist(*arc) + _SLACK and sphere.distance_to_arc(center, *arc) <= reach)
     ]
@@ -155,11 +156,11 @@ def _bounding_cap(geometry: Geometry) -> tuple[Vector, float] | None:
     vertices = [*geometry.points, *(point for line in geometry.lines for point in line)]
     vertices += [vertex for polygon in geometry.polygons for vertex in polygon.outer.vertices]
     total = (0.0, 0.0, 0.0)
-    for vertex in vertices:
+    for vertex in paced(vertices):
         total = sphere.linear_combination(total, 1, vertex, 1)
     if sphere.length(total) < len(vertices) / 2:
         return None
     center = sphere.unit(total)
-    reach = max(sphere.angle(center, vertex) for vertex in vertices)
+    reach = max(sphere.angle(center, vertex) for vertex in paced(vertices))
     # A cap smaller than a hemisphere is convex, so it also contains the edges and interiors.
     return (center, reach + _SLACK) if reach < math.pi / 3 else None

@@ -15,6 +15,7 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple, TypeAlias
 
+from psdb_base.pausing import pace, paced
 from psdb_query.geo.boxes import MARGIN, Bounds, around, overlap
 from psdb_query.geo.sphere import Vector
 
@@ -69,6 +70,7 @@ class _Node:
     )  # fmt: skip
 
     def __init__(self, table: _EdgeTable, start: int, stop: int) -> None:
+        pace(stop - start)
         self._table, self.start, self.stop = table, start, stop
         self._children: tuple[_Node, _Node] | None = None
         self.points = points = table.points[start : stop + 1]
@@ -96,6 +98,7 @@ class _Node:
 
     def slab_excludes(self, points: Sequence[Vector], margin: float) -> bool:
         """Return whether a polyline stays on one side of the slab, farther away than `margin`."""
+        pace(len(points) // 4)
         x, y, z = self.normal
         heights = [x * px + y * py + z * pz for px, py, pz in points]
         return min(heights) > self.high + margin or max(heights) < self.low - margin
@@ -107,8 +110,8 @@ class EdgeIndex:
     def __init__(self, points: Sequence[Vector]) -> None:
         self.points = points
         self.edges: list[Arc] = list(pairwise(points))
-        self.chords = [math.dist(a, b) for a, b in self.edges]
-        self.planes = [_plane_of(a, b) for a, b in self.edges]
+        self.chords = [math.dist(a, b) for a, b in paced(self.edges)]
+        self.planes = [_plane_of(a, b) for a, b in paced(self.edges, 3)]
         margins = [plane[3] for plane in self.planes]
         self._root = _Node(
             _EdgeTable(points, self.chords, self.planes, margins), 0, len(self.edges)
@@ -187,6 +190,7 @@ def _close_leaves(
     """
     stack = [(first, second)]
     while stack:
+        pace(20)
         first, second = stack.pop()
         sizes = first.stop - first.start, second.stop - second.start
         joined = ordered and first.stop >= second.start

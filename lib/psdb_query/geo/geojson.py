@@ -15,6 +15,7 @@ from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import paced
 from psdb_base.values import Document
 from psdb_query.describe import text_of
 from psdb_query.geo import sphere
@@ -80,7 +81,7 @@ def _coordinates(value: Any) -> list[Vector]:
     if value.__class__ is not list:
         raise shape_error("GeoJSON coordinates must be an array of coordinates")
     out = []
-    for item in value:
+    for item in paced(value, 3):
         if item.__class__ is not list:
             raise shape_error("GeoJSON coordinates must be an array")
         if len(item) == 2 and type(item[0]) is type(item[1]) is float and on_sphere(*item):
@@ -91,7 +92,7 @@ def _coordinates(value: Any) -> list[Vector]:
 
 
 def _without_repeats(points: list[Vector]) -> list[Vector]:
-    return [point for i, point in enumerate(points) if i == 0 or point != points[i - 1]]
+    return [point for i, point in enumerate(paced(points)) if i == 0 or point != points[i - 1]]
 
 
 def _line(value: Any) -> tuple[Vector, ...]:
@@ -103,7 +104,7 @@ def _line(value: Any) -> tuple[Vector, ...]:
 
 
 def _check_antipodes(points: list[Vector], prefix: str, value: Any) -> None:
-    for index, (a, b) in enumerate(pairwise(points)):
+    for index, (a, b) in enumerate(pairwise(paced(points))):
         if math.hypot(a[0] + b[0], a[1] + b[1], a[2] + b[2]) < sphere.TOLERANCE:
             message = f"{prefix}: vertices {index} and {index + 1} are antipodal {text_of(value)}"
             raise shape_error(message)
@@ -116,7 +117,7 @@ def _ring(value: Any, *, normalize: bool = True) -> Loop:
         raise shape_error(f"Loop has no vertices: {text_of(value)}")
     if points[0] != points[-1]:
         raise shape_error(f"Loop is not closed: {text_of(value)}")
-    if {number(item[0]) for item in value} == {-180, 180}:
+    if {number(item[0]) for item in paced(value, 3)} == {-180, 180}:
         points = _antimeridian_sliver(value)
     _check_antipodes(points, "Loop is not valid", value)
     points = _without_repeats(points)[:-1]
@@ -151,7 +152,7 @@ def _polygon(value: Any) -> Polygon:
     if not value:
         raise shape_error("Polygon has no loops.")
     loops: list[Loop] = []
-    for ring in value:
+    for ring in paced(value, 50):
         loop = _ring(ring)
         if loops and not Polygon(loops[0]).contains_polygon(Polygon(loop)):
             raise shape_error(
@@ -165,7 +166,7 @@ def _polygon(value: Any) -> Polygon:
 
 def _check_holes(loops: list[Loop], value: Any) -> None:
     tree = BoxTree([loop.bounds for loop in loops])
-    for index, hole in enumerate(loops[1:], 1):
+    for index, hole in enumerate(paced(loops[1:], 50), 1):
         for other in tree.search(hole.bounds):
             if not 0 < other < index:
                 continue
@@ -195,10 +196,10 @@ def check_holes(shape: Any) -> None:
 
 def _check_holes_disjoint(polygon: Polygon, value: Any) -> None:
     exterior = polygon.outer
-    exterior_edges = {frozenset(edge): at for at, edge in enumerate(exterior.edges)}
+    exterior_edges = {frozenset(edge): at for at, edge in enumerate(paced(exterior.edges, 20))}
     exterior_vertices = set(exterior.vertices)
     for number, hole in enumerate(polygon.holes, 1):
-        for at, edge in enumerate(hole.edges):
+        for at, edge in enumerate(paced(hole.edges, 20)):
             if frozenset(edge) in exterior_edges:
                 raise shape_error(
                     f"Polygon isn't valid: Duplicate edge: loop {number}, edge {at} and loop 0, "
@@ -291,16 +292,20 @@ def _read_multi_point(shape: Document) -> Geometry:
 
 
 def _read_multi_line(shape: Document) -> Geometry:
-    return Geometry(lines=tuple(_line(part) for part in _parts(shape, "MultiLineString")))
+    return Geometry(
+        lines=tuple(_line(part) for part in paced(_parts(shape, "MultiLineString"), 20))
+    )
 
 
 def _read_multi_polygon(shape: Document) -> Geometry:
-    return Geometry(polygons=tuple(_polygon(part) for part in _parts(shape, "MultiPolygon")))
+    return Geometry(
+        polygons=tuple(_polygon(part) for part in paced(_parts(shape, "MultiPolygon"), 100))
+    )
 
 
 def _read_collection(shape: Document) -> Geometry:
     found: list[Geometry] = []
-    for index, part in enumerate(_parts(shape, "GeometryCollection", "geometries")):
+    for index, part in enumerate(paced(_parts(shape, "GeometryCollection", "geometries"), 20)):
         if part.__class__ is not dict:
             raise shape_error(f'Element {index} of "geometries" is not an object')
         if part.get("type") == "GeometryCollection":

@@ -13,6 +13,7 @@ from functools import cached_property
 from itertools import chain, pairwise
 from typing import Final
 
+from psdb_base.pausing import paced
 from psdb_query.geo import boxes, sphere
 from psdb_query.geo.boxes import Bounds, BoxTree
 from psdb_query.geo.edge_index import Arc, EdgeIndex
@@ -63,7 +64,7 @@ class Loop:
         # Angles are computed only for the longest chords, allowing for rounding errors.
         chords = self.index.chords
         shortest = sorted(chords)[-3] - TOLERANCE
-        longest = [index for index, chord in enumerate(chords) if chord >= shortest]
+        longest = [index for index, chord in enumerate(paced(chords)) if chord >= shortest]
         longest.sort(key=lambda index: -sphere.angle(*self.edges[index]))
         return [self._beside_edge(index, 1) for index in longest[:3]]
 
@@ -83,12 +84,12 @@ class Loop:
     def _find_bound(self) -> tuple[Vector, float] | None:
         """Return the center and cosine of a bounding cap smaller than a hemisphere, or None."""
         total = (0.0, 0.0, 0.0)
-        for vertex in self.vertices:
+        for vertex in paced(self.vertices):
             total = sphere.linear_combination(total, 1, vertex, 1)
         if sphere.length(total) < _PARALLEL:
             return None
         center = sphere.unit(total)
-        cosine = min(sphere.dot(center, vertex) for vertex in self.vertices)
+        cosine = min(sphere.dot(center, vertex) for vertex in paced(self.vertices))
         return (center, cosine - TOLERANCE * 4) if cosine > 0.01 else None
 
     def contains(self, p: Vector) -> bool:
@@ -144,8 +145,8 @@ def on_line(p: Vector, line: EdgeIndex) -> bool:
 def turning(vertices: list[Vector]) -> float:
     """Return the sum of a loop's turning angles, which is 2π minus the area on its left."""
     total = 0.0
-    normals = list(map(sphere.cross, [vertices[-1], *vertices], [*vertices, vertices[0]]))
-    for here, (arriving, leaving) in zip(vertices, pairwise(normals), strict=True):
+    normals = list(map(sphere.cross, paced([vertices[-1], *vertices], 3), [*vertices, vertices[0]]))
+    for here, (arriving, leaving) in zip(paced(vertices, 3), pairwise(normals), strict=True):
         axis = sphere.cross(arriving, leaving)
         turn = math.atan2(sphere.length(axis), sphere.dot(arriving, leaving))
         total += turn if sphere.dot(axis, here) >= 0 else -turn
@@ -160,8 +161,8 @@ def self_crossing(vertices: list[Vector]) -> tuple[int, int] | None:
     index = EdgeIndex([*vertices, vertices[0]])
     edges = index.edges
     order = sorted(range(len(edges)), key=lambda at: sphere.arc_heights(*edges[at])[0])
-    rank = {at: position for position, at in enumerate(order)}
-    for first in order:
+    rank = {at: position for position, at in enumerate(paced(order))}
+    for first in paced(order, 20):
         for second in sorted(index.near(*edges[first]), key=rank.__getitem__):
             if rank[second] > rank[first] and _edges_conflict(edges, first, second):
                 return min(first, second), max(first, second)
@@ -237,7 +238,7 @@ class Polygon:
     def touches_line(self, line: EdgeIndex) -> bool:
         """Return whether a line enters the interior or shares an edge in the same direction."""
         near = self._edges_near(line)
-        if any(line.edges[at] in edges for at, edges in near.items()):
+        if any(line.edges[at] in edges for at, edges in paced(near.items(), 20)):
             return True
         return any(map(self._has_inside, _samples(line, near)))
 
@@ -290,7 +291,7 @@ def _samples(line: EdgeIndex, near: dict[int, list[Arc]]) -> Iterator[Vector]:
     An edge that the polygon shares is skipped, since it is neither strictly inside nor outside.
     """
     yield line.points[0]
-    for at, edges in near.items():
+    for at, edges in paced(near.items(), 20):
         a, b = line.edges[at]
         if (a, b) in edges or (b, a) in edges:
             continue

@@ -9,6 +9,7 @@ from typing import TypeAlias
 
 from msgspec import Struct
 
+from psdb_base.pausing import paced
 from psdb_query.geo import boxes, sphere
 from psdb_query.geo.boxes import Bounds, BoxTree
 from psdb_query.geo.edge_index import EdgeIndex
@@ -39,7 +40,7 @@ class Geometry(Struct, frozen=True, dict=True):
         return primitives, BoxTree([_bounds_of(primitive) for primitive in primitives])
 
     def _primitives(self) -> list[_Primitive]:
-        return [*self.points, *map(EdgeIndex, self.lines), *self.polygons]
+        return [*self.points, *map(EdgeIndex, paced(self.lines, 20)), *self.polygons]
 
     def _near(self, other: _Primitive) -> list[_Primitive]:
         """Return the primitives of this geometry that may touch `other`."""
@@ -50,7 +51,7 @@ class Geometry(Struct, frozen=True, dict=True):
 
     def contains(self, other: Geometry) -> bool:
         """Return whether each primitive of `other` lies within one polygon of this geometry."""
-        for inner in other._primitives():
+        for inner in paced(other._primitives(), 20):
             for outer in self._near(inner):
                 if isinstance(outer, Polygon) and _contains(outer, inner):
                     break
@@ -60,7 +61,9 @@ class Geometry(Struct, frozen=True, dict=True):
 
     def intersects(self, other: Geometry) -> bool:
         return any(
-            _touch(first, second) for second in other._primitives() for first in self._near(second)
+            _touch(first, second)
+            for second in paced(other._primitives(), 20)
+            for first in self._near(second)
         )
 
     def distance(self, p: Vector) -> float:

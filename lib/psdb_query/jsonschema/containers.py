@@ -9,6 +9,7 @@ from bson.int64 import Int64
 
 from psdb_base import paths
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import paced
 from psdb_base.values import MISSING, Document
 from psdb_query.describe import type_name
 from psdb_query.jsonschema import operands
@@ -128,7 +129,7 @@ class _Patterns:
         """Return, for each pattern, the first matching field that violates its schema."""
         failures = []
         for pattern, found, schema in self.patterns:
-            for name, item in value.items():
+            for name, item in paced(value.items()):
                 if found(name) and not schema.validates(item):
                     failures.append((name, pattern, schema))
                     break
@@ -137,7 +138,7 @@ class _Patterns:
     def additional(self, value: Document) -> list[str]:
         return [
             name
-            for name in value
+            for name in paced(value)
             if name not in self.named and not any(found(name) for _, found, _ in self.patterns)
         ]
 
@@ -292,7 +293,7 @@ def unique_rule(spec: Document, keyword: str) -> Rule | None:
     def duplicate(value: Any) -> Any:
         if value.__class__ is list:
             seen: set[bytes] = set()
-            for item in value:
+            for item in paced(value):
                 key = operands.unordered_key(item)
                 if key in seen:
                     return item
@@ -324,7 +325,7 @@ def items_rule(spec: Document, keyword: str, parse: Parse) -> Rule:
 def _each_rule(keyword: str, schema: Schema, start: int, reason_text: str) -> Rule:
     def failing(value: Any) -> int | None:
         if value.__class__ is list:
-            for index in range(start, len(value)):
+            for index in paced(range(start, len(value))):
                 if not schema.validates(value[index]):
                     return index
         return None

@@ -16,6 +16,7 @@ from typing import Any, Final, TypeAlias
 from msgspec import Struct
 
 from psdb_base.errors import MongoError
+from psdb_base.pausing import paced
 from psdb_base.values import MISSING, Document
 from psdb_query.context import CompileContext, Env
 from psdb_query.projections import tree
@@ -43,11 +44,11 @@ class _Compiler(Struct, frozen=True):
     def reshape(self, fields: tree.Fields) -> Reshape:
         nested = {
             name: self.reshape_value(child)
-            for name, child in fields.children.items()
+            for name, child in paced(fields.children.items())
             if isinstance(child, tree.Fields)
         }
         if self.kind == "inclusion":
-            kept = frozenset(n for n, c in fields.children.items() if _keeps(c))
+            kept = frozenset(n for n, c in paced(fields.children.items()) if _keeps(c))
             computed = frozenset(
                 name
                 for name, child in fields.children.items()
@@ -69,7 +70,7 @@ class _Compiler(Struct, frozen=True):
             if kind is dict:
                 return inner(value)
             if kind is list:
-                out = [reshape(element) for element in value]
+                out = [reshape(element) for element in paced(value)]
                 if including and not placeholders:
                     out = [element for element in out if element is not MISSING]
                 return out
@@ -81,7 +82,7 @@ class _Compiler(Struct, frozen=True):
 
     def setter(self, fields: tree.Fields) -> Setter | None:
         steps: list[Setter] = []
-        for name, child in fields.children.items():
+        for name, child in paced(fields.children.items()):
             if isinstance(child, tree.Fields):
                 inner = self.setter(child)
                 if inner is not None:
@@ -183,7 +184,7 @@ def _set_nested(name: str, inner: Setter) -> Setter:
 
     def set_value(root: Document, value: Any, env: Env) -> Any:
         if value.__class__ is list:
-            return [set_value(root, element, env) for element in value]
+            return [set_value(root, element, env) for element in paced(value)]
         out = dict(value) if value.__class__ is dict else {}
         inner(root, out, env)
         return out
@@ -222,7 +223,7 @@ def _slice_trim(path: tuple[str, ...], leaf: tree.Slice) -> Trim:
             if last:
                 value = slice_array(value, leaf.skip, leaf.limit)
             else:
-                value = [trim(e, at + 1) if e.__class__ is dict else e for e in value]
+                value = [trim(e, at + 1) if e.__class__ is dict else e for e in paced(value)]
         elif value.__class__ is dict and not last:
             value = trim(value, at + 1)
         return {**document, name: value}

@@ -14,6 +14,7 @@ from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 
 from psdb_base.errors import Code, MongoError, code_name
+from psdb_base.pausing import paced
 from psdb_base.values import Document
 from psdb_query.context import CompileContext
 from psdb_query.describe import text_of, type_name
@@ -57,7 +58,7 @@ class _Parser:
         return self.kind == "addition"
 
     def parse(self, spec: Document) -> tree.Parsed:
-        for name, value in spec.items():
+        for name, value in paced(spec.items(), 5):
             self.id_named = self.id_named or name == "_id" or name.startswith("_id.")
             self.element(name, value, self.root)
         kind = self.kind or self.ambiguous_kind()
@@ -164,7 +165,7 @@ class _Parser:
         if inner is None:
             inner = tree.Fields()
             add_at(parent, parts, inner)
-        for inner_name, inner_value in value.items():
+        for inner_name, inner_value in paced(value.items(), 5):
             self.element(inner_name, inner_value, inner)
 
     def operator(
@@ -359,7 +360,7 @@ def _check_additions(spec: Document) -> None:
 
 
 def _added_paths(level: Document, spec: Document, prefix: str) -> Iterator[str]:
-    for name, value in level.items():
+    for name, value in paced(level.items()):
         if prefix and name.startswith("$"):
             if len(level) != 1:
                 message = (

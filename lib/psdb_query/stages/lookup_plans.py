@@ -20,6 +20,7 @@ from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING, Any, Final
 
 from psdb_base import order, paths
+from psdb_base.pausing import paced
 from psdb_base.values import MISSING, Document
 from psdb_query.accumulators.keys import key_of, keys_of
 from psdb_query.context import Env
@@ -87,7 +88,7 @@ def references_variable(spec: Any, names: dict[str, Any]) -> bool:
     if kind is dict:
         return any(references_variable(value, names) for value in spec.values())
     if kind is list:
-        return any(references_variable(value, names) for value in spec)
+        return any(references_variable(value, names) for value in paced(spec))
     return False
 
 

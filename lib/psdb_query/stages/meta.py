@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable
 from itertools import repeat
 from typing import Any, Final
 
+from psdb_base.pausing import paced
 from psdb_base.values import Document
 from psdb_query.context import Env
 
@@ -100,7 +101,7 @@ def wanted_meta(spec: Any) -> frozenset[str]:
         inner = (value for name, value in spec.items() if name not in _OTHER_DOCUMENTS)
         return frozenset(kinds).union(*map(wanted_meta, inner))
     if isinstance(spec, (list, tuple)):
-        return frozenset().union(*map(wanted_meta, spec))
+        return frozenset().union(*map(wanted_meta, paced(spec)))
     return frozenset()
 
 

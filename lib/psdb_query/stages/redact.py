@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from psdb_base.errors import MongoError
+from psdb_base.pausing import paced
 from psdb_base.values import MISSING, Document
 from psdb_query.context import Env
 from psdb_query.describe import value_text
@@ -48,7 +49,7 @@ class RedactStage(Transform):
             return MISSING
         if decision == "descend":
             result = {}
-            for name, value in doc.items():
+            for name, value in paced(doc.items()):
                 kept = self._descend(value, env)
                 if kept is not MISSING:
                     result[name] = kept
@@ -64,7 +65,7 @@ class RedactStage(Transform):
         if kind is dict:
             return self._redact(value, env)
         if kind is list:
-            found = (self._descend(element, env) for element in value)
+            found = (self._descend(element, env) for element in paced(value, 3))
             return [element for element in found if element is not MISSING]
         return value
 

@@ -16,6 +16,7 @@ from bson.max_key import MaxKey
 from bson.min_key import MinKey
 
 from psdb_base.errors import MongoError
+from psdb_base.pausing import paced
 from psdb_base.values import Document
 from psdb_query.filters import tree
 from psdb_query.filters.filter import Filter, walk
@@ -176,4 +177,4 @@ def _convert_value(value: Any) -> Any:
         return {"": value}
     if type(value) is Code:
         return str(value) if value.scope is None else value
-    return [_convert_value(item) for item in value] if type(value) is list else value
+    return [_convert_value(item) for item in paced(value)] if type(value) is list else value

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import chain
 from typing import Any, Final
 
 from bson.int64 import Int64
 
 from psdb_base.errors import MongoError
+from psdb_base.pausing import paced
 from psdb_base.values import MISSING, UNDEFINED, Document
 from psdb_query.context import Env
 from psdb_query.describe import type_name
@@ -60,7 +62,7 @@ class UnwindStage(Transform):
             value = doc.get(name, MISSING)
             if type(value) is list:
                 if value:
-                    result += [{**doc, name: element} for element in value]
+                    result += [{**doc, name: element} for element in paced(value)]
                 elif self.preserve:
                     result.append({key: kept for key, kept in doc.items() if key != name})
             elif value is None or value is MISSING or value is UNDEFINED:
@@ -81,16 +83,16 @@ class UnwindStage(Transform):
         if not others:
             arrays = column_of(batch, name)
             if set(map(type, arrays)) == {list} and all(arrays):
-                return [{name: element} for array in arrays for element in array]
+                return [{name: element} for element in paced([*chain(*arrays)])]
         result: Batch = []
         for doc in batch:
             value = doc.get(name, MISSING)
             if type(value) is list and value:
                 if others:
                     rest = {field: doc[field] for field in others if field in doc}
-                    result += [{**rest, name: element} for element in value]
+                    result += [{**rest, name: element} for element in paced(value)]
                 else:
-                    result += [{name: element} for element in value]
+                    result += [{name: element} for element in paced(value)]
             else:
                 result += self._transform_plain([doc])
         return result
@@ -98,7 +100,7 @@ class UnwindStage(Transform):
     def _unwind(self, doc: Document) -> Iterator[Document]:
         value = self._value(doc)
         if type(value) is list:
-            for at, element in enumerate(value):
+            for at, element in enumerate(paced(value, 3)):
                 yield self.with_index(replace_at(doc, self.parts, element), at)
             if not value and self.preserve:
                 yield self.with_index(remove_at(doc, self.parts), None)

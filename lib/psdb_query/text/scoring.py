@@ -14,6 +14,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from psdb_base.errors import MongoError
+from psdb_base.pausing import paced
 from psdb_base.values import Document
 from psdb_query.text.languages import Language, find_language
 from psdb_query.text.search import Search
@@ -68,7 +69,7 @@ class TextFields(Struct, frozen=True):
             if has_indexed_children:
                 yield from self._walk(value, f"{path}.", language)
         elif type(value) is list:
-            for element in value:
+            for element in paced(value):
                 if type(element) is not list:
                     yield from self._value(element, path, weight, has_indexed_children, language)
 
@@ -147,7 +148,7 @@ def _score_text(text: str, language: Language, weight: float, found: dict[str, f
             entry[0] += 1
             entry[2] /= 2
             entry[1] += entry[2]
-    for term, (count, frequency, _share) in counts.items():
+    for term, (count, frequency, _share) in paced(counts.items()):
         score = weight * frequency * (0.5 * count / total + 0.5)
         if len(text) == len(term) and fold(text, language) == term:
             score *= 1 + _EXACT_MATCH_BONUS

@@ -10,6 +10,7 @@ from typing import Final
 
 import regex
 
+from psdb_base.pausing import paced
 from psdb_query.text.languages import Language
 
 _DELIMITERS: Final = (
@@ -70,7 +71,9 @@ def strip_diacritics(text: str, language: Language) -> str:
     if text.isascii() or is_ascii_only(language.version):
         return text
     parts = unicodedata.normalize("NFD", text)
-    kept = "".join(character for character in parts if unicodedata.category(character) != "Mn")
+    kept = "".join(
+        character for character in paced(parts) if unicodedata.category(character) != "Mn"
+    )
     return unicodedata.normalize("NFC", kept)
 
 
@@ -86,7 +89,7 @@ def terms(
     Case and diacritics are removed unless the corresponding flag is set.
     """
     stops, stem = language.stops, language.stem
-    for word in words(text, language):
+    for word in paced(words(text, language), 10):
         lower = fold(word, language)
         if lower in stops:
             continue

@@ -6,11 +6,14 @@ Each `make_*` function parses one field of the operator's document and returns i
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final, TypeAlias
 
 from psdb_base import order
 from psdb_base.diff import Appended
 from psdb_base.errors import Code, MongoError
+from psdb_base.paced_sort import paced_sorted
+from psdb_base.pausing import paced
 from psdb_base.values import MISSING, Symbol
 from psdb_query import numeric
 from psdb_query.context import Collation, CompileContext, Env
@@ -78,7 +81,7 @@ class AddToSet(Leaf):
 
     def __init__(self, values: list[Any], collation: Collation | None) -> None:
         keyed: dict[bytes, Any] = {}
-        for value in values:
+        for value in paced(values):
             keyed.setdefault(order.key(value, collation), value)
         self.keys = list(keyed)
         self.values = list(keyed.values())
@@ -95,12 +98,12 @@ class AddToSet(Leaf):
         if len(values) == 1 and values[0].__class__ is str and self.collation is None:
             if values[0] in old:
                 return old
-            if Symbol not in map(type, old):
+            if Symbol not in map(type, paced(old)):
                 return old + values
         collation = self.collation
-        present = {order.key(element, collation) for element in old}
+        present = {order.key(element, collation) for element in paced(old)}
         pairs = zip(self.keys, values, strict=True)
-        fresh = [value for key, value in pairs if key not in present]
+        fresh = [value for key, value in paced(pairs) if key not in present]
         return old + fresh if fresh else old
 
     def create(self, _state: UpdateState, _path: Path) -> Any:
@@ -120,7 +123,7 @@ class Pull(Leaf):
         if old.__class__ is not list:
             raise MongoError(Code.BAD_VALUE, "Cannot apply $pull to a non-array value")
         test, env = self.test, state.env
-        new = [element for element in old if not test(element, env)]
+        new = [element for element in paced(old) if not test(element, env)]
         return old if len(new) == len(old) else new
 
 
@@ -196,7 +199,7 @@ def make_sorter(spec: Any, collation: Collation | None) -> Sorter:
         descending = _is_descending(spec)
 
         def sort_elements(array: list[Any]) -> list[Any]:
-            return sorted(array, key=lambda v: order.key(v, collation), reverse=descending)
+            return paced_sorted(array, lambda v: order.key(v, collation), reverse=descending)
 
         return sort_elements
     if spec.__class__ is not dict:
@@ -207,11 +210,12 @@ def make_sorter(spec: Any, collation: Collation | None) -> Sorter:
         )
     keys = [(_sort_path(name), _is_descending(value)) for name, value in spec.items()]
 
+    def field_key(path: tuple[str, ...], element: Any) -> bytes:
+        return order.key(_field(element, path), collation)
+
     def sort_by_fields(array: list[Any]) -> list[Any]:
         for path, reverse in reversed(keys):
-            array = sorted(
-                array, key=lambda v: order.key(_field(v, path), collation), reverse=reverse
-            )
+            array = paced_sorted(array, partial(field_key, path), reverse=reverse)
         return array
 
     return sort_by_fields
@@ -292,7 +296,7 @@ def _value_test(condition: Any, ctx: CompileContext) -> Test:
 
 
 def _equality_test(values: list[Any], collation: Collation | None) -> Test:
-    keys = {order.key(value, collation) for value in values}
+    keys = {order.key(value, collation) for value in paced(values)}
     return lambda element, _env: order.key(element, collation) in keys
 
 

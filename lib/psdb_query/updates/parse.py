@@ -6,6 +6,7 @@ import re
 from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import paced
 from psdb_base.values import Document
 from psdb_query.context import CompileContext
 from psdb_query.describe import text_of, type_name
@@ -31,7 +32,7 @@ def parse_operators(
     root = ObjectNode()
     for name, operand in spec.items():
         modifier = _modifier(name, operand)
-        for field, value in operand.items():
+        for field, value in paced(operand.items(), 4):
             _add(root, modifier, field, value, context)
     for identifier in context.tests:
         if identifier not in context.used:

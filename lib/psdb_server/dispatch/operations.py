@@ -99,6 +99,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         opid: The id that `currentOp` reports and `killOp` accepts.
         grants: The access granted to its user, or None if it is unrestricted.
         off_loop: It is currently evaluating on a thread other than the event loop's.
+        has_paused: It has yielded at a pause point, so its admission checks may be stale.
         deadline: The monotonic time at which `maxTimeMS` expires, or None.
         progress: `{msg, done, total}` of a long task such as an index build, for `currentOp`.
         waiting: It is waiting for a lock.
@@ -145,6 +146,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
     idle_seconds = 0.0
     yields = 0
     off_loop = False
+    has_paused = False
     _keys = 0
     _docs = 0
     _countdown = YIELD_DOCUMENTS
@@ -196,7 +198,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         """
         if not steps:
             self.yields += 1
-            self._steps = 0
+            self._steps, self.has_paused = 0, True
         self.check()
         self._steps += steps
         if self._steps > STEPS_MAX and not self.off_loop:

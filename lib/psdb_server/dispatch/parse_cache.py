@@ -10,6 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from psdb_base import bson_codec
+from psdb_base.pausing import pausable
 from psdb_base.values import Document
 
 if TYPE_CHECKING:
@@ -51,6 +52,7 @@ class ParseCache:
     def __init__(self) -> None:
         self._bodies: dict[tuple[bytes, Any, int], CachedBody] = {}
 
+    @pausable
     def decode(self, connection: Connection, message: Message) -> Document:
         """Return the decoded body of a message, as a `CachedBody` if it is eligible."""
         raw = message.body

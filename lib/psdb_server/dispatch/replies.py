@@ -13,6 +13,7 @@ from bson.timestamp import Timestamp
 
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError, without_traceback
+from psdb_base.pausing import pausable
 from psdb_base.values import Document
 from psdb_server.auth.time_proofs import Proof
 from psdb_wire.frames import BODY_AT, OP_MSG
@@ -163,6 +164,7 @@ def close_body(elements: bytes) -> bytes:
     return _INT32.pack(len(elements) + 5) + elements + b"\x00"
 
 
+@pausable
 def document_elements(document: Document) -> bytes:
     """Encode a document and return its elements, without the length prefix and terminator."""
     return bson_codec.encode(document)[4:-1]

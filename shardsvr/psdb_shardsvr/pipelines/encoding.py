@@ -7,11 +7,13 @@ from collections.abc import AsyncIterator
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX, YIELD_BYTES, YIELD_DOCUMENTS
+from psdb_base.pausing import pausable
 from psdb_base.values import Document
 from psdb_query.stages.ports import Batch
 from psdb_shardsvr.pipelines.ports import Ports
 
 
+@pausable
 async def encode_batches(ports: Ports, batches: AsyncIterator[Batch]) -> AsyncIterator[list[bytes]]:
     """Encode a pipeline's batches for a cursor, in chunks of bounded size.
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from psdb_base.paced_sort import paced_sorted
+from psdb_base.pausing import paced, pausable
 from psdb_query.context import Env
 from psdb_query.filters import Filter
 from psdb_query.projection import Projection, compile_projection
@@ -15,6 +17,7 @@ from psdb_store.indexes.index import Index
 from psdb_store.records.states import State
 
 
+@pausable
 def shown_fields(pipeline: Pipeline, at: int) -> Projection | None:
     """Return a projection of the fields that the stages from `at` on read, or None for all.
 
@@ -23,8 +26,10 @@ def shown_fields(pipeline: Pipeline, at: int) -> Projection | None:
     needed = needed_paths(pipeline.stages[at:])
     if not needed:
         return None
-    paths = [path for path in sorted(needed) if not _is_within(path, needed)]
-    if any(part.isdigit() or part.startswith("$") for path in paths for part in path.split(".")):
+    paths = [path for path in paced(paced_sorted(needed)) if not _is_within(path, needed)]
+    if any(
+        part.isdigit() or part.startswith("$") for path in paced(paths) for part in path.split(".")
+    ):
         return None
     spec: dict[str, Any] = dict.fromkeys(paths, 1)
     if not any(path.partition(".")[0] == "_id" for path in paths):

@@ -16,6 +16,7 @@ from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_shardsvr.sharding.shard_filter import ShardFilter
 
 if TYPE_CHECKING:
+    from psdb_server.dispatch.operations import Operation
     from psdb_shardsvr.sharding.state import ShardingState
 
 _ATTEMPTS_MAX: Final = 10_000
@@ -68,7 +69,7 @@ class Scope:
         ownership: The shard's ownership when the statement started, or None if unsharded.
     """
 
-    __slots__ = ("_db", "_in_past", "_ns", "_state", "_versions", "ownership", "routed")
+    __slots__ = ("_db", "_in_past", "_ns", "_op", "_state", "_versions", "ownership", "routed")
 
     def __init__(
         self,
@@ -79,7 +80,9 @@ class Scope:
         ownership: Ownership | None,
         *,
         in_past: bool = False,
+        op: Operation | None = None,
     ) -> None:
+        self._op = op
         self._state = state
         self._versions = versions
         self._ns = ns
@@ -107,6 +110,11 @@ class Scope:
             if problem is not None:
                 raise problem
 
+    def _check_after_pause(self) -> None:
+        """Repeat the admission check if compiling a large request has let a migration finish."""
+        if self._op is not None and self._op.has_paused:
+            self.check()
+
     def guarded(self, filter_: Filter, *, writes: bool = False, at_once: bool = False) -> Filter:
         """Return the filter combined with a shard filter that hides orphans.
 
@@ -115,11 +123,13 @@ class Scope:
             writes: Recheck the versions before each effect.
             at_once: The statement runs to completion without yielding.
         """
+        self._check_after_pause()
         guard = None if at_once and self.shows_all else self.shard_filter(writes=writes)
         return filter_ if guard is None else filter_.guarded(guard)
 
     def shard_filter(self, *, writes: bool = False) -> ShardFilter | None:
         """Return the filter that hides orphans, or None if the statement sees every document."""
+        self._check_after_pause()
         own = self.ownership
         if own is None or self.routed is None:
             return None

@@ -206,7 +206,8 @@ class ShardVersionCheck:
             routed = _source_versions(found[0]) if found else RoutingMetadata()
         is_sharded = routed.shard is not None and routed.shard.is_sharded
         own = self._state.ownership(ns) if is_sharded else None
-        return Scope(self._state, self, ns, routed, own, in_past=request.op.snapshot is not None)
+        in_past = request.op.snapshot is not None
+        return Scope(self._state, self, ns, routed, own, in_past=in_past, op=request.op)
 
     def shows_all(self, request: Request) -> bool:
         """Return whether every document of the command's collection is currently visible."""

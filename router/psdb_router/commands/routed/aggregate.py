@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from psdb_base.pausing import pausable
 from psdb_query.search.synonyms import uses_synonyms
 from psdb_query.stages.change_stream import is_change_stream
 from psdb_query.stages.namespaces import foreign_names
@@ -54,6 +55,7 @@ async def aggregate(request: Request[Router]) -> Any:
     return NotImplemented
 
 
+@pausable
 async def _needs_router(routing: RoutingTable, db: str, pipeline: Any, source: Target) -> bool:
     """Return whether a pipeline on an unsharded collection uses data outside its shard."""
     if not source.is_foreign and uses_synonyms(pipeline):
