@@ -32,6 +32,10 @@ CELL_RADII: Final = tuple(1.3 * 2.0**-level for level in range(LEVEL_MAX + 1))
 
 _SIDE: Final = 1 << LEVEL_MAX
 _TO_UNIT: Final = 4 / math.pi
+_EIGHTH_TURN: Final = math.pi / 4
+_QUARTER_TURN: Final = math.pi / 2
+_HALF_WIDTHS: Final = tuple(_EIGHTH_TURN * 2.0**-level for level in range(LEVEL_MAX + 1))
+_SMALL_ANGLE: Final = 0.3
 _SIGN: Final = 1 << 63
 _WRAP: Final = 1 << 64
 
@@ -112,3 +116,35 @@ def span_of(cell: Cell) -> tuple[int, int]:
     number = number_of(cell)
     reach = (1 << 2 * (LEVEL_MAX - cell[1])) - 1
     return number - reach, number + reach
+
+
+class CellDistances:
+    """Lower bounds on the angle from one point to cells.
+
+    A cell is the intersection of two wedges, each between two planes through the center of the
+    sphere. The distance to a wedge needs one sine, and is a tight bound for nearby cells.
+    """
+
+    def __init__(self, point: Vector) -> None:
+        self._point = point
+        self._faces: list[tuple[float, float, float, float]] = []
+        for face in range(6):
+            u, v = (value for axis, value in enumerate(point) if axis != face % 3)
+            main = point[face % 3] if face < 3 else -point[face % 3]
+            self._faces.append(
+                (math.atan2(u, main), math.hypot(u, main), math.atan2(v, main), math.hypot(v, main))
+            )
+
+    def nearest(self, cell: Cell) -> float:
+        face, level, i, j = cell
+        u_angle, u_radius, v_angle, v_radius = self._faces[face]
+        half = _HALF_WIDTHS[level]
+        u_gap = abs((2 * i + 1) * half - _EIGHTH_TURN - u_angle) - half
+        v_gap = abs((2 * j + 1) * half - _EIGHTH_TURN - v_angle) - half
+        # These are the sines of the distances, which are smaller than the distances themselves.
+        u_bound = u_radius * math.sin(u_gap) if u_gap < _QUARTER_TURN else u_radius
+        v_bound = v_radius * math.sin(v_gap) if v_gap < _QUARTER_TURN else v_radius
+        bound = max(0.0, u_bound, v_bound)
+        if bound > _SMALL_ANGLE:
+            return max(bound, sphere.angle(self._point, center_of(cell)) - CELL_RADII[level])
+        return bound

@@ -8,9 +8,10 @@ from typing import Any
 
 from psdb_base.values import Document
 from psdb_query.filters.traverse import Test, match_path
-from psdb_query.geo.geojson import parse_stored
+from psdb_query.geo.geojson import on_sphere, parse_stored
 from psdb_query.geo.regions import Cap, NearPoint, Region
 from psdb_query.geo.shapes import Geometry
+from psdb_query.geo.sphere import from_degrees
 
 
 def within(region: Region) -> Test:
@@ -52,10 +53,23 @@ def distance_of_value(near: NearPoint) -> Callable[[Any], float | None]:
     def distance(value: Any) -> float | None:
         if value.__class__ is not list and value.__class__ is not dict:
             return None
-        geometry = parse_stored(value)
+        geometry = _usual_point(value) or parse_stored(value)
         return None if geometry is None or geometry.strict else near.distance(geometry)
 
     return distance
+
+
+def _usual_point(value: Any) -> Geometry | None:
+    """Parse the most common stored geometry, a GeoJSON point of two doubles, or return None."""
+    if value.__class__ is not dict or len(value) != 2:
+        return None
+    kind, pair = value.get("type"), value.get("coordinates")
+    if type(kind) is not str or kind != "Point" or pair.__class__ is not list or len(pair) != 2:
+        return None
+    x, y = pair
+    if not (type(x) is type(y) is float and on_sphere(x, y)):
+        return None
+    return Geometry(points=(from_degrees(x, y),), flat=(x, y))
 
 
 def nearest_in_document(
@@ -72,8 +86,13 @@ def nearest_in_document(
         return False
 
     walk = match_path(tuple(path.split(".")), collect)
+    is_dotted = "." in path
 
     def nearest(document: Document) -> tuple[float, Any] | None:
+        value = None if is_dotted else document.get(path)
+        if value.__class__ is dict:
+            distance = measure(value)
+            return None if distance is None else (distance, value)
         found.clear()
         walk(document)
         return min(found, key=itemgetter(0)) if found else None

@@ -71,7 +71,9 @@ def opposite(a: Vector) -> Vector:
 
 def angle(a: Vector, b: Vector) -> float:
     """Return the angle between two points, accurately for both small and large angles."""
-    return math.atan2(length(cross(a, b)), dot(a, b))
+    (ax, ay, az), (bx, by, bz) = a, b  # `length(cross(a, b))` and `dot`, inlined for speed
+    x, y, z = ay * bz - az * by, az * bx - ax * bz, ax * by - ay * bx
+    return math.atan2(math.sqrt(x * x + y * y + z * z), ax * bx + ay * by + az * bz)
 
 
 def middle(a: Vector, b: Vector) -> Vector:

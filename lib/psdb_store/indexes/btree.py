@@ -13,6 +13,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections import deque
 from collections.abc import Iterable, Iterator
+from functools import partial
 from heapq import merge
 from itertools import chain, groupby, islice
 from operator import itemgetter
@@ -98,14 +99,19 @@ class BTree:
         if high is not None and inclusive[1]:
             high += b"\0"
         last = len(self._fences) if high is None else bisect_left(self._fences, high)
-        numbers = range(bisect_right(self._fences, low), last + 1)
+        first = bisect_right(self._fences, low)
+        if first >= last:
+            return iter(self._within(low, high, reverse, first))
+        numbers = range(last, first - 1, -1) if reverse else range(first, last + 1)
+        return chain.from_iterable(map(partial(self._within, low, high, reverse), numbers))
 
-        def within(number: int) -> list[bytes]:
-            leaf = self._read(number)
-            part = leaf[bisect_left(leaf, low) : None if high is None else bisect_left(leaf, high)]
-            return part[::-1] if reverse else part
-
-        return chain.from_iterable(map(within, numbers[::-1] if reverse else numbers))
+    def _within(self, low: bytes, high: bytes | None, reverse: bool, number: int) -> list[bytes]:
+        """Return the entries of a leaf in the range [low, high)."""
+        leaf = self._leaves[number]
+        if not isinstance(leaf, list):
+            leaf = _decode(leaf)
+        part = leaf[bisect_left(leaf, low) : None if high is None else bisect_left(leaf, high)]
+        return part[::-1] if reverse else part
 
     def update(self, entries: Iterable[bytes]) -> None:
         """Add entries, ignoring those already present."""

@@ -41,6 +41,12 @@ def after_prefix(prefix: bytes) -> bytes | None:
     return stripped[:-1] + bytes((stripped[-1] + 1,))
 
 
+def _pairs(entries: Iterable[bytes]) -> list[tuple[bytes, int]]:
+    """Split entries into their keys and record ids."""
+    to_int = int.from_bytes
+    return [(entry[:-8], to_int(entry[-8:])) for entry in entries]
+
+
 def _key_fields(spec: Document, kind: str, partial: Any) -> tuple[str, ...] | None:
     """Return the top-level fields that an index's keys depend on; None means any field."""
     names = [*spec["key"], *(partial.paths if partial is not None else ())]
@@ -233,8 +239,7 @@ class Index:
             start = max(start, after[0] + after[1].to_bytes(_RID_BYTES, "big") + b"\0")
         # `end` is a bare prefix and entries end in a record id below 0x80…, so no entry equals
         # `end`.
-        found = islice(tree.irange(start, end), limit)
-        return [(entry[:-8], int.from_bytes(entry[-8:], "big")) for entry in found]
+        return _pairs(islice(tree.irange(start, end), limit))
 
     def rids(self, low: bytes, high: bytes, *, reverse: bool = False) -> Iterator[int]:
         """Iterate over the record ids in the range [low, high), while the index is unchanged."""
@@ -262,8 +267,7 @@ class Index:
         if after is not None:
             resumed = after[0] + after[1].to_bytes(_RID_BYTES, "big")
             end = resumed if end is None else min(end, resumed)
-        found = islice(tree.irange(start, end, (True, False), reverse=True), limit)
-        return [(entry[:-8], int.from_bytes(entry[-8:], "big")) for entry in found]
+        return _pairs(islice(tree.irange(start, end, (True, False), reverse=True), limit))
 
     def expired(self, now_ms: int, limit: int, seconds: float | None = None) -> list[int]:
         """Return the ids of up to `limit` records that have expired under a TTL index.

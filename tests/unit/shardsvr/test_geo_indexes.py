@@ -379,3 +379,17 @@ def test_many_documents_at_one_point_are_returned_in_batches() -> None:
         while not execution.done:
             found += execution.next_batch(500)
         assert sorted(record.rid for record in found) == sorted(kit.collection.records)
+
+
+def test_the_distance_to_a_cell_is_never_overestimated() -> None:
+    rng = random.Random(3)
+    for _ in range(3000):
+        longitude, latitude = rng.uniform(-180, 180), rng.uniform(-90, 90)
+        reach = 10 ** rng.uniform(-6, 2.5)
+        inside = sphere.from_degrees(longitude, latitude)
+        origin = sphere.from_degrees(
+            longitude + rng.uniform(-reach, reach), latitude + rng.uniform(-reach, reach)
+        )
+        cell = cells.ancestor_of(cells.leaf_of(inside), rng.randrange(cells.LEVEL_MAX + 1))
+        bound = cells.CellDistances(origin).nearest(cell)
+        assert 0 <= bound <= sphere.angle(origin, inside) + 1e-12

@@ -9,6 +9,7 @@ from typing import Any, Final
 from psdb_base.errors import Code, MongoError
 from psdb_query.bounds.index import Predicates
 from psdb_query.describe import text_of
+from psdb_query.filters import tree
 from psdb_shardsvr.planning import nodes
 from psdb_shardsvr.planning.access_paths import enumeration
 from psdb_shardsvr.planning.access_paths.enumeration import Candidate
@@ -119,4 +120,6 @@ def _open_near(found: Access, query: Query) -> Stage:
         near.max_distance,
         near.distance,
     )
+    if type(query.filter.tree) is tree.Near:
+        return Nearest(query.state, target, None)
     return Nearest(query.state, target, Selector(query.filter.answered_by_index(), query.env))

@@ -11,26 +11,31 @@ from __future__ import annotations
 import heapq
 import math
 from collections.abc import Callable, Iterable
+from itertools import islice
 from typing import Any, Final, Protocol
 
 from msgspec import Struct
 
+from psdb_base import order
 from psdb_base.values import Document
 from psdb_query.bounds.geo import span_interval
 from psdb_query.bounds.index import IndexBounds
 from psdb_query.bounds.intervals import FieldBounds
-from psdb_query.bounds.ranges import FieldEncoding, key_ranges
+from psdb_query.bounds.ranges import PREFIX_END, FieldEncoding, key_ranges
 from psdb_query.geo import cells, grid, sphere
 from psdb_query.geo.regions import NearPoint
-from psdb_shardsvr.planning.stages.scanning import IndexScan, Selector, Stage
+from psdb_shardsvr.planning.stages.scanning import IndexScan, Selector, Stage, check_index
 from psdb_store.indexes.geo import check_in_grid
 from psdb_store.indexes.index import Index
+from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
 from psdb_store.records.states import State
 
 _OUT_OF_GRID: Final = 16433
-SPLIT_THRESHOLD: Final = 16
+SPLIT_THRESHOLD: Final = 12
 """A cell with more index entries than this is subdivided."""
+_WORK_MIN: Final = 256
+"""The work that one pull may do, since even the first result needs a descent through the cells."""
 _SCAN_KEYS: Final = 256
 """The batch size for entries that cannot be subdivided: one location, or shapes of one size."""
 
@@ -79,10 +84,10 @@ class OnSphere:
     def __init__(self, near: NearPoint) -> None:
         assert near.point is not None
         self._point, self._unit = near.point, near.unit
+        self._nearest = cells.CellDistances(near.point).nearest
 
     def nearest(self, cell: cells.Cell) -> float:
-        angle = sphere.angle(self._point, cells.center_of(cell))
-        return max(0.0, angle - cells.CELL_RADII[cell[1]] - sphere.TOLERANCE) * self._unit
+        return (self._nearest(cell) - sphere.TOLERANCE) * self._unit
 
     def farthest(self, cell: cells.Cell) -> float:
         angle = sphere.angle(self._point, cells.center_of(cell))
@@ -152,6 +157,20 @@ class Target(Struct, frozen=True):
     distance: Callable[[Document], float | None]
 
 
+def _key_prefix(target: Target) -> bytes | None:
+    """Return the key bytes before the cell id, if the bounds fix those and nothing else."""
+    fields, at = target.access.bounds.fields, target.field
+    if not all(part.is_full for part in fields[at + 1 :]):
+        return None
+    before = key_ranges(fields[:at], target.access.columns[:at])
+    return before.ranges[0][0] if before.points == at and len(before.ranges) == 1 else None
+
+
+def _key_of(number: int) -> bytes:
+    rounded = float(number)
+    return order.key(rounded if rounded == number else number)
+
+
 class Nearest(Stage):
     """The GEO_NEAR stage: returns records in order of increasing distance."""
 
@@ -159,6 +178,7 @@ class Nearest(Stage):
         "_collection",
         "_filter",
         "_measured",
+        "_prefix",
         "_queue",
         "_seen",
         "_sequence",
@@ -166,11 +186,13 @@ class Nearest(Stage):
         "cells",
     )  # fmt: skip
 
-    def __init__(self, collection: State, target: Target, selector: Selector) -> None:
+    def __init__(self, collection: State, target: Target, selector: Selector | None) -> None:
         super().__init__()
         self._collection = collection
         self._target = target
         self._filter = selector
+        # The latest state needs no visibility checks, so its index can be read directly.
+        self._prefix = _key_prefix(target) if type(collection) is Collection else None
         self._sequence = 0
         self._queue: list[tuple[float, int, Any]] = []
         self._measured: list[tuple[float, int, Record]] = []
@@ -182,14 +204,17 @@ class Nearest(Stage):
     def _enqueue(self, cell: Any) -> None:
         target = self._target
         nearest = target.space.nearest(cell)
-        if nearest <= target.max_distance and target.space.farthest(cell) >= target.min_distance:
+        if nearest > target.max_distance:
+            return
+        if not target.min_distance or target.space.farthest(cell) >= target.min_distance:
             self._sequence += 1
             heapq.heappush(self._queue, (nearest, self._sequence, cell))
 
     def pull(self, want: int) -> list[Record]:
         """Do about `want` units of work and return the records whose rank is now certain."""
+        check_index(self._collection, self._target.access.index)
         rows: list[Record] = []
-        budget = want
+        budget = max(want, _WORK_MIN)
         while budget > 0 and len(rows) < want:
             limit = self._queue[0][0] if self._queue else math.inf
             if self._measured and self._measured[0][0] <= limit:
@@ -210,27 +235,40 @@ class Nearest(Stage):
     def _expand(self, nearest: float, cell: Any) -> int:
         """Measure the entries of a cell, or enqueue its children. Return the work done."""
         space = self._target.space
-        children = list(space.children(cell))
         self.cells += 1
-        scan = self._scan(space.span(cell))
-        if not children:
-            return self._continue_scan(nearest, scan)
-        found: list[int] = []
-        while not scan.done and len(found) <= SPLIT_THRESHOLD:
-            found += [rid for _, rid in scan.pull(SPLIT_THRESHOLD + 1 - len(found))]
-        self.keys_examined += scan.keys_examined
+        found = self._first_entries(space.span(cell))
         work = len(found) + 1
         if len(found) > SPLIT_THRESHOLD:
-            own_span = space.own_span(cell)
-            if own_span is not None:
-                work += self._continue_scan(nearest, self._scan(own_span))
+            children = space.children(cell)
+            span = space.own_span(cell) if children else space.span(cell)
+            found = [] if span is None else self._first_entries(span)
+            if span is not None and len(found) > SPLIT_THRESHOLD:
+                found = []
+                work += self._continue_scan(nearest, self._scan(span))
             for part in children:
                 self._enqueue(part)
-        else:
-            for rid in found:
-                self._measure(rid)
+        for rid in found:
+            self._measure(rid)
         self.works += work
         return work
+
+    def _first_entries(self, span: tuple[int, int]) -> list[int]:
+        """Return the record ids in a range of cell ids, up to one more than `SPLIT_THRESHOLD`."""
+        prefix, found = self._prefix, []
+        if prefix is None:
+            scan = self._scan(span)
+            while not scan.done and len(found) <= SPLIT_THRESHOLD:
+                found += [rid for _, rid in scan.pull(SPLIT_THRESHOLD + 1 - len(found))]
+            self.keys_examined += scan.keys_examined
+            return found
+        if span[0] == span[1]:
+            low = prefix + _key_of(span[0])
+            high = low + PREFIX_END
+        else:  # the ids just outside a span have few significant bits, and so are cheap to encode
+            low, high = prefix + _key_of(span[0] - 1) + PREFIX_END, prefix + _key_of(span[1] + 1)
+        found += islice(self._target.access.index.rids(low, high), SPLIT_THRESHOLD + 1)
+        self.keys_examined += len(found)
+        return found
 
     def _continue_scan(self, nearest: float, scan: IndexScan) -> int:
         """Measure the next batch of a scan, and requeue the scan if it has more entries."""
@@ -260,8 +298,8 @@ class Nearest(Stage):
         if record is None:
             return
         self.docs_examined += 1
-        distance = self._target.distance(record.document())
-        if distance is not None and self._filter.matches(record):
+        distance = self._distance(record)
+        if distance is not None:
             heapq.heappush(self._measured, (distance, rid, record))
 
     def _latest(self, record: Record) -> Record | None:
@@ -269,8 +307,14 @@ class Nearest(Stage):
         current = self._collection.get(record.rid)
         if current is None or current is record:
             return current
-        distance = self._target.distance(current.document())
-        return current if distance is not None and self._filter.matches(current) else None
+        return None if self._distance(current) is None else current
+
+    def _distance(self, record: Record) -> float | None:
+        """Return a record's distance, or None if it does not match."""
+        distance = self._target.distance(record.document())
+        if distance is None or self._filter is None or self._filter.matches(record):
+            return distance
+        return None
 
     def counters(self) -> Document:
         return {
