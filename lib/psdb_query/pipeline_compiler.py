@@ -191,7 +191,7 @@ def _check_places(elements: list[Document], context: StageContext) -> None:
             code, message = _PLACE_ERRORS[place]
             raise MongoError(code, message.format(name=name, at=at))
         if STAGES[name].first_only and at != 0:
-            raise MongoError(40602, f"{name} is only valid as the first stage in a pipeline.")
+            raise STAGES[name].not_first_error(name)
         if STAGES[name].last_only and at != len(names) - 1:
             raise MongoError(40601, f"{name} can only be the final stage in the pipeline")
         if STAGES[name].of_change_streams and names[0] != "$changeStream":

@@ -25,10 +25,10 @@ from msgspec import Struct
 from psdb_base.values import Document
 from psdb_query.context import DEFAULT_CONTEXT, Env
 from psdb_query.sorting import Sorter, compile_sort
-from psdb_query.stages.geo_near import GeoNearStage
+from psdb_query.stages.geo_near import GeoNearStage, RestoreDistanceStage
 from psdb_query.stages.group import GroupStage
 from psdb_query.stages.match import MatchStage
-from psdb_query.stages.meta import SCORE_FIELD, asks_for_score
+from psdb_query.stages.meta import SCORE_FIELD, asks_for, asks_for_score
 from psdb_query.stages.model import Stage, close
 from psdb_query.stages.pipeline import Pipeline, needed_paths
 from psdb_query.stages.ports import Batch
@@ -100,7 +100,10 @@ def split_pipeline(pipeline: Pipeline) -> SplitPipeline:
         if isinstance(stage, GeoNearStage):
             order = {".".join(stage.distance_parts): 1}
             sorter = compile_sort(order, pipeline.context.expressions)
-            return _make_split(pipeline, stages[: at + 1], stages[at + 1 :], sorter)
+            rest = stages[at + 1 :]
+            if asks_for(pipeline.spec, "geoNearDistance"):
+                rest.insert(0, RestoreDistanceStage(stage.distance_parts))
+            return _make_split(pipeline, stages[: at + 1], rest, sorter)
     return _make_split(pipeline, stages, [], None)
 
 

@@ -7,6 +7,7 @@ its final score.
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator
 from typing import Any, Final
 
 from msgspec import Struct
@@ -16,15 +17,47 @@ from psdb_base.values import Document
 from psdb_query import numeric
 from psdb_query.describe import text_of, type_name
 from psdb_query.expressions.core import check_field_name
-from psdb_query.stages.model import Stage, StageContext
+from psdb_query.sorting import Sorter, compile_sort
+from psdb_query.stages.meta import MetaBatch, envs, has_score_details
+from psdb_query.stages.model import EVERYTHING, REPLACED, ModifiedPaths, Run, Stage, StageContext
+from psdb_query.stages.ports import Batch
 from psdb_query.stages.score import NORMALIZATIONS, compile_and_unwrap, parse_enum
 from psdb_query.stages.specs import read_object
+from psdb_query.stages.table import NOT_FIRST, find_stage, stage_name
 
 _RANK_CONSTANT: Final = 60
 _SELECTION_STAGES: Final = frozenset({"$geoNear", "$limit", "$match", "$sample", "$skip", "$sort"})
 _SEARCH_STAGES: Final = frozenset({"$search", "$vectorSearch"})
 _FIELDS: Final = {"combination": ("object",), "input": ("object",), "scoreDetails": ("bool",)}
 _METHODS: Final = {"avg": "average", "expression": "custom expression"}
+
+
+class RankStage(Stage):
+    """Wraps each document as `{doc, rank}`. Neighbors with equal sort keys share a rank."""
+
+    name = "$_internalRank"
+    reads = EVERYTHING
+
+    def __init__(self, sorter: Sorter) -> None:
+        self._sorter = sorter
+
+    async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
+        count, rank, previous = 0, 0, None
+        async for batch in source:
+            await run.ports.checkpoint(len(batch))
+            wrappers: Batch = []
+            for document, env in zip(batch, envs(batch, run.env), strict=True):
+                count += 1
+                key = self._sorter.key(document, env)
+                rank, previous = rank if key == previous else count, key
+                wrappers.append({"doc": document, "rank": rank})
+            yield MetaBatch(wrappers, batch.meta) if type(batch) is MetaBatch else wrappers
+
+    def modified(self) -> ModifiedPaths:
+        return REPLACED
+
+    def serialize(self) -> Document:
+        return {self.name: self._sorter.spec}
 
 
 class FusionKind(Struct, frozen=True):
@@ -70,21 +103,32 @@ def _check_search(kind: FusionKind, search: Any) -> None:
         raise MongoError(Code.TYPE_MISMATCH, "A pipeline must be an array of objects")
     if not search:
         raise MongoError(kind.empty_code, f"{kind.name} input pipeline cannot be empty.")
-    stages = [pair for stage in search for pair in stage.items()]
-    for name, spec in stages:
-        if name in PARSERS:
+    names = [stage_name(stage) for stage in search]
+    for at, (name, stage) in enumerate(zip(names, search, strict=True)):
+        row = find_stage(name)
+        if at and row.not_first_code != NOT_FIRST:
+            raise row.not_first_error(name)
+        if name in (_RANKS.name, _SCORES.name):
             raise MongoError(kind.nested_code, f"{kind.name} input pipeline has a nested {name}.")
         if name == "$score" and kind is _RANKS:
             raise MongoError(10614800, f"{kind.name} input pipelines must not contain {name}.")
-        if name not in _SELECTION_STAGES | kind.ranking_stages or _modifies(name, spec):
+        if name not in _SELECTION_STAGES | kind.ranking_stages or _modifies(name, stage[name]):
             raise MongoError(
                 kind.modifying_code,
                 f"{name} is not a selection stage because it modifies or transforms the input "
                 "documents. Only stages that retrieve, limit, or order documents are allowed.",
             )
-    if kind.ranking_stages.isdisjoint(name for name, _ in stages):
+    if kind.ranking_stages.isdisjoint(names) and not (
+        kind is _SCORES and _begins_with_scores(search)
+    ):
         needed = " or ".join(sorted(kind.ranking_stages))
         raise MongoError(kind.unranked_code, f"All subpipelines to {kind.name} must have {needed}.")
+
+
+def _begins_with_scores(search: list[Document]) -> bool:
+    """Return whether the first stage of a pipeline is a search stage or a `$text` filter."""
+    match = search[0].get("$match")
+    return not _SEARCH_STAGES.isdisjoint(search[0]) or (type(match) is dict and "$text" in match)
 
 
 def _modifies(name: str, spec: Any) -> bool:
@@ -172,23 +216,27 @@ def _expand(
 
 def _details(search: list[Document]) -> Document | None:
     """Return the expression for the score details of an input pipeline, if it produces any."""
-    specs = [spec for stage in search for spec in stage.values() if type(spec) is dict]
-    if not any(spec.get("scoreDetails") is True for spec in specs):
-        return None
-    return {"$ifNull": [{"$meta": "scoreDetails"}, []]}
+    return {"$meta": "scoreDetails"} if has_score_details(search) else None
+
+
+def _rank_order(search: list[Document]) -> Any:
+    """Return the sort order under which documents of an input pipeline share a rank."""
+    sorts = [stage["$sort"] for stage in search if "$sort" in stage]
+    if sorts:
+        return sorts[-1]
+    return {"key": {"$meta": "geoNearDistance" if "$geoNear" in search[0] else "score"}}
 
 
 def _rank_input(name: str, search: list[Document], weight: float) -> InputPipeline:
-    # Sorts are stable, so sorting by a constant preserves the order of the documents.
-    number = {"sortBy": {"same": 1}, "output": {"rank": {"$documentNumber": {}}}}
-    wrapper: Document = {"doc": "$$ROOT", "same": 0, "input": _details(search) or {}}
+    stages = [*search, {RankStage.name: _rank_order(search)}]
     details: Document = {"inputPipelineName": name, "rank": "$rank", "weight": weight}
-    if not _SEARCH_STAGES.isdisjoint(search[0]):
-        wrapper["raw"], details["value"] = {"$meta": "score"}, "$raw"
+    if _begins_with_scores(search):
+        details["value"] = {"$meta": "score"}
+    inner = {"$getField": {"field": "details", "input": _details(search) or {}}}
     return InputPipeline(
-        [*search, {"$replaceWith": wrapper}, {"$setWindowFields": number}],
+        stages,
         {"$multiply": [{"$divide": [1, {"$add": ["$rank", _RANK_CONSTANT]}]}, weight]},
-        {**details, "details": {"$ifNull": ["$input.details", []]}},
+        {**details, "details": {"$ifNull": [inner, []]}},
         {"inputPipelineName": name, "rank": "NA"},
     )
 
@@ -271,4 +319,8 @@ def _parse_score_fusion(spec: Any, context: StageContext) -> list[Stage]:
     return _expand(inputs, score, details if spec.get("scoreDetails") else None, context)
 
 
-PARSERS: Final = {"$rankFusion": _parse_rank_fusion, "$scoreFusion": _parse_score_fusion}
+PARSERS: Final = {
+    RankStage.name: lambda spec, context: [RankStage(compile_sort(spec, context.expressions))],
+    "$rankFusion": _parse_rank_fusion,
+    "$scoreFusion": _parse_score_fusion,
+}

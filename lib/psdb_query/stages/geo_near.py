@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from typing import Any, Final
 
-from psdb_base import order
+from psdb_base import order, paths
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import NESTING_STORED_MAX
 from psdb_base.values import Document
@@ -176,6 +176,24 @@ class _DistanceRecorder:
             return None
         record = {"distance": found[0], "doc": doc, "location": found[1]}
         return order.key(found[0]), record
+
+
+class RestoreDistanceStage(Stage):
+    """Restores the distance metadata, which shards do not send, from the distance field."""
+
+    name = "$geoNear"
+
+    def __init__(self, distance_parts: tuple[str, ...]) -> None:
+        self._parts = distance_parts
+        self.reads = frozenset((".".join(distance_parts),))
+
+    async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
+        async for batch in source:
+            await run.ports.checkpoint(len(batch))
+            yield MetaBatch(batch, [{"geoNearDistance": paths.get(d, self._parts)} for d in batch])
+
+    def serialize(self) -> Document:
+        return {"$setMetadata": {"geoNearDistance": "$" + ".".join(self._parts)}}
 
 
 def _parse_geo_near(spec: Any, context: StageContext) -> list[Stage]:

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable
 from itertools import repeat
 from typing import Any, Final
 
+from psdb_base.errors import MongoError
 from psdb_base.pausing import paced
 from psdb_base.values import Document
 from psdb_query.context import Env
@@ -92,6 +93,22 @@ def asks_for_score(spec: Any) -> bool:
 def asks_for(spec: Any, keyword: str) -> bool:
     """Return whether a specification may read the metadata `keyword`."""
     return repr({"$meta": keyword}) in repr(spec)
+
+
+def check_score_details(wanted: frozenset[str], elements: Iterable[Document]) -> None:
+    """Raise error 40218 if a pipeline reads score details that none of its stages produces."""
+    if "scoreDetails" in wanted and not has_score_details(elements):
+        raise MongoError(40218, "query requires scoreDetails metadata, but it is not available")
+
+
+def has_score_details(elements: Iterable[Document]) -> bool:
+    """Return whether a stage of a pipeline has the option `scoreDetails: true`."""
+    return any(
+        type(spec) is dict and spec.get("scoreDetails") is True
+        for element in elements
+        for name, spec in element.items()
+        if name in ("$rankFusion", "$score", "$scoreFusion", "$search")
+    )
 
 
 def wanted_meta(spec: Any) -> frozenset[str]:

@@ -23,7 +23,7 @@ from psdb_query.search.options import Options
 from psdb_query.search.synonyms import uses_synonyms
 from psdb_query.stages.lookup_plans import references_variable
 from psdb_query.stages.match import match_stage
-from psdb_query.stages.meta import SEARCH_META, MetaBatch, wanted_meta
+from psdb_query.stages.meta import SEARCH_META, MetaBatch, check_score_details, wanted_meta
 from psdb_query.stages.model import (
     REPLACED,
     ModifiedPaths,
@@ -44,7 +44,6 @@ PARTIAL: Final = "$willBeMerged"
 """The internal option of a shard's stage: `{summary: bool, synonyms?: {name: documents}}`."""
 
 _FETCH_DOCUMENTS: Final = 128
-_NOT_AVAILABLE: Final = 40218
 _ALIASES: Final = {
     "searchScore": "score",
     "searchScoreDetails": "scoreDetails",
@@ -83,9 +82,7 @@ class SearchStage(Stage):
         """Note what the rest of the pipeline reads, and reject what this stage does not provide."""
         if stages and isinstance(stages[0], LimitStage):
             self.limit = stages[0].count
-        self._check_metadata(
-            wanted_meta(elements), is_rescored=any("$score" in element for element in elements)
-        )
+        self._check_metadata(elements)
         after_sub_pipeline = False
         for element in elements:
             ((name, spec),) = element.items()
@@ -99,21 +96,19 @@ class SearchStage(Stage):
                 self.needs_summary = True
             after_sub_pipeline |= has_sub_pipeline
 
-    def _check_metadata(self, wanted: frozenset[str], *, is_rescored: bool) -> None:
+    def _check_metadata(self, elements: list[Document]) -> None:
+        wanted = wanted_meta(elements)
+        check_score_details(wanted, [self.serialize(), *elements])
         missing = {
             "geoNearDistance": "$geoNear distance",
             "geoNearPoint": "$geoNear point",
             "textScore": "text score",
         }
-        if self.name == "$searchMeta" and not is_rescored:
+        if self.name == "$searchMeta" and not any("$score" in element for element in elements):
             missing["score"] = "score"
-        if self.spec.get("scoreDetails") is not True and not is_rescored:
-            missing["scoreDetails"] = "scoreDetails"
         for keyword, name in missing.items():
             if keyword in wanted:
-                raise MongoError(
-                    _NOT_AVAILABLE, f"query requires {name} metadata, but it is not available"
-                )
+                raise MongoError(40218, f"query requires {name} metadata, but it is not available")
 
     async def begin(
         self,

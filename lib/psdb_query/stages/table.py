@@ -15,6 +15,8 @@ from msgspec.structs import replace
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 
+NOT_FIRST: Final = 40602
+
 
 class StageDefinition(Struct, frozen=True):
     """The properties of one stage.
@@ -24,7 +26,8 @@ class StageDefinition(Struct, frozen=True):
     Attributes:
         module: The module of this package that parses it, or None if PSDB does not support it.
         on_shard: May run, wholly or partly, in the shard part of a split pipeline.
-        first_only: Must be the first stage (40602).
+        first_only: Must be the first stage.
+        not_first_code: The error code if it is not.
         last_only: Must be the last stage (40601).
         source: Generates documents instead of reading the collection.
         on_every_shard: Is a source for which every shard generates its own documents.
@@ -48,6 +51,7 @@ class StageDefinition(Struct, frozen=True):
     module: str | None
     on_shard: bool = True
     first_only: bool = False
+    not_first_code: int = NOT_FIRST
     last_only: bool = False
     source: bool = False
     on_every_shard: bool = False
@@ -64,6 +68,11 @@ class StageDefinition(Struct, frozen=True):
     of_database: bool = False
     of_change_streams: bool = False
     api_v1: bool = True
+
+    def not_first_error(self, name: str) -> MongoError:
+        """Return the error for a `first_only` stage in another position."""
+        message = f"{name} is only valid as the first stage in a pipeline."
+        return MongoError(self.not_first_code, message)
 
 
 def _server(
@@ -99,6 +108,7 @@ _FUSION: Final = StageDefinition(
     "fusion",
     on_shard=False,
     first_only=True,
+    not_first_code=10170100,
     foreign=True,
     in_facet=False,
     in_view=False,
@@ -106,6 +116,7 @@ _FUSION: Final = StageDefinition(
 )
 
 STAGES: Final[dict[str, StageDefinition]] = {
+    "$_internalRank": StageDefinition("fusion", on_shard=False, api_v1=False),
     "$_internalUnwrapScore": StageDefinition("score", on_shard=False, api_v1=False),
     "$addFields": StageDefinition("projection", in_update=True),
     "$bucket": _grouping("bucket"),

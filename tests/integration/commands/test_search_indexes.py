@@ -94,6 +94,7 @@ def test_invalid_commands_change_nothing(db: Any, c: Any) -> None:
 
 def test_invalid_pipelines(db: Any, c: Any) -> None:
     meta = {"$project": {"m": "$$SEARCH_META"}}
+    fusion = {"$rankFusion": {"input": {"pipelines": {"a": [{"$sort": {"f": 1}}]}}}}
     pipelines = [
         ([{"$limit": 1}, nearest(EAST)], 40602),
         ([{"$facet": {"a": [nearest(EAST)]}}], 40600),
@@ -109,9 +110,15 @@ def test_invalid_pipelines(db: Any, c: Any) -> None:
         ([nearest(EAST), meta], 6347902),
         ([matching("ant"), {"$unionWith": {"coll": "c", "pipeline": [meta]}}], 6347902),
         ([matching("ant"), {"$unionWith": "c"}, meta], 6347901),
+        ([{"$limit": 1}, fusion], 10170100),
+        ([fusion, {"$project": {"d": {"$meta": "scoreDetails"}}}], 40218),
+        ([{"$rankFusion": {"input": {"pipelines": {"a": [nearest(EAST), {"x": 1}]}}}}], 40324),
         ([{"$listSearchIndexes": {"id": "a", "name": "b"}}], 72),
     ]
     assert [code_of(c.aggregate, one) for one, _ in pipelines] == [code for _, code in pipelines]
+    series = db.create_collection("series", timeseries={"timeField": "t"})
+    assert code_of(series.aggregate, [fusion]) == 10557301
+    assert code_of(series.aggregate, [nearest(EAST)]) == 10623000
     majority = c.with_options(read_concern=ReadConcern("majority"))
     assert code_of(majority.aggregate, [nearest(EAST)]) == 72
     with db.client.start_session() as session:

@@ -66,3 +66,26 @@ def test_a_join_searches_a_sharded_collection_by_distance(db):
     join = {"from": "places", "let": {"at": "$at"}, "pipeline": nearest, "as": "near"}
     rows = db.people.aggregate([{"$lookup": join}])
     assert [[place["_id"] for place in row["near"]] for row in rows] == [[3, 4], [12, 11]]
+
+
+@pytest.mark.parametrize(
+    ("pipeline", "ranks"),
+    [
+        ([{"$sort": {"a": 1}}], [1, 1, 4, 1]),
+        ([{"$sort": {"missing": 1}}], [1, 1, 1, 1]),
+        ([{"$geoNear": {"near": [0, 0]}}], [1, 2, 2, 4]),
+        ([SEARCHES["text"][0], {"$sort": {"s": {"$meta": "textScore"}}}], [1, 1, 1, 4]),
+    ],
+)
+def test_equal_sort_keys_share_a_rank(db, pipeline, ranks):
+    db.client.admin.command("shardCollection", db.spread.full_name, key={"_id": "hashed"})
+    rows = [(1, [0, 0], "tea"), (1, [1, 0], "tea"), (2, [0, 1], "tea"), ([1, 5], [2, 2], "tea x y")]
+    fusion = {"$rankFusion": {"input": {"pipelines": {"p": pipeline}}, "scoreDetails": True}}
+    shown = [fusion, {"$project": {"d": {"$meta": "scoreDetails"}}}, {"$sort": {"_id": 1}}]
+    for collection in (db.spread, db.whole):
+        collection.insert_many(
+            dict(zip("apt", row, strict=True), _id=n) for n, row in enumerate(rows)
+        )
+        collection.create_index({"t": "text"})
+        collection.create_index({"p": "2d"})
+        assert [row["d"]["details"][0]["rank"] for row in collection.aggregate(shown)] == ranks

@@ -82,7 +82,9 @@ def check_hybrid_search(corpus: Corpus) -> None:
     vector, text = nearest([1, 0, 0, 0], 5, "cosine"), matching("cat")
     expected: dict[int, float] = {}
     for stage in (vector, text):
-        for rank, row in enumerate(corpus.run(stage), 1):
+        rows = corpus.run(stage, SCORES)
+        for row in rows:
+            rank = 1 + sum(other["score"] > row["score"] for other in rows)
             expected[row["_id"]] = expected.get(row["_id"], 0) + 1 / (60 + rank)
     fusion = {"$rankFusion": {"input": {"pipelines": {"v": [vector], "t": [text]}}}}
     kit.assert_best(corpus.run(fusion, SCORES), expected)

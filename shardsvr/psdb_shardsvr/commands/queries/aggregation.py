@@ -10,7 +10,7 @@ from psdb_base.values import Document
 from psdb_query.context import Collation, Env
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.stages.diagnostics import check_read_concern
-from psdb_query.stages.meta import wanted_meta
+from psdb_query.stages.meta import check_score_details, wanted_meta
 from psdb_query.stages.namespaces import foreign_names
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch
@@ -81,6 +81,10 @@ class Aggregation:
             _check_joined(request, spec)
             if collation is None and collection is not None:
                 collation = collection.options.get("collation")
+        if collection is not None and collection.is_timeseries and _reads_by_name(given):
+            raise MongoError(
+                10557301, "$rankFusion and $scoreFusion are unsupported on timeseries collections"
+            )
         self.collection = collection
         self.args = args
         self.env: Env = member.contexts.env(args.get("let"), request.op)
@@ -147,6 +151,7 @@ def _check_score(pipeline: Pipeline) -> None:
     wanted, names = wanted_meta(pipeline.spec), {stage.name for stage in pipeline.stages}
     match = pipeline.leading().match
     if "$_internalUnwrapScore" in names:
+        check_score_details(wanted, pipeline.spec)
         wanted -= {"score", "scoreDetails", "searchScore", "vectorSearchScore"}
     check_search_scores(wanted)
     if wanted & {"score", "scoreDetails", "textScore"} and (match is None or not match.is_text):
