@@ -55,7 +55,11 @@ _C_CODEC_ERRORS: Final = (
 """Exceptions from the C codec. `exact_codec` then handles the document or reports the error."""
 _size_at: Final = struct.Struct("<I").unpack_from
 _ARRAY_ELEMENT_HEADERS: Final = [b"\x03%d\0" % position for position in range(1024)]
-_DOLLAR_NAME: Final = re.compile(rb"\$(?<=[\x01-\x13\x7f\xff]\$)")
+_CHARACTER: Final = rb"(?:[\x01-\x7f]|[\xc2-\xf4][\x80-\xbf]{1,3}+)"
+_DOLLAR_NAME: Final = re.compile(
+    rb"\$(?<=[\x01-\x13\x7f\xff]\$)(?:%b{8}|%b{0,7}+\0)" % (_CHARACTER, _CHARACTER)
+)
+"""A type byte, `$`, and what could be a name, which the bytes of numbers and ids rarely are."""
 _NOT_FINITE: Final = re.compile(rb"[\xf0-\xff][\x7f\xff]")
 
 
@@ -125,7 +129,7 @@ def encode(doc: Mapping[str, Any]) -> bytes:
     return raw
 
 
-def is_plain(raw: bytes, doc: Document | None = None) -> bool:
+def is_plain(raw: bytes, doc: Document | None = None, *, is_finite: bool = False) -> bool:
     """Return whether a valid document is plain: lossless in the C codec and in Extended JSON.
 
     A plain document re-encodes to the same bytes and contains no NaN, infinity, `$ref` object or
@@ -134,9 +138,10 @@ def is_plain(raw: bytes, doc: Document | None = None) -> bool:
     Args:
         raw: A valid BSON document.
         doc: The decoded document, if the caller already has it.
+        is_finite: The caller knows that it contains no NaN or infinity.
     """
     needs_scan = (0x24 in raw and _DOLLAR_NAME.search(raw) is not None) or (
-        (0x7F in raw or 0xFF in raw) and _NOT_FINITE.search(raw) is not None
+        not is_finite and (0x7F in raw or 0xFF in raw) and _NOT_FINITE.search(raw) is not None
     )
     if doc is None:
         doc = decode(raw)

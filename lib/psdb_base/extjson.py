@@ -191,12 +191,15 @@ def document_line(raw: bytes, doc: Document) -> bytes:
     Returns:
         The plain or the exact form (see the module docstring), without a newline.
     """
-    if bson_codec.is_plain(raw, doc):
-        try:
+    try:
+        line = orjson.dumps(doc, _hook, _OPTIONS)
+    except orjson.JSONEncodeError:
+        pass  # a deprecated type or a non-canonical decimal
+    else:
+        # orjson writes NaN and infinity as null.
+        if bson_codec.is_plain(raw, doc, is_finite=b"null" not in line):
             # orjson over-allocates by a few KiB. Lines stay in memory, so copy to the exact size.
-            return b"%b" % orjson.dumps(doc, _hook, _OPTIONS)
-        except orjson.JSONEncodeError:
-            pass  # a non-canonical decimal
+            return b"%b" % line
     exact = {EXACT: _base64(raw)}
     try:
         return orjson.dumps({**exact, "readable": _render_object(doc)}, _hook, _OPTIONS)

@@ -149,7 +149,9 @@ class Replacement(Update):
     def __init__(self, spec: Document, ctx: CompileContext) -> None:
         super().__init__(ctx)
         self._spec = spec
-        self._dollar_name = next((name for name in spec if name.startswith("$")), None)
+        self._dollar_name = None
+        if "$" in "".join(spec):
+            self._dollar_name = next((name for name in spec if name.startswith("$")), None)
 
     def apply(
         self,
@@ -289,7 +291,8 @@ def apply_replacement(doc: Document, new: Document) -> Document:
                 "After applying the update, the (immutable) field '_id' was found to have been "
                 f"altered to {element_text('_id', new_id)}",
             )
-        return {"_id": old_id} | {name: value for name, value in new.items() if name != "_id"}
+        new = {"_id": old_id, **new}
+        new["_id"] = old_id
     return new
 
 

@@ -19,6 +19,8 @@ _EMPTY: Final = Timestamp(0, 0)
 
 def with_current_time(document: Document, clock: HybridClock) -> Document:
     """Return the document with its empty timestamps replaced, or the same object if it has none."""
+    if Timestamp not in map(type, document.values()):
+        return document
     empty = [
         name
         for name, value in document.items()

@@ -35,6 +35,7 @@ from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.planning import Query, plan_query
 from psdb_shardsvr.planning.indexes import same_collation
+from psdb_shardsvr.planning.lookups import is_by_id
 from psdb_shardsvr.transactions.waiting import ended
 from psdb_shardsvr.writes import documents
 from psdb_shardsvr.writes.documents import DocumentPreparer
@@ -111,20 +112,23 @@ class OutputStages:
     async def _fill(
         self, op: Operation, collection: Collection, batch: Batch, env: Env, *, validates: bool
     ) -> None:
-        writer = Writer(self.storage.engine, _BY)
         for start in range(0, len(batch), UNIT_DOCUMENTS):
             await self.storage.engine.throttle()
-            unit = writer.unit()
+            raws = list(map(bson_codec.encode, batch[start : start + UNIT_DOCUMENTS]))
+            unit = self.storage.engine.unit(_BY)
             try:
-                for document in batch[start : start + UNIT_DOCUMENTS]:
-                    raw, whole = self.preparer.prepare_insert(bson_codec.encode(document))
+                plain = None if collection.options else documents.try_plain_documents(raws)
+                if plain is not None and unit.insert_all(collection, raws, *plain):
+                    raws = []
+                for encoded in raws:
+                    raw, whole = self.preparer.prepare_insert(encoded)
                     if collection.is_timeseries:
                         raw, whole = prepare_measurement(collection, raw, whole)
                     if validates:
                         self.validators.check(collection, whole, env)
                     unit.insert(collection, raw, whole)
             finally:
-                writer.commit(unit)
+                unit.commit()
             await op.checkpoint(UNIT_DOCUMENTS)
 
     def merge_key(self, op: Operation, target: MergeTarget) -> MergeKey:
@@ -273,7 +277,10 @@ class _Merge:
         )
 
     def _find(self, collection: Collection) -> Any:
-        chosen = compile_filter(self.statement.filter, self._context())
+        spec = self.statement.filter
+        if is_by_id(spec) and self.collation is None and not collection.options:
+            return collection.by_id(collection.id_key(spec["_id"]))
+        chosen = compile_filter(spec, self._context())
         execution = plan_query(
             Query(collection, chosen, self.env, limit=1, collation=self.collation)
         ).open()
@@ -302,7 +309,7 @@ class _Merge:
             old, new = self._outcomes.take(record)
             if new is old:
                 return True
-            raw, new = documents.prepare_update(new)
+            raw, new = documents.prepare_update(new, self._outcomes.kind)
         except MongoError as error:
             raise merge_update_error(error) from error
         if raw == record.raw:

@@ -15,7 +15,16 @@ from hypothesis import strategies as st
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
 from psdb_query.geo import sphere
-from psdb_query.geo.cells import CELL_RADII, ancestor_of, center_of, leaf_of, number_of, span_of
+from psdb_query.geo.cells import (
+    CELL_RADII,
+    LEVEL_MAX,
+    CellDistances,
+    ancestor_of,
+    center_of,
+    leaf_of,
+    number_of,
+    span_of,
+)
 from psdb_query.geo.cover import cover_cap, cover_geometry
 from psdb_query.geo.geojson import parse_geometry
 from psdb_query.geo.regions import Cap
@@ -390,6 +399,6 @@ def test_the_distance_to_a_cell_is_never_overestimated() -> None:
         origin = sphere.from_degrees(
             longitude + rng.uniform(-reach, reach), latitude + rng.uniform(-reach, reach)
         )
-        cell = cells.ancestor_of(cells.leaf_of(inside), rng.randrange(cells.LEVEL_MAX + 1))
-        bound = cells.CellDistances(origin).nearest(cell)
+        cell = ancestor_of(leaf_of(inside), rng.randrange(LEVEL_MAX + 1))
+        bound = CellDistances(origin).nearest(cell)
         assert 0 <= bound <= sphere.angle(origin, inside) + 1e-12

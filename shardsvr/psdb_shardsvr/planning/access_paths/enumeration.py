@@ -63,7 +63,7 @@ def conjunction(conjuncts: list[tree.Node]) -> tree.Node | None:
 
 
 def candidates(query: Query, predicates: Predicates) -> list[Candidate]:
-    """Return the candidate plans that use an index; the list may be empty."""
+    """Return the candidate plans that use an index, if any. A unique lookup has no rivals."""
     by_path = predicates.by_path
     ordered = query.sort.paths if query.sort is not None else ()
     found: list[Candidate] = []
@@ -76,6 +76,8 @@ def candidates(query: Query, predicates: Predicates) -> list[Candidate]:
             path in index.key_pattern for path in ordered
         ):
             access = access_of(query, index, predicates)
+            if access is not None and access.is_unique_lookup:
+                return from_access(query, access, predicates)
             if access is not None:
                 found += from_access(query, access, predicates)
     union = or_candidate(query, predicates)
@@ -171,9 +173,13 @@ def or_candidate(
         if not isinstance(conjunct, tree.Or) or len(conjunct.children) > OR_BRANCHES_MAX:
             continue
         rest = [node for position, node in enumerate(predicates.conjuncts) if position != number]
-        branches = [_branch(query, child, rest, indexes) for child in conjunct.children]
-        if all(branch is not None for branch in branches):
-            accesses = [branch for branch in branches if branch is not None]
+        accesses = []
+        for child in conjunct.children:
+            branch = _branch(query, child, rest, indexes)
+            if branch is None:
+                break
+            accesses.append(branch)
+        else:
             return Candidate(_union(accesses, predicates, rooted=not rest))
     return None
 
