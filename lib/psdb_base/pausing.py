@@ -124,13 +124,22 @@ def counting(function: F, steps: int) -> F:
     return cast("F", counted)
 
 
+def uninterrupted(function: Callable[[], T]) -> T:
+    """Call a function that works for several operations: it neither pauses nor sees a deadline."""
+    token = CHECK.set(None)
+    try:
+        return function()
+    finally:
+        CHECK.reset(token)
+
+
 def may_pause(frame: types.FrameType | None) -> bool:
     """Return whether all functions from `frame` up to the hosted coroutine tolerate a pause."""
     callee_awaits = False
     while frame is not None and frame.f_code is not _Runner.run.__code__:
         code = frame.f_code
         awaits = bool(code.co_flags & _AWAITS)
-        if not (
+        if code is uninterrupted.__code__ or not (
             (awaits and callee_awaits)
             or code in _pausable
             or _is_pure(frame.f_globals.get("__name__", ""))

@@ -6,6 +6,7 @@ import asyncio
 import weakref
 from collections.abc import Callable, Coroutine
 from contextvars import ContextVar
+from functools import partial
 from typing import Any
 
 import pytest
@@ -21,6 +22,7 @@ from psdb_base.pausing import (
     pace_bytes,
     paced,
     pausable,
+    uninterrupted,
 )
 
 
@@ -72,6 +74,10 @@ def test_one_unmarked_function_prevents_the_pause() -> None:
 
     assert iterations_of(hosted(tolerant(unmarked))) == 0
     assert iterations_of(hosted(intolerant())) == 0
+
+
+def test_an_uninterrupted_call_does_not_pause() -> None:
+    assert iterations_of(hosted(tolerant(partial(uninterrupted, three_pauses)))) == 0
 
 
 def test_an_awaiting_coroutine_needs_no_mark() -> None:

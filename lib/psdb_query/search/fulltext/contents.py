@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from psdb_base.numpy_import import np
+from psdb_base.pausing import uninterrupted
 from psdb_base.values import Document
 from psdb_query.search.fulltext.analysis.tokens import Analyzer
 from psdb_query.search.fulltext.columns import Column, stored, view
@@ -18,7 +19,6 @@ from psdb_query.search.fulltext.slices import Meter, batched
 from psdb_query.search.fulltext.snapshot import Snapshot
 from psdb_query.search.fulltext.synonyms import Synonyms
 from psdb_query.search.model import Steps
-from psdb_query.steps import CHECK
 
 GARBAGE_MIN: Final = 20_000
 """The weight of deleted documents below which compaction is not worthwhile."""
@@ -74,15 +74,11 @@ class FullTextContents:
         """Apply the writes queued so far. All callers advance one worker, and any may give up."""
         target = self._applied + len(self._queue)
         while self._applied < target:
-            # The deadline of this caller must not abort the worker in the middle of a document.
-            caller_check = CHECK.set(None)
             try:
-                next(self._worker)
+                uninterrupted(self._worker.__next__)
             except StopIteration:
                 self._worker = self._apply_queue()
                 continue
-            finally:
-                CHECK.reset(caller_check)
             yield
 
     def snapshot(self) -> Snapshot:

@@ -12,6 +12,7 @@ from bson.int64 import Int64
 from msgspec import Struct
 
 from psdb_base.numpy_import import np
+from psdb_base.pausing import paced
 from psdb_base.values import Document
 from psdb_query.search.fulltext.columns import Array, IntegerColumn, KeywordColumn
 from psdb_query.search.fulltext.indexer import type_name
@@ -81,8 +82,9 @@ class StringFacet(_Facet, frozen=True):
     def buckets(self, shards: list[list[Any]]) -> list[Document]:
         counts: Counter[str] = Counter()
         for pairs in shards:
-            counts.update(dict(pairs))
-        top = self._most_frequent(counts.items())
+            for value, count in paced(pairs):
+                counts[value] += count
+        top = self._most_frequent(paced(counts.items()))
         return [{"_id": value, "count": Int64(count)} for value, count in top]
 
     def _most_frequent(self, pairs: Iterable[Any]) -> list[Any]:

@@ -11,6 +11,7 @@ from itertools import pairwise
 from typing import Any, Final, TypeAlias
 
 from psdb_base.numpy_import import np
+from psdb_base.pausing import paced
 from psdb_query.geo.geojson import on_sphere
 from psdb_query.search.fulltext.columns import Array
 from psdb_query.search.fulltext.slices import Meter
@@ -181,7 +182,7 @@ def parse_shape(value: Any) -> Shape:
         parts = [[part, part] for part in parts[: _VERTICES_MAX + 1]]
     if sum(len(_elements(part, 4 if has_area else 2)) for part in parts) > _VERTICES_MAX:
         raise InvalidShapeError(f"cannot have more than {_VERTICES_MAX} positions")
-    paths = [[_point(position) for position in part] for part in parts]
+    paths = [[_point(position) for position in paced(part, 3)] for part in paced(parts, 3)]
     if has_area and any(path[0] != path[-1] for path in paths):
         raise InvalidShapeError("must have rings whose first and last positions are equal")
     return Shape(paths, has_area=has_area)

@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from psdb_base.errors import MongoError
+from psdb_base.pausing import pace
 from psdb_query.search.model import search_error
 
 _NOTHING: Final = 0
@@ -134,6 +135,7 @@ class Pattern:
         moves = self._moves[state]
         if character not in moves:
             self.work += 1
+            pace(5)
             if self.work > _WORK_MAX:
                 raise _too_complex()
             moves[character] = self._derivative(self._nodes[state], character)
@@ -240,6 +242,7 @@ class _Parser:
 
     def _count(self, depth: int) -> None:
         self._elements += 1
+        pace(3)
         if depth > _DEPTH_MAX or self._elements > _ELEMENTS_MAX:
             raise _too_complex()
 

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from psdb_base.numpy_import import np
+from psdb_base.pausing import paced
 from psdb_query.search.fulltext.columns import Array, IntegerColumn, KeywordColumn
 from psdb_query.search.fulltext.geometry import meters_from
 from psdb_query.search.fulltext.indexer import type_name
@@ -29,7 +30,7 @@ _BOUNDS: Final[dict[str, Callable[[Any, Any], Any]]] = {
 
 
 def _common_type(options: Options, name: str, values: list[Any], allowed: tuple[str, ...]) -> str:
-    kinds = set(map(type_name, values))
+    kinds = set(map(type_name, paced(values)))
     if not kinds <= set(allowed):
         listed = ", ".join(allowed).replace("token", "string")
         raise options.error(f"must be of type [{listed}]", name)
