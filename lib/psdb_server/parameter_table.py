@@ -69,6 +69,7 @@ PARAMETERS: Final[dict[str, Parameter]] = {
     "enableFlowControl": Parameter(True, "bool", idle=_NO_LAG),
     "enableIndexSkipScans": Parameter(False, "bool"),
     "enableLocalhostAuthBypass": Parameter(True, "bool", at_runtime=False),
+    "enableSearch": Parameter(True, "bool", at_runtime=False),
     "enableTestCommands": Parameter(False, "bool", at_runtime=False),
     "featureCompatibilityVersion": Parameter(
         {"version": "8.3"}, "object", at_startup=False, at_runtime=False

@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.values import Document
 from psdb_server.dispatch.operations import Operation, Operations
@@ -53,6 +54,19 @@ class SearchIndexes:
         for collection in engine.catalog.all():
             self._reconcile(collection, is_new=False)
 
+    @property
+    def is_enabled(self) -> bool:
+        enabled: bool = self._parameters["enableSearch"]
+        return enabled
+
+    def check_enabled(self) -> None:
+        """Raise SearchNotEnabled (31082) if the member imitates a MongoDB without search."""
+        if not self.is_enabled:
+            raise MongoError(
+                Code.SEARCH_NOT_ENABLED,
+                "Atlas Search and Vector Search are disabled by the server parameter enableSearch",
+            )
+
     def of(self, collection: Collection) -> dict[str, SearchIndex]:
         """Return a collection's indexes by name."""
         return self._open.get(collection, {})
@@ -79,7 +93,7 @@ class SearchIndexes:
     def _reconcile(self, collection: Collection, *, is_new: bool) -> None:
         previous = self._open.pop(collection, {})
         current = {}
-        for spec in [] if collection.dropped else specs_of(collection):
+        for spec in specs_of(collection) if self.is_enabled and not collection.dropped else []:
             name = spec["name"]
             if name in previous and previous[name].spec == spec:
                 current[name] = previous.pop(name)

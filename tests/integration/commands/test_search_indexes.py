@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import random
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Any
 
 import pytest
+from pymongo import MongoClient
 from pymongo.errors import OperationFailure
 from pymongo.read_concern import ReadConcern
 
 from support import search_kit as kit
 from support.errors import code_of
 from support.search_kit import SCORES, Doc, matching, nearest, vector_index
+from support.servers import Server
 from support.waiting import wait_until
 
 EAST, NORTH = [1, 0, 0, 0], [0, 1, 0, 0]
@@ -210,6 +213,32 @@ def test_explain_traces_documents(db: Any, c: Any) -> None:
         "indexFound": True,
         "tracedDocuments": [{"_id": 1, "rank": 1, "score": 1}, {"_id": 2}],
     }
+
+
+@pytest.mark.slow
+@pytest.mark.long
+def test_search_can_be_disabled_without_losing_indexes(tmp_path: Path) -> None:
+    with Server.up(tmp_path) as server, MongoClient(server.uri) as client:
+        client.db.c.insert_many(DOCUMENTS)
+        kit.create(client.db.c, [vector_index()])
+    union = {"$unionWith": {"coll": "missing", "pipeline": [matching("ant")]}}
+    commands = [
+        {"createSearchIndexes": "c", "indexes": [{"name": "s", "definition": {}}]},
+        {"createSearchIndexes": "c", "indexes": []},
+        {"updateSearchIndex": "c", "name": "s", "definition": {}},
+        {"dropSearchIndex": "c", "name": "vectors"},
+        {"listSearchIndexes": "c"},
+        *(
+            {"aggregate": "c", "pipeline": [stage], "cursor": {}}
+            for stage in ({"$listSearchIndexes": {}}, nearest(EAST), union)
+        ),
+    ]
+    disabled = Server.up(tmp_path, "--setParameter", "enableSearch=false")
+    with disabled, MongoClient(disabled.uri) as client:
+        assert {code_of(client.db.command, command) for command in commands} == {31082}
+        client.db.c.delete_one({"_id": 1})
+    with Server.up(tmp_path) as server, MongoClient(server.uri) as client:
+        assert ids(client.db.c, nearest(EAST)) == [2, 3]
 
 
 @pytest.mark.slow

@@ -25,6 +25,13 @@ TOPOLOGIES: Final[dict[str, frozenset[str]]] = {
 
 KINDS: Final = ("sharded", "replica set", "single")
 """The kinds of deployments of a run; PSDB_SPEC_KINDS names others, for a soak."""
+_PARAMETERS: Final = (
+    "--setParameter",
+    "enableTestCommands=1",
+    "--setParameter",
+    "enableSearch=false",
+)
+"""The index management cases expect the errors of a server without the search process."""
 
 
 @dataclass(slots=True)
@@ -99,7 +106,7 @@ class Deployments:
 
     def _server(self, name: str, *arguments: str) -> str:
         path = self._folder / name
-        server = Server([*arguments, "--setParameter", "enableTestCommands=1"], path)
+        server = Server([*arguments, *_PARAMETERS], path)
         self._stack.enter_context(server)
         return f"127.0.0.1:{server.port}"
 
@@ -110,9 +117,7 @@ class Deployments:
         return [self._server("single", "shardsvr", "--dbpath", str(self._folder / "single"))]
 
     def _cluster(self, *flags: str) -> list[str]:
-        cluster = Cluster(
-            self._folder / "-".join(flags), *flags, "--setParameter", "enableTestCommands=1"
-        )
+        cluster = Cluster(self._folder / "-".join(flags), *flags, *_PARAMETERS)
         self._stack.enter_context(cluster)
         return cluster.uri.removeprefix("mongodb://").split("/")[0].split(",")
 

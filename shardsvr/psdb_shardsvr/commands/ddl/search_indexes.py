@@ -130,6 +130,7 @@ async def _change(
 
 
 def _existing(request: Request[Member]) -> Collection:
+    request.node.search_indexes.check_enabled()
     collection = find_collection(request)
     if collection is None:
         raise MongoError(

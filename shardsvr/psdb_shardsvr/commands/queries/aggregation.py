@@ -11,7 +11,7 @@ from psdb_query.context import Collation, Env
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.stages.diagnostics import check_read_concern
 from psdb_query.stages.meta import check_score_details, wanted_meta
-from psdb_query.stages.namespaces import foreign_names
+from psdb_query.stages.namespaces import foreign_names, stage_uses
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.table import STAGES
@@ -85,6 +85,8 @@ class Aggregation:
             raise MongoError(
                 10557301, "$rankFusion and $scoreFusion are unsupported on timeseries collections"
             )
+        if not member.search_indexes.is_enabled and _needs_search(spec, request.db):
+            member.search_indexes.check_enabled()
         self.collection = collection
         self.args = args
         self.env: Env = member.contexts.env(args.get("let"), request.op)
@@ -198,6 +200,12 @@ def _check_joined(request: Request[Member], spec: list[Any]) -> None:
                 f"Command on view must be executed by a router: {db}.{name}",
                 extra={"joinedView": f"{db}.{name}"},
             )
+
+
+def _needs_search(spec: list[Any], db: str) -> bool:
+    """Return whether a pipeline or one of its sub-pipelines reads or lists search indexes."""
+    sources = (use.stage for use in stage_uses(spec, db, "") if use.stage is not None)
+    return any(STAGES[name].module == "search" for name in sources)
 
 
 def _reads_statistics(spec: list[Any]) -> bool:
