@@ -28,9 +28,11 @@ nav:
   - Testing:
       - guides/pytest.md
       - guides/other-runners.md
+      - guides/launchers.md
       - guides/faults.md
       - guides/migrating-from-mongomock.md
   - Operating:
+      - guides/embedded.md
       - guides/running.md
       - guides/replica-sets.md
       - guides/sharding.md

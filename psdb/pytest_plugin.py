@@ -6,6 +6,7 @@
 | `mongo_db` | function | an empty PyMongo `Database`, private to the test |
 | `async_mongo_db` | function | the same as an `AsyncDatabase`, for pytest-asyncio and anyio |
 | `psdb_faults` | function | the deployment behind `mongo_db`; its faults end with the test |
+| `psdb_clock` | function | the application clock of that deployment |
 
 pytest loads this module in every project that has PSDB installed, so it defers all other imports
 until a fixture is used.
@@ -16,7 +17,7 @@ from __future__ import annotations
 import contextlib
 import itertools
 import re
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Generator, Iterator
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import pytest
@@ -26,7 +27,9 @@ if TYPE_CHECKING:
     from pymongo.asynchronous.database import AsyncDatabase
     from pymongo.database import Database
 
-    from psdb.testing.deployments import ReplicaSet, ShardedCluster, Standalone
+    from psdb.testing.clock import Clock
+    from psdb.testing.deployments import Deployment, ReplicaSet, ShardedCluster, Standalone
+    from psdb.testing.scans import ScanReport
 
 D = TypeVar("D", bound="Standalone | ReplicaSet | ShardedCluster")
 _KINDS: Final = ("standalone", "replica_set", "cluster")
@@ -51,6 +54,7 @@ _FIXTURES: Final = frozenset(
     {
         "async_mongo_db",
         "mongo_db",
+        "psdb_clock",
         "psdb_cluster",
         "psdb_faults",
         "psdb_replica_set",
@@ -59,6 +63,9 @@ _FIXTURES: Final = frozenset(
 )
 _NAME_CHARACTERS_MAX: Final = 30
 _numbers = itertools.count(1)
+_OWN_DEPLOYMENTS: Final[pytest.StashKey[list[Deployment]]] = pytest.StashKey()
+"""The running deployments that this process does not share with other workers."""
+_SCANS: Final[pytest.StashKey[ScanReport]] = pytest.StashKey()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -76,9 +83,16 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         default=False,
         help="with pytest-xdist: share one deployment among all workers",
     )
+    group.addoption(
+        "--psdb-forbid-scans",
+        action="store_true",
+        default=False,
+        help="fail a test if one of its queries scans a whole collection",
+    )
     for name, text in _SETTINGS.items():
         parser.addini(name, text)
     parser.addini("psdb_share", "same as --psdb-share", type="bool", default=False)
+    parser.addini("psdb_forbid_scans", "same as --psdb-forbid-scans", type="bool", default=False)
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -87,6 +101,14 @@ def pytest_configure(config: pytest.Config) -> None:
     _durability(config)
     for name in _NUMBERS:
         _number(config, name)
+    config.addinivalue_line("markers", "psdb_allow_scans: exempt a test from --psdb-forbid-scans")
+    config.stash[_OWN_DEPLOYMENTS] = []
+    if _is_on(config, "psdb_forbid_scans"):
+        _watch_scans(config)
+
+
+def _is_on(config: pytest.Config, name: str) -> bool:
+    return bool(config.getoption(name) or config.getini(name))
 
 
 def _setting(config: pytest.Config, name: str, default: str) -> str:
@@ -129,13 +151,43 @@ def pytest_itemcollected(item: pytest.Item) -> None:
             control.begin()
 
 
+# -- collection scans ------------------------------------------------------------------------------
+
+
+def _watch_scans(config: pytest.Config) -> None:
+    if _setting(config, "psdb_uri", ""):
+        raise pytest.UsageError("--psdb-forbid-scans needs PSDB's own servers, not --psdb-uri")
+    from psdb.testing.scans import ScanReport
+
+    report = config.stash[_SCANS] = ScanReport.activate()
+    config.add_cleanup(report.close)
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
+    """Fail a test whose own queries, as opposed to those of its fixtures, scanned a collection."""
+    report = item.config.stash.get(_SCANS, None)
+    if report is None or item.get_closest_marker("psdb_allow_scans"):
+        yield
+        return
+    report.skip()
+    outcome = yield
+    if outcome.excinfo is None and (scans := report.describe()):
+        message = (
+            f"Queries scanned a whole collection:\n{scans}\n"
+            "Add an index, or mark the test with @pytest.mark.psdb_allow_scans."
+        )
+        outcome.force_exception(pytest.fail.Exception(message, pytrace=False))
+
+
 # -- pytest-xdist ----------------------------------------------------------------------------------
 
 _SHARED: Final = "psdb_testserver"
 
 
 def _is_shared(config: pytest.Config) -> bool:
-    return bool(config.getoption("psdb_share") or config.getini("psdb_share"))
+    """Return whether workers share servers. A shared server cannot tell whose query scanned."""
+    return _is_on(config, "psdb_share") and not _is_on(config, "psdb_forbid_scans")
 
 
 @pytest.hookimpl(optionalhook=True)
@@ -156,8 +208,11 @@ def _worker(config: pytest.Config) -> dict[str, Any]:
 # -- deployments -----------------------------------------------------------------------------------
 
 
-def _run(deployment: D, shared: tuple[str, str] | None) -> Iterator[D]:
-    """Run a deployment for a fixture. A startup failure is reported without a traceback."""
+def _run(config: pytest.Config, deployment: D, shared: tuple[str, str] | None) -> D:
+    """Start a deployment for a fixture. A startup failure is reported without a traceback.
+
+    The deployment outlives all fixtures and hooks, which may still close clients or delete data.
+    """
     from psdb.testing import DeploymentError
 
     if shared is not None:
@@ -166,13 +221,24 @@ def _run(deployment: D, shared: tuple[str, str] | None) -> Iterator[D]:
         deployment.start()
     except DeploymentError as error:
         pytest.fail(str(error), pytrace=False)
-    yield deployment
-    deployment.stop()
+    config.add_cleanup(deployment.stop)
+    if shared is None:
+        config.stash[_OWN_DEPLOYMENTS].append(deployment)
+    return deployment
 
 
-def _make(
-    config: pytest.Config, kind: str, *, any_port: bool = False
-) -> Standalone | ReplicaSet | ShardedCluster:
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, Any, None]:
+    """Reset the clocks after each test, however the test has reached them."""
+    yield
+    for deployment in item.config.stash[_OWN_DEPLOYMENTS]:
+        from psdb.testing import DeploymentError
+
+        with contextlib.suppress(DeploymentError):  # the test has stopped it
+            deployment.clock.reset()
+
+
+def _make(config: pytest.Config, kind: str, *, any_port: bool = False) -> Any:
     """Create the configured deployment, unstarted. `any_port` overrides `psdb_port`."""
     from psdb.testing import ReplicaSet, ShardedCluster, Standalone
 
@@ -200,37 +266,36 @@ def _shared(config: pytest.Config, kind: str) -> tuple[str, str] | None:
 
 
 @pytest.fixture(scope="session")
-def psdb_standalone(pytestconfig: pytest.Config) -> Iterator[Standalone]:
+def psdb_standalone(pytestconfig: pytest.Config) -> Standalone:
     """A running standalone server, shared by all tests of the session."""
-    deployment: Any = _make(pytestconfig, "standalone")
-    yield from _run(deployment, _shared(pytestconfig, "standalone"))
+    deployment: Standalone = _make(pytestconfig, "standalone")
+    return _run(pytestconfig, deployment, _shared(pytestconfig, "standalone"))
 
 
 @pytest.fixture(scope="session")
-def psdb_replica_set(pytestconfig: pytest.Config) -> Iterator[ReplicaSet]:
+def psdb_replica_set(pytestconfig: pytest.Config) -> ReplicaSet:
     """A running replica set of `psdb_members` members (default 3), shared by the session."""
-    deployment: Any = _make(pytestconfig, "replica_set")
-    yield from _run(deployment, _shared(pytestconfig, "replica_set"))
+    deployment: ReplicaSet = _make(pytestconfig, "replica_set")
+    return _run(pytestconfig, deployment, _shared(pytestconfig, "replica_set"))
 
 
 @pytest.fixture(scope="session")
-def psdb_cluster(pytestconfig: pytest.Config) -> Iterator[ShardedCluster]:
+def psdb_cluster(pytestconfig: pytest.Config) -> ShardedCluster:
     """A running sharded cluster, shared by all tests of the session.
 
     The settings `psdb_shards`, `psdb_replicas` and `psdb_routers` determine its size.
     """
-    deployment: Any = _make(pytestconfig, "cluster")
-    yield from _run(deployment, _shared(pytestconfig, "cluster"))
+    deployment: ShardedCluster = _make(pytestconfig, "cluster")
+    return _run(pytestconfig, deployment, _shared(pytestconfig, "cluster"))
 
 
 @pytest.fixture(scope="session")
-def _psdb_breakable(request: pytest.FixtureRequest) -> Iterator[Any]:
-    """The deployment for tests that inject faults. It is never shared with other workers."""
+def _psdb_breakable(request: pytest.FixtureRequest) -> Any:
+    """The deployment for tests that inject faults or move the clock. It is never shared."""
     kind = _kind(request.config)
     if _shared(request.config, kind) is None:
-        yield request.getfixturevalue(f"psdb_{kind}")
-    else:
-        yield from _run(_make(request.config, kind, any_port=True), None)
+        return request.getfixturevalue(f"psdb_{kind}")
+    return _run(request.config, _make(request.config, kind, any_port=True), None)
 
 
 @pytest.fixture
@@ -238,6 +303,13 @@ def psdb_faults(_psdb_breakable: Any) -> Iterator[Any]:
     """The deployment behind `mongo_db`, for injecting faults. The faults end with the test."""
     yield _psdb_breakable
     _psdb_breakable.end_faults()
+
+
+@pytest.fixture
+def psdb_clock(_psdb_breakable: Any) -> Clock:
+    """The application clock of the deployment behind `mongo_db`. It is reset after the test."""
+    clock: Clock = _psdb_breakable.clock
+    return clock
 
 
 # -- databases -------------------------------------------------------------------------------------
@@ -285,8 +357,8 @@ def _psdb_server(request: pytest.FixtureRequest, _psdb_servers: dict[str, _Serve
     deployment = None
     uri = _setting(request.config, "psdb_uri", "")
     if not uri:
-        injects_faults = "psdb_faults" in request.fixturenames
-        name = "_psdb_breakable" if injects_faults else f"psdb_{_kind(request.config)}"
+        needs_own = "_psdb_breakable" in request.fixturenames
+        name = "_psdb_breakable" if needs_own else f"psdb_{_kind(request.config)}"
         deployment = request.getfixturevalue(name)
         uri = deployment.uri
     return _psdb_servers.setdefault(uri, _Server(uri, deployment))

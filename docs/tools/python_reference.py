@@ -1,4 +1,4 @@
-"""The Python API reference, generated from the signatures and docstrings of `psdb.testing`."""
+"""The Python API reference, generated from the signatures and docstrings of the public names."""
 
 from __future__ import annotations
 
@@ -8,11 +8,20 @@ from collections.abc import Callable
 from typing import Any, Final
 
 import psdb.testing
-from psdb.testing import DeploymentError, Fault, ReplicaSet, ShardedCluster, Standalone
+from psdb.testing import (
+    Clock,
+    DeploymentError,
+    Fault,
+    ReplicaSet,
+    ShardedCluster,
+    Snapshot,
+    Standalone,
+)
 
 HEAD: Final = """# Python API
 
-`make docs` generates this page from `psdb.testing`. For an introduction, see
+`make docs` generates this page from `psdb` and `psdb.testing`. For an introduction, see
+[Embedded mode](../guides/embedded.md),
 [Other test runners](../guides/other-runners.md#python) and [Fault injection](../guides/faults.md).
 """
 DEPLOYMENTS: Final = (Standalone, ReplicaSet, ShardedCluster)
@@ -20,7 +29,7 @@ _SECTION: Final = re.compile(r"(?m)^(Args|Attributes|Raises|Returns|Yields):\n((
 
 
 def page() -> str:
-    classes = (*DEPLOYMENTS, Fault, DeploymentError)
+    classes = (*DEPLOYMENTS, Fault, Clock, Snapshot, DeploymentError)
     assert {cls.__name__ for cls in classes} == set(psdb.testing.__all__)
     inherited = [_members(cls) for cls in DEPLOYMENTS]
     common = {
@@ -29,6 +38,11 @@ def page() -> str:
         if all(members.get(name) is member for members in inherited)
     }
     parts = [HEAD]
+    for function in (psdb.open, psdb.open_async):
+        name = f"psdb.{function.__name__}"
+        syntax = f"```python\n{name}(path=None, **options)\n```\n"
+        parts += [f"## {name}\n", syntax, _markdown(function.__doc__)]
+    parts += ["## psdb.OpenError\n", _markdown(psdb.OpenError.__doc__)]
     for cls in classes:
         parts.append(f"## {cls.__name__}\n")
         if cls in DEPLOYMENTS:

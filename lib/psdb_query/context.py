@@ -15,6 +15,8 @@ from bson.timestamp import Timestamp
 from msgspec import Struct
 from msgspec.structs import replace
 
+from psdb_base.values import Document
+
 Env: TypeAlias = dict[str, Any]
 """Runtime variables by name, without `$$`.
 
@@ -91,6 +93,7 @@ class CompileContext(Struct, frozen=True):
         current_rebound: Whether `$$CURRENT` may differ from `$$ROOT`, which is then in the `Env`.
         table_scans: Whether the planner may scan a whole collection to evaluate a filter.
         skip_scans: Whether the planner may use an index whose first field is unconstrained.
+        report_scan: Receives the namespace and query of each collection scan, on a test server.
     """
 
     collation: Collation | None = None
@@ -104,6 +107,7 @@ class CompileContext(Struct, frozen=True):
     current_rebound: bool = False
     table_scans: bool = True
     skip_scans: bool = False
+    report_scan: Callable[[Document], None] | None = None
 
     def binding(self, *names: str) -> CompileContext:
         """Return a copy of this context with additional variables in scope."""

@@ -350,7 +350,7 @@ class Node:
         """Return `$$NOW` and `$$CLUSTER_TIME`, which are constant within an operation."""
         if op is not None and op.moment is not None:
             return op.moment
-        moment = DatetimeMS(self.world.clock.now_ms()), self.clock.now
+        moment = DatetimeMS(self.world.application_ms()), self.clock.now
         if op is not None:
             op.moment = moment
         return moment

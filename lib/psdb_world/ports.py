@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     import asyncio
     from contextlib import AbstractContextManager
 
+    from psdb_world.application_clock import ApplicationClock
     from psdb_world.faults import Faults
     from psdb_world.log import Logger
     from psdb_world.tls import Tls
@@ -378,7 +379,15 @@ class World(Struct, frozen=True):
     """This server's TLS configuration; None if TLS is disabled."""
     faults: Faults | None = None
     """The fault injection controls for tests; None if disabled."""
+    application_clock: ApplicationClock | None = None
+    """The clock that tests control; None if applications see `clock`."""
+    scan_report: DiskFile | None = None
+    """The file in which collection scans are listed for tests; None if disabled."""
     connections_max: int = 1000
     """The maximum number of connections to each other server."""
     stalls: StallMonitor | None = None
     """None in the simulator and in a server that is embedded in another program."""
+
+    def application_ms(self) -> int:
+        """Return the time of `$$NOW`, `$currentDate` and TTL expiry."""
+        return (self.application_clock or self.clock).now_ms()

@@ -63,6 +63,7 @@ def parse(argv: list[str]) -> argparse.Namespace:
                 options.parameters = {"notablescan": "true", **(options.parameters or {})}
             _check_security(options)
             _check_topology(options)
+            _check_testing(options)
     except (ConfigError, ValueError) as error:
         parser.error(str(error))
     return options
@@ -99,6 +100,12 @@ def _check_topology(options: argparse.Namespace) -> None:
         raise ValueError(
             "--logpath cannot be used with multiple processes: each writes its own log in --dbpath"
         )
+
+
+def _check_testing(options: argparse.Namespace) -> None:
+    enabled = (options.parameters or {}).get("enableTestCommands", "").lower() in ("1", "true")
+    if options.testClock and not enabled:
+        raise ValueError("--testClock requires --setParameter enableTestCommands=1")
 
 
 def shape_of(options: argparse.Namespace) -> Shape:

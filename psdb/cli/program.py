@@ -95,6 +95,10 @@ def _run_admin_tool(options: argparse.Namespace) -> int:
         from psdb.tools.initiate import initiate
 
         return initiate(options.configdb, options.shards, options.router, options.timeout)
+    if options.command == "link":
+        from psdb.mongod.link import link
+
+        return link(Path(options.directory))
     from psdb.testserver.command import run as run_test_server
 
     return run_test_server(options, main)

@@ -133,6 +133,7 @@ def _add_server(commands: Any, name: str, summary: str) -> argparse.ArgumentPars
     _add_logging(parser)
     _add_security(parser)
     tls_options.add_server_flags(parser)
+    _add_testing(parser)
     return parser
 
 
@@ -215,6 +216,16 @@ def _add_security(parser: argparse.ArgumentParser) -> None:
         "--noscripting",
         action="store_true",
         help="disable server-side JavaScript ($where, $function, $accumulator, mapReduce)",
+    )
+
+
+def _add_testing(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--scanReport", help=argparse.SUPPRESS)
+    parser.add_argument_group("testing").add_argument(
+        "--testClock",
+        metavar="FILE",
+        help="let the _psdbClock command move $$NOW and TTL expiry; servers with the same FILE "
+        "share one clock; requires --setParameter enableTestCommands=1",
     )
 
 

@@ -64,6 +64,7 @@ def tuning_flags(options: argparse.Namespace) -> list[str]:
     flags += value_flags(
         options, "networkMessageCompressors", "maxConns", "slowms", "slowOpSampleRate"
     )
+    flags += value_flags(options, "testClock", "scanReport")
     for name, value in sorted((options.parameters or {}).items()):
         flags += ["--setParameter", f"{name}={value}"]
     return flags

@@ -20,6 +20,7 @@ from psdb.cli.failures import describe_listen_error
 from psdb.cli.messages import print_error
 from psdb.dashboard import child as dashboard
 from psdb.launch import access_warning, data_directory, first_user, metrics
+from psdb.launch.build_info import build_info
 from psdb.launch.key_file import KeyFileError, read_keys
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
@@ -71,6 +72,8 @@ def serve(options: argparse.Namespace, document: Document, host: Host | None = N
     stdout = Output(sys.stdout.fileno()) if sys.stdout is not None else None
     try:
         log = _open_log(options, stdout)
+        if options.rotates_log:
+            log.rotate()
     except OSError as error:
         sys.stderr.write(f"Error: cannot write the log {options.logpath}: {error.strerror}\n")
         return EXIT_FAILED
@@ -87,18 +90,46 @@ def serve(options: argparse.Namespace, document: Document, host: Host | None = N
             accepts_keyless_members=options.transitionToAuth,
             time_keys=(keys or (world.secrets(32),)) if options.auth else (),
         )
-        if options.faults:
-            from psdb_world.faults import with_faults
-
-            world = with_faults(world)
-        return _run(_serve(options, document, world, log, host or partial(_host, options, stdout)))
-    except (KeyFileError, TlsError) as error:
+        return _run(
+            _serve(
+                options,
+                document,
+                _for_tests(world, options),
+                log,
+                host or partial(_host, options, stdout),
+            )
+        )
+    except (KeyFileError, TlsError, _TestFileError) as error:
         sys.stderr.write(f"Error: {error}\n")
         return EXIT_FAILED
     finally:
         log.flush()
         if stdout is not None:
             stdout.flush()
+
+
+class _TestFileError(Exception):
+    """The file of `--testClock` or `--scanReport` is unusable."""
+
+
+def _for_tests(world: World, options: argparse.Namespace) -> World:
+    """Add the test facilities that the options request."""
+    try:
+        if options.testClock:
+            from psdb_world.application_clock import ApplicationClock
+
+            world = replace(
+                world, application_clock=ApplicationClock(options.testClock, world.clock)
+            )
+        if options.scanReport:
+            world = replace(world, scan_report=world.disk.open(options.scanReport))
+    except (OSError, ValueError) as error:
+        raise _TestFileError(error) from None
+    if options.faults:
+        from psdb_world.faults import with_faults
+
+        world = with_faults(world)
+    return world
 
 
 def _run(work: Coroutine[Any, Any, int]) -> int:
@@ -115,7 +146,7 @@ async def _serve(
     limit = descriptors.raise_limit()
     FILES.fill()
     world = replace(world, connections_max=descriptors.server_limit(limit))
-    log = world.log.bind(component="CONTROL")
+    log = world.log.bind(component="CONTROL", ctx="initandlisten")
     try:
         if options.command != "router":
             _prepare_directory(options)
@@ -128,6 +159,7 @@ async def _serve(
     servers.set_port(options.port)
     stopped = _handle_signals(front, output, supervised=options.supervised)
     log.info(23285, "PSDB starting", role=options.command, dbPath=getattr(options, "dbpath", None))
+    log.info(23403, "Build Info", buildInfo=build_info())
     collector.keep_pauses_short()
     try:
         await _start(servers, options)
@@ -159,7 +191,7 @@ async def _serve(
     with logging_stalls(world, servers.nodes):
         await host(front, port, stopped)
     trimming.cancel()
-    return await _stop(servers, log)
+    return await _stop(servers, log.bind(ctx="main"))
 
 
 async def _host(
@@ -354,6 +386,6 @@ def _announce(log: Logger, options: argparse.Namespace, port: int) -> None:
         log.bind(component="REPL").info(
             21331, "transition to primary complete; database writes are now permitted"
         )
-    log.bind(component="NETWORK").info(
+    log.bind(component="NETWORK", ctx="listener").info(
         23016, "Waiting for connections", port=port, ssl="off" if options.tls is None else "on"
     )

@@ -13,8 +13,17 @@ test process is killed. Under pytest, the fixtures of `psdb.pytest_plugin` are a
 import.
 """
 
+from psdb.testing.clock import Clock
 from psdb.testing.control import DeploymentError
-from psdb.testing.deployments import ReplicaSet, ShardedCluster, Standalone
+from psdb.testing.deployments import ReplicaSet, ShardedCluster, Snapshot, Standalone
 from psdb.testing.faults import Fault
 
-__all__ = ["DeploymentError", "Fault", "ReplicaSet", "ShardedCluster", "Standalone"]
+__all__ = [
+    "Clock",
+    "DeploymentError",
+    "Fault",
+    "ReplicaSet",
+    "ShardedCluster",
+    "Snapshot",
+    "Standalone",
+]

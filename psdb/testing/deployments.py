@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import weakref
 from base64 import b64encode
 from collections.abc import Mapping, Sequence
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Literal, Self, TypeAlias
 
+from psdb.testing import open_clients
+from psdb.testing.clock import Clock
 from psdb.testing.control import DeploymentError, GoneError, order, path
 from psdb.testing.faults import Fault
+from psdb.testing.scans import ScanReport
 
 if TYPE_CHECKING:
     from pymongo import AsyncMongoClient, MongoClient
@@ -20,6 +24,14 @@ Member: TypeAlias = str | tuple[str, int | None]
 """A server address: the string `host:port`, or the tuple `(host, port)` that PyMongo uses."""
 HEARTBEAT_MS: Final = 500
 _WAIT_SECONDS: Final = 30.0
+
+
+class Snapshot:
+    """The data that `snapshot` saved, for `restore`. It is valid until its deployment stops."""
+
+    def __init__(self, deployment: object, number: int) -> None:
+        self._deployment = deployment
+        self._number = number
 
 
 class Deployment:
@@ -48,6 +60,7 @@ class Deployment:
         self._shared: tuple[str, str] | None = None
         self._socket_path = ""
         self._description: dict[str, Any] | None = None
+        self._unused_snapshots: list[int] = []
         self._clients: list[MongoClient[dict[str, Any]]] = []
         self._async_clients: list[AsyncMongoClient[dict[str, Any]]] = []
 
@@ -57,7 +70,9 @@ class Deployment:
         """Start the servers, wait until they accept commands, and return this deployment."""
         if self._description is None:
             name, self._socket_path = self._shared or ("", path())
-            self._description = self._order("start", spec=self._spec, share=name)
+            report = ScanReport.active
+            spec = {**self._spec, "scan_report": "" if report is None else str(report.path)}
+            self._description = self._order("start", spec=spec, share=name)
         return self
 
     def stop(self) -> None:
@@ -67,6 +82,7 @@ class Deployment:
             client.close()
         self._clients.clear()
         if found is not None and self._shared is None:
+            open_clients.release(found["members"], permanently=not self._spec["port"])
             with contextlib.suppress(GoneError):
                 self._order("stop", number=found["number"])
 
@@ -109,7 +125,7 @@ class Deployment:
         await asyncio.to_thread(self.stop)
 
     def reset(self) -> None:
-        """End all faults and drop all user databases. This takes only milliseconds."""
+        """End all faults, reset the clock and drop all user databases, within milliseconds."""
         self._order("reset", number=self._number)
 
     def end_faults(self) -> None:
@@ -118,6 +134,47 @@ class Deployment:
 
     def _order(self, do: str, **arguments: Any) -> Any:
         return order(do, self._socket_path, **arguments)
+
+    # -- time and data ---------------------------------------------------------------------------
+
+    @property
+    def clock(self) -> Clock:
+        """The application clock, which all servers of the deployment share."""
+        return Clock(self._change_clock)
+
+    def _change_clock(self, **change: Any) -> int:
+        if change and self._shared is not None:
+            raise DeploymentError(
+                "the clock of a shared deployment cannot be changed; use the psdb_clock fixture"
+            )
+        now_ms: int = self._order("clock", number=self._number, **change)
+        return now_ms
+
+    def snapshot(self, *databases: str) -> Snapshot:
+        """Save the documents, indexes, options and shard keys of collections and views.
+
+        Args:
+            databases: The databases to save. The default is all user databases, in which case
+                `restore` also drops those that are created later.
+        """
+        if not all(isinstance(name, str) for name in databases):
+            raise TypeError("expected the names of databases")
+        if self._shared is not None and not databases:
+            raise DeploymentError("the deployment is shared, so name the databases to save")
+        unused = [self._unused_snapshots.pop() for _ in self._unused_snapshots[:]]
+        number = self._order("snapshot", number=self._number, databases=databases, unused=unused)
+        snapshot = Snapshot(self._running, number)
+        weakref.finalize(snapshot, self._unused_snapshots.append, number)
+        return snapshot
+
+    def restore(self, snapshot: Snapshot) -> None:
+        """Undo all changes to the databases of a snapshot, and abort any open transactions.
+
+        The time depends on what has changed. A snapshot can be restored any number of times.
+        """
+        if not isinstance(snapshot, Snapshot) or snapshot._deployment is not self._running:  # noqa: SLF001
+            raise DeploymentError("this is not a snapshot of this deployment")
+        self._order("restore", number=self._number, snapshot=snapshot._number)  # noqa: SLF001
 
     # -- connecting ------------------------------------------------------------------------------
 

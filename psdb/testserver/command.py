@@ -9,6 +9,7 @@ import sys
 from typing import TYPE_CHECKING, Any, Final
 
 from psdb.launch.fork_server import Main
+from psdb.mongod.link import write_launchers
 from psdb.testserver.run import run as run_service
 from psdb_world.platforms import system
 
@@ -61,10 +62,14 @@ def spec_of(options: argparse.Namespace) -> dict[str, Any]:
 
 async def _run_program(service: Service, program: list[str], uri: str) -> int:
     """Run a program and return its exit code. A request to stop is forwarded as SIGTERM."""
+    environment = {**os.environ, URI_VARIABLE: uri}
+    if sys.platform != "win32":
+        mongod, _mongos = write_launchers(service.directory / "bin")
+        environment["MONGOMS_SYSTEM_BINARY"] = str(mongod)
+        # Otherwise mongodb-memory-server warns that it would have downloaded another version.
+        environment.setdefault("MONGOMS_SYSTEM_BINARY_VERSION_CHECK", "false")
     try:
-        child = await asyncio.create_subprocess_exec(
-            *program, env={**os.environ, URI_VARIABLE: uri}
-        )
+        child = await asyncio.create_subprocess_exec(*program, env=environment)
     except OSError as error:
         sys.stderr.write(f"psdb: cannot run {program[0]}: {error.strerror}\n")
         return EXIT_NOT_FOUND

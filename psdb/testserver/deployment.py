@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import shutil
 from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
@@ -18,11 +19,13 @@ from psdb.launch.fork_server import Child, Launcher
 from psdb.launch.layout import MEMBERS_MAX, Layout, Process, Shape
 from psdb.testserver.ports import Ports
 from psdb_base.addresses import split_address
+from psdb_base.collection_definitions import INTERNAL_DATABASES
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
 from psdb_wire.handshake import client_handshake
 from psdb_wire.pool import ConnectionPool
-from psdb_world.real import real_world
+from psdb_world.application_clock import ApplicationClock
+from psdb_world.real import RealClock, real_world
 
 T = TypeVar("T")
 START_SECONDS_MAX: Final = 60.0
@@ -31,7 +34,6 @@ POLL_SECONDS: Final = 0.005
 COMMAND_SECONDS: Final = 10.0
 STANDALONE: Final = "standalone"
 REPLICA_SET: Final = "rs0"
-_SYSTEM_DATABASES: Final = frozenset({"admin", "config", "local"})
 _LOG_LINES: Final = 5
 
 
@@ -48,6 +50,7 @@ class Spec(Struct, frozen=True):
         port: The port of the first server that clients use, or 0 for any free port.
         durability: The value of `--durability`.
         parameters: Server parameters, as for `--setParameter`.
+        scan_report: The file in which the servers list their collection scans, or "".
     """
 
     kind: str
@@ -58,6 +61,7 @@ class Spec(Struct, frozen=True):
     port: int = 0
     durability: str = "disk"
     parameters: dict[str, str] = field(default_factory=dict)
+    scan_report: str = ""
 
     def flags(self) -> list[str]:
         """Return the `psdb up` flags that apply to every process."""
@@ -71,7 +75,7 @@ class Spec(Struct, frozen=True):
         ]
         for name, value in self.parameters.items():
             flags += ["--setParameter", f"{name}={value}"]
-        return flags
+        return [*flags, "--scanReport", self.scan_report] if self.scan_report else flags
 
     def layout(self, directory: Path, reserve: Callable[[int], int]) -> Layout:
         """Plan the processes and their ports. Raises ValueError if a count is out of range."""
@@ -106,18 +110,21 @@ class Deployment:
     Attributes:
         layout: The names, roles and ports of the processes.
         processes: The same processes by address.
+        clock: The application clock that the processes share.
     """
 
     def __init__(self, spec: Spec, directory: Path, launcher: Launcher, ports: Ports) -> None:
         self._launcher = launcher
         self._ports = ports
         self._directory = directory
-        self._options = parse(["up", *spec.flags()])
+        clock_file = directory.with_suffix(".clock")
+        self._options = parse(["up", *spec.flags(), "--testClock", str(clock_file)])
         self._network = real_world().network
         self._running: dict[str, Child] = {}
         self._pools: dict[str, ConnectionPool] = {}
         self.layout = spec.layout(directory, ports.reserve)
         self.processes = {process.address: process for process in self.layout.processes}
+        self.clock = ApplicationClock(str(clock_file), RealClock())
 
     # -- lifecycle -------------------------------------------------------------------------------
 
@@ -181,6 +188,7 @@ class Deployment:
         await self.kill(self.processes)
         for process in self.layout.processes:
             self._ports.release(process.port)
+        self.clock.close()
         await asyncio.to_thread(shutil.rmtree, self._directory, ignore_errors=True)
 
     # -- processes -------------------------------------------------------------------------------
@@ -301,17 +309,25 @@ class Deployment:
 
     async def primary(self, name: str) -> str | None:
         """Return a set's primary. If two members claim the role, the later election wins."""
+        if name == STANDALONE:
+            return self.layout.processes[0].address
         found = []
-        for address in self.sets()[name]:
-            if not self.is_running(address):
-                continue
-            try:
+
+        async def ask(address: str) -> None:
+            with suppress(MongoError):  # the member is paused or has just exited
                 hello = await self.command(address, {"hello": 1}, seconds=0.3)
-            except MongoError:
-                continue  # the member is paused or has just exited
-            if hello["isWritablePrimary"]:
-                found.append((hello["electionId"], address))
+                if hello["isWritablePrimary"]:
+                    found.append((hello["electionId"], address))
+
+        await asyncio.gather(*map(ask, filter(self.is_running, self.sets()[name])))
         return max(found)[1] if found else None
+
+    async def primaries(self) -> dict[str, str]:
+        """Wait for the primary of each replica set. A standalone server counts as one."""
+        return {
+            name: await self.wait_until(f"{name} has a primary", partial(self.primary, name))
+            for name in self.sets() or [STANDALONE]
+        }
 
     async def client_address(self) -> str:
         """Return the address that clients use: a router, the primary or the standalone server."""
@@ -322,11 +338,21 @@ class Deployment:
             return self.layout.processes[0].address
         return await self.wait_until("there is a primary", lambda: self.primary(REPLICA_SET))
 
+    async def expire_documents(self) -> None:
+        """Delete the documents that have expired by the application clock."""
+
+        async def sweep(name: str) -> bool:
+            address = await self.primary(name)
+            return address is not None and bool(await self.command(address, {"_psdbClock": 1}))
+
+        for name in self.sets().keys() - {"config"} or [STANDALONE]:
+            await self.wait_until(f"{name} has deleted its expired documents", partial(sweep, name))
+
     async def drop_databases(self) -> None:
         """Drop all databases except admin, config and local."""
         client_address = await self.client_address()
         listed = await self.command(client_address, {"listDatabases": 1, "nameOnly": True})
-        names = {row["name"] for row in listed["databases"]} - _SYSTEM_DATABASES
+        names = {row["name"] for row in listed["databases"]} - INTERNAL_DATABASES
         await asyncio.gather(
             *(
                 self.command(client_address, {"dropDatabase": 1}, name, START_SECONDS_MAX)

@@ -12,11 +12,13 @@ import itertools
 import json
 import os
 import sys
+from collections import defaultdict
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any, Final
 
 from psdb.launch.fork_server import Launcher
+from psdb.testserver import restoring, snapshots
 from psdb.testserver.deployment import Deployment, DeploymentError, Spec
 from psdb.testserver.faults import FaultInjector
 from psdb.testserver.ports import Ports
@@ -44,6 +46,8 @@ class Service:
         self._ports = Ports()
         self._numbers = itertools.count(1)
         self._deployments: dict[int, FaultInjector] = {}
+        self._snapshot_numbers = itertools.count(1)
+        self._snapshots: dict[int, dict[int, snapshots.Snapshot]] = defaultdict(dict)
         self._shared: dict[str, asyncio.Task[Document]] = {}
         self._background: list[asyncio.Task[None]] = []
 
@@ -135,15 +139,50 @@ class Service:
 
     async def stop(self, number: int) -> None:
         """Stop a deployment and remove its data."""
+        self._snapshots.pop(number, None)
         found = self._deployments.pop(number, None)
         if found is not None:
             await found.deployment.stop()
 
     async def reset(self, number: int) -> None:
-        """End all faults and drop all databases."""
+        """End all faults, reset the clock and drop all databases."""
         found = self._injector(number)
         await found.end_all()
+        found.deployment.clock.reset()
         await found.deployment.drop_databases()
+
+    async def clock(
+        self,
+        number: int,
+        *,
+        set_ms: int | None = None,
+        advance_ms: int | None = None,
+        reset: bool = False,
+    ) -> int:
+        """Change the application clock, if requested, and return its time."""
+        deployment = self._injector(number).deployment
+        clock = deployment.clock
+        if advance_ms is not None:
+            set_ms = clock.now_ms() + advance_ms
+        if set_ms is not None:
+            clock.set(set_ms)
+            await deployment.expire_documents()
+        elif reset:
+            clock.reset()
+        return clock.now_ms()
+
+    async def snapshot(self, number: int, databases: list[str], unused: list[int]) -> int:
+        """Take a snapshot and return its number, after discarding the `unused` ones."""
+        deployment, known = self._injector(number).deployment, self._snapshots[number]
+        for old in unused:
+            known.pop(old, None)
+        new = next(self._snapshot_numbers)
+        known[new] = await snapshots.take(deployment, databases)
+        return new
+
+    async def restore(self, number: int, snapshot: int) -> None:
+        deployment = self._injector(number).deployment
+        await restoring.restore(deployment, self._snapshots[number][snapshot])
 
     async def end_faults(self, number: int) -> None:
         await self._injector(number).end_all()
@@ -168,12 +207,15 @@ def _has_failed(task: asyncio.Task[Document]) -> bool:
 
 
 HANDLERS: Final[dict[str, Callable[..., Awaitable[Any]]]] = {
+    "clock": Service.clock,
     "end_fault": Service.end_fault,
     "end_faults": Service.end_faults,
     "fault": Service.fault,
     "heal": Service.heal,
     "primary": Service.primary,
     "reset": Service.reset,
+    "restore": Service.restore,
+    "snapshot": Service.snapshot,
     "start": Service.start,
     "stop": Service.stop,
 }

@@ -124,7 +124,9 @@ class Member(Node):
         self.tasks = BackgroundTasks()
         self.identity = ShardIdentity(self.storage)
         self.peers = ClusterPeers(self.clock, self.identity)
-        self.contexts = QueryContexts(world.random, self.scripts, self.moment, self.parameters)
+        self.contexts = QueryContexts(
+            world.random, self.scripts, self.moment, self.parameters, world.scan_report
+        )
         self.catalog = LocalCatalog(self.storage, self.tasks)
         self.validators = Validators(world.log)
         self.fsync_lock = FsyncLock()

@@ -11,6 +11,7 @@ from functools import partial
 from typing import Any, Final, TypeAlias
 
 from bson.binary import Binary
+from bson.datetime_ms import DatetimeMS
 from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 from bson.timestamp import Timestamp
@@ -81,6 +82,12 @@ def _objects(value: Any, path: str) -> list[Document]:
         if type(item) is not dict and item is not None:
             raise _wrong_type(item, f"{path}.{index}", "object")
     return [item for item in value if item is not None]
+
+
+def _date(value: Any, path: str) -> DatetimeMS:
+    if type(value) is DatetimeMS:
+        return value
+    raise _wrong_type(value, path, "date")
 
 
 def _timestamp(value: Any, path: str) -> Timestamp:
@@ -222,6 +229,7 @@ CHECKS: Final[dict[str, Check]] = {
     "bool, not null": _bool_not_null,
     "collection": _collection,
     "count": partial(numbers.at_least, 0),
+    "date": _date,
     "exact": numbers.exact,
     "explain": _explain,
     "hint": _hint,

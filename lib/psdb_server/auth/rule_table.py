@@ -12,7 +12,7 @@ from typing import Final
 from psdb_server.auth import data_rules as data
 from psdb_server.auth import server_rules as server
 from psdb_server.auth import user_rules as users
-from psdb_server.auth.resources import CLUSTER, Resource
+from psdb_server.auth.resources import ALL_DATABASES, CLUSTER, Resource
 from psdb_server.auth.rules import (
     AUTHENTICATED,
     INTERNAL,
@@ -58,6 +58,8 @@ RULES: Final[dict[str, Rule]] = {
     "_psdbBackupBegin": _on_cluster("readBackupFile"),
     "_psdbBackupEnd": _on_cluster("readBackupFile"),
     "_psdbBackupRead": _on_cluster("readBackupFile"),
+    "_psdbChanges": _on(ALL_DATABASES, "find"),
+    "_psdbClock": _on_cluster("setParameter"),
     "_psdbFaults": PUBLIC,
     "_psdbLogin": PUBLIC,
     "abortMoveCollection": _on_namespace("moveCollection"),

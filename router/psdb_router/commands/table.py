@@ -12,6 +12,7 @@ from psdb_router.commands.admin import (
     maintenance,
     settings,
     sharding,
+    testing,
     users,
 )
 from psdb_server.commands.table import COMMON, NOT_YET
@@ -31,5 +32,6 @@ ROUTER_COMMANDS: Final[CommandTable] = make_table(
     sharding.COMMANDS,
     backup.COMMANDS,
     key_analysis.COMMANDS,
+    testing.COMMANDS,
     routes.COMMANDS,
 )

@@ -11,7 +11,7 @@ from psdb_shardsvr.commands.accounts import merge_accounts, roles, users
 from psdb_shardsvr.commands.cluster import replication, resharding, shard_identity, sharding
 from psdb_shardsvr.commands.ddl import collections, indexes, search_indexes
 from psdb_shardsvr.commands.diagnostics import db_hash, inspection, profile, stats
-from psdb_shardsvr.commands.maintenance import backup, fsync, oplog_note, rebuild, validate
+from psdb_shardsvr.commands.maintenance import backup, fsync, oplog_note, rebuild, testing, validate
 from psdb_shardsvr.commands.queries import (
     aggregate,
     count_distinct,
@@ -83,6 +83,7 @@ MEMBER_COMMANDS: Final[CommandTable] = make_table(
     search_indexes.COMMANDS,
     sharding.COMMANDS,
     stats.COMMANDS,
+    testing.COMMANDS,
     transactions.COMMANDS,
     update.COMMANDS,
     users.COMMANDS,

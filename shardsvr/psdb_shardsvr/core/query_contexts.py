@@ -3,20 +3,27 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING
 
 from bson.datetime_ms import DatetimeMS
 from bson.timestamp import Timestamp
 
+from psdb_base.bson_codec import encode
+from psdb_base.extjson import document_line
 from psdb_base.values import Document
 from psdb_query.context import CompileContext, Env, make_env
 from psdb_server.auth.grants import user_roles
 from psdb_server.dispatch.operations import Operation
 from psdb_server.parameters import Parameters
-from psdb_world.ports import Random
+from psdb_world.ports import DiskFile, Random
 
 if TYPE_CHECKING:
     from psdb_server.execution.scripting import Scripts
+
+
+def _append_line(file: DiskFile, document: Document) -> None:
+    file.write(document_line(encode(document), document) + b"\n")
 
 
 class QueryContexts:
@@ -26,6 +33,7 @@ class QueryContexts:
         random: The source of `$rand`.
         scripts: Returns a JavaScript engine for one operation, or None if scripting is disabled.
         moment: Returns `$$NOW` and `$$CLUSTER_TIME` for an operation.
+        scan_report: The file in which collection scans are listed.
 
     """
 
@@ -35,7 +43,9 @@ class QueryContexts:
         scripts: Callable[[], Scripts | None],
         moment: Callable[[Operation | None], tuple[DatetimeMS, Timestamp]],
         parameters: Parameters,
+        scan_report: DiskFile | None = None,
     ) -> None:
+        self._report_scan = None if scan_report is None else partial(_append_line, scan_report)
         self._parameters = parameters
         self._random = random
         self._scripts = scripts
@@ -62,6 +72,7 @@ class QueryContexts:
             javascript=self._scripts() if scripts else None,
             table_scans=not self._parameters["notablescan"],
             skip_scans=self._parameters["enableIndexSkipScans"],
+            report_scan=self._report_scan,
         )
 
     def env(self, let: Document | None = None, op: Operation | None = None) -> Env:

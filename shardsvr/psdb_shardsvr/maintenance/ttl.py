@@ -12,6 +12,7 @@ from typing import Final
 
 from bson.datetime_ms import DatetimeMS
 
+from psdb_base.collection_definitions import INTERNAL_DATABASES
 from psdb_base.errors import MongoError
 from psdb_server.parameters import Parameters
 from psdb_shardsvr.catalog.timeseries import last_expired_ms
@@ -86,6 +87,12 @@ class TtlMonitor:
                         await self._sweep_index(collection, index)
                 await self._sweep_collection(collection)
 
+    def _now_ms(self, collection: Collection) -> int:
+        """Return the time of expiry. The server's own records ignore the clock of tests."""
+        if collection.db in INTERNAL_DATABASES:
+            return self._world.clock.now_ms()
+        return self._world.application_ms()
+
     async def _sweep_collection(self, collection: Collection) -> None:
         """Apply the `expireAfterSeconds` option of a clustered or time series collection."""
         seconds = collection.options.get("expireAfterSeconds")
@@ -99,7 +106,7 @@ class TtlMonitor:
     async def _sweep_measurements(self, collection: Collection, seconds: float) -> None:
         """Delete expired measurements by a full scan, since they are not stored in time order."""
         name = collection.options["timeseries"]["timeField"]
-        horizon = last_expired_ms(collection, seconds, self._world.clock.now_ms())
+        horizon = last_expired_ms(collection, seconds, self._now_ms(collection))
         after: int | None = None
         while True:
             while collection.busy is not None:
@@ -129,7 +136,7 @@ class TtlMonitor:
                 return
             if self._storage.engine.collection(collection.db, collection.name) is not collection:
                 return
-            now_ms = self._world.clock.now_ms()
+            now_ms = self._now_ms(collection)
             if collection.is_timeseries and index.expire_after_seconds is not None:
                 horizon = last_expired_ms(collection, index.expire_after_seconds, now_ms)
                 rids = index.expired(horizon, UNIT_DOCUMENTS, 0)

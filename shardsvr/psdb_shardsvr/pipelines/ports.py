@@ -31,7 +31,7 @@ from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.pipelines.geo_near import geo_index
 from psdb_shardsvr.pipelines.source_planning import plan_lazy_source
 from psdb_shardsvr.pipelines.spill import SpillFile
-from psdb_shardsvr.planning import Query, next_records, plan_query
+from psdb_shardsvr.planning import Query, next_records, plan_query, scan_report
 from psdb_shardsvr.planning.indexes import same_collation
 from psdb_shardsvr.reads import oplog
 from psdb_shardsvr.reads.metadata import record_meta
@@ -233,6 +233,7 @@ class Foreign:
         if collection is None or collection.is_view:
             return None
         if not any(_serves(index, path, collation) for index in collection.indexes.values()):
+            scan_report.report(runner.contexts.context(), collection, {"join on": path})
             return None
         context = CompileContext(collation=collation)
         chosen = compile_filter({path: {"$in": values}}, context)

@@ -15,6 +15,7 @@ from psdb_query.bounds.ranges import KeyRanges
 from psdb_query.filters import tree
 from psdb_shardsvr.planning.filter_text import filter_document
 from psdb_shardsvr.planning.query import Query
+from psdb_shardsvr.planning.scan_report import note_scan
 from psdb_shardsvr.planning.stages import combining, count_distinct, scanning
 from psdb_shardsvr.planning.stages.scanning import Selector, Stage
 from psdb_store.indexes.index import Index
@@ -83,7 +84,7 @@ class CollectionScan(Node, Struct, frozen=True):
         return {**filter_field(self.filter), "direction": direction}
 
     def open(self, query: Query) -> Stage:
-        query.collection.scans += 1
+        note_scan(query)
         return scanning.CollectionScan(query.state, _selector(query), reverse=self.reverse)
 
 

@@ -26,6 +26,7 @@ from psdb_shardsvr.planning.multi_planner import choose
 from psdb_shardsvr.planning.nodes import Node
 from psdb_shardsvr.planning.plan import Plan
 from psdb_shardsvr.planning.query import Query, QuerySettingsHint
+from psdb_shardsvr.planning.scan_report import is_internal
 
 
 def plan_query(query: Query) -> Plan:
@@ -155,10 +156,7 @@ def _forbids_table_scan(query: Query) -> bool:
         return False
     if fold_constants(query.filter.tree) == tree.Always(value=False):
         return False
-    collection = query.collection
-    # MongoDB stores a time series in a system collection.
-    is_system = collection.is_timeseries or collection.name.startswith("system.")
-    return not is_system and collection.db not in ("admin", "config", "local")
+    return not is_internal(query.collection)
 
 
 def _table_scan_error() -> MongoError:

@@ -52,6 +52,22 @@ def test_the_python_examples_run(page: str, heading: str) -> None:
     exec(compile(example, page, "exec"), {})
 
 
+@pytest.mark.long
+def test_the_clock_and_snapshot_examples_pass(tmp_path: Path) -> None:
+    for number, heading in enumerate(("Control time", "Seed once, restore after each test")):
+        (example,) = blocks("docs/guides/pytest.md", "python", heading)
+        (tmp_path / f"test_{number}.py").write_text(example, encoding="utf-8")
+    assert "3 passed" in shell("python -m pytest -q -p no:cacheprovider", tmp_path)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("heading", ["Open a database", "asyncio"])
+def test_the_embedded_examples_run(tmp_path: Path, heading: str) -> None:
+    (example,) = blocks("docs/guides/embedded.md", "python", heading)
+    (tmp_path / "example.py").write_text(example, encoding="utf-8")
+    shell("python -W error example.py", tmp_path)
+
+
 @pytest.mark.slow
 def test_import_export_backup_and_restore(tmp_path: Path) -> None:
     (tmp_path / "sales.csv").write_text("item,price\nlamp,20\ndesk,90\n", encoding="utf-8")

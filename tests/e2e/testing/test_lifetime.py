@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 from pymongo import MongoClient
-from pymongo.errors import OperationFailure
+from pymongo.errors import ConnectionFailure, OperationFailure
 
 from e2e.cluster.up import runs
 from psdb.testing import DeploymentError, ReplicaSet, Standalone, control
@@ -130,3 +130,13 @@ print(*sorted(set(sys.modules) - before))
 """
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert done.stdout.split() == ["psdb", "psdb.pytest_plugin", "psdb_base", "psdb_base.version"]
+
+
+@pytest.mark.slow
+def test_a_client_closes_at_once_after_its_deployment_has_stopped() -> None:
+    with Standalone() as server:
+        client = MongoClient(server.uri, serverSelectionTimeoutMS=600_000)
+        client.shop.items.insert_one({})
+    with pytest.raises(ConnectionFailure):
+        client.shop.items.find_one()
+    client.close()

@@ -18,6 +18,7 @@ PRAGMA = re.compile(r"  # (type: ignore|noqa).*")
 
 # The banned calls, and the modules that may use them.
 REAL_WORLD = {
+    "lib/psdb_world/application_clock.py",
     "lib/psdb_world/descriptors.py",
     "lib/psdb_world/faults.py",
     "lib/psdb_world/file_lock.py",
@@ -45,6 +46,8 @@ PROCESS = {
     "psdb/container/health.py",
     "psdb/container/initdb.py",
     "psdb/container/user.py",
+    "psdb/mongod/daemon.py",
+    "psdb/mongod/program.py",
     "psdb/tools/ping.py",
     "psdb/launch/serve.py",
     "psdb/launch/spawner.py",
@@ -52,6 +55,7 @@ PROCESS = {
 }
 TESTS = {  # They run servers for users' tests, in a temporary directory.
     "psdb/testing/control.py",
+    "psdb/testing/scans.py",
     "psdb/testserver/command.py",
     "psdb/testserver/deployment.py",
     "psdb/testserver/ports.py",
@@ -79,7 +83,12 @@ SYNC = {
     )
 }
 """A client of two deployments, with its own threads and directory."""
-CLIENTS = {"psdb/cli/progress.py", "psdb/tools/status.py"} | DASHBOARD | EMBEDDED | SYNC
+CLIENTS = (
+    {"psdb/cli/progress.py", "psdb/mongod/daemon.py", "psdb/tools/status.py"}
+    | DASHBOARD
+    | EMBEDDED
+    | SYNC
+)
 SCRIPTS = {"lib/psdb_world/script_worker/__main__.py"}  # a separate program
 """External clients of running servers, which wait in real time."""
 BANNED_CALLS = {

@@ -21,6 +21,7 @@ PUBLIC = {
     "psdb.embedded.async_client",
     "psdb.embedded.client",
     "psdb.pytest_plugin",
+    "psdb.testing.clock",
     "psdb.testing.deployments",
 }
 """The API for applications and their tests."""
@@ -54,6 +55,8 @@ KEPT = {
     # ssl reads these.
     "check_hostname",
     "verify_flags",
+    # PyMongo reads this.
+    "_server_selection_timeout",
     # A login will.
     "needs",
 }

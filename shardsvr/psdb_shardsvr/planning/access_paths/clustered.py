@@ -20,6 +20,7 @@ from psdb_shardsvr.planning import nodes
 from psdb_shardsvr.planning.access_paths.enumeration import Candidate
 from psdb_shardsvr.planning.nodes import Node
 from psdb_shardsvr.planning.query import Query
+from psdb_shardsvr.planning.scan_report import note_scan
 from psdb_shardsvr.planning.stages import scanning
 from psdb_shardsvr.planning.stages.scanning import Selector, Stage
 from psdb_store.indexes.index import IdIndex
@@ -50,7 +51,7 @@ class ClusteredScan(Node, Struct, frozen=True):
 
     def open(self, query: Query) -> Stage:
         if self.bounds is None:
-            query.collection.scans += 1
+            note_scan(query)
         scan = scanning.IndexScan(query.state, self.index, self.ranges, reverse=self.reverse)
         selector = None if query.filter.is_trivial else Selector(query.filter, query.env)
         return scanning.Fetch(scan, query.state, selector)

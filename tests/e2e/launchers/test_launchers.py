@@ -1,0 +1,218 @@
+"""`psdb link`, and the `mongod` and `mongos` launchers with the command lines of other tools."""
+
+from __future__ import annotations
+
+import json
+import re
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+from pymongo import MongoClient
+
+from psdb.mongod.command_line import parse_process_flags, server_options
+from psdb.mongod.link import write_launchers
+from psdb.mongod.program import main
+from psdb_base.limits import MONGODB_VERSION
+from support.errors import code_of
+from support.forking import run_psdb
+from support.waiting import wait_until
+
+
+@pytest.fixture
+def mongod(tmp_path: Path) -> Path:
+    return write_launchers(tmp_path / "it's a bin")[0]
+
+
+def run(*command: object) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(list(map(str, command)), capture_output=True, text=True, timeout=60)
+
+
+@contextmanager
+def started(*command: object) -> Iterator[tuple[MongoClient[Any], dict[int, Any]]]:
+    """Wait for a server as mongodb-runner does. Yield a client, and the log lines by id."""
+    with subprocess.Popen(list(map(str, command)), stdout=subprocess.PIPE) as process:
+        try:
+            assert process.stdout is not None
+            lines: dict[int, Any] = {}
+            while 23016 not in lines:
+                line = json.loads(process.stdout.readline())
+                lines[line["id"]] = line
+            port = lines[23016]["attr"]["port"]
+            with MongoClient[Any]("127.0.0.1", port, directConnection=True) as client:
+                yield client, lines
+        finally:
+            process.terminate()
+            process.communicate()
+    assert process.returncode == 0
+
+
+def options_of(program: str, *arguments: str) -> Any:
+    process, flags = parse_process_flags(program, list(arguments))
+    return server_options(program, flags, ipv6=process.ipv6)
+
+
+@pytest.mark.slow
+def test_link_updates_its_own_launchers_and_keeps_other_programs(tmp_path: Path) -> None:
+    for _ in range(2):
+        done = run_psdb("link", str(tmp_path))
+        assert done.stdout.split() == [str(tmp_path / "mongod"), str(tmp_path / "mongos")]
+    (tmp_path / "mongos").write_bytes(b"\x7fELF")
+    done = run_psdb("link", str(tmp_path))
+    assert done.returncode == 1
+    assert "mongos already exists" in done.stderr
+    assert (tmp_path / "mongos").read_bytes() == b"\x7fELF"
+
+
+def test_installing_psdb_adds_no_mongod() -> None:
+    assert not list(Path(sys.executable).parent.glob("mongo[ds]"))
+
+
+@pytest.mark.parametrize(("program", "name"), [("mongod", "db"), ("mongos", "mongos")])
+def test_the_version_text(program: str, name: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(program, ["--version"]) == 0
+    first, rest = capsys.readouterr().out.split("\n", 1)
+    assert first == f"{name} version v{MONGODB_VERSION}"
+    assert json.loads(rest.removeprefix("Build Info: "))["version"] == MONGODB_VERSION
+
+
+@pytest.mark.parametrize(
+    ("arguments", "expected"),
+    [
+        ("mongod", {"command": "shardsvr", "port": 27017, "dbpath": "/data/db", "auth": False}),
+        ("mongod --shardsvr --replSetName a", {"port": 27018, "replSet": "a"}),
+        ("mongod --configsvr", {"command": "configsvr", "port": 27019, "dbpath": "/data/configdb"}),
+        ("mongos --configdb c/h:1 --nounixsocket", {"command": "router", "port": 27017}),
+        ("mongod --keyFile k", {"auth": True}),
+        ("mongod --keyFile k --transitionToAuth", {"auth": False}),
+        (
+            "mongod --verbose=vvv --notablescan",
+            {"verbose": 3, "parameters": {"notablescan": "true"}},
+        ),
+        ("mongod --ipv6", {"bind_ip": "127.0.0.1,::1"}),
+        ("mongod --ipv6 --bind_ip 127.0.0.1", {"bind_ip": "127.0.0.1"}),
+    ],
+)
+def test_defaults_are_those_of_mongodb(arguments: str, expected: dict[str, Any]) -> None:
+    options = options_of(*arguments.split())
+    assert {name: getattr(options, name) for name in expected} == expected
+
+
+def test_flags_override_the_configuration_file(tmp_path: Path) -> None:
+    (file := tmp_path / "mongod.conf").write_text(
+        "processManagement: {fork: true, pidFilePath: /run/pid}\n"
+        "systemLog: {destination: file, path: /log, logAppend: false}\n"
+        "net: {port: 1, unixDomainSocket: {enabled: false}}\n"
+        "sharding: {clusterRole: configsvr}\n"
+    )
+    process, _ = parse_process_flags("mongod", ["-f", str(file)])
+    assert (process.fork, process.pidfilepath, process.logappend) == (True, "/run/pid", False)
+    options = options_of("mongod", "--port", "2", "--config", str(file))
+    assert (options.command, options.port, options.logpath) == ("configsvr", 2, "/log")
+
+
+def test_storage_engine_tuning_is_accepted_with_a_notice(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    options_of("mongod", "--storageEngine", "wiredTiger", "--noauth", "--nounixsocket")
+    assert capsys.readouterr().err == ""
+    options_of("mongod", "--storageEngine=inMemory", "--syncdelay", "0", "--directoryperdb")
+    flags = re.findall(r"'(\S+)' has no effect", capsys.readouterr().err)
+    assert flags == ["--storageEngine", "--syncdelay", "--directoryperdb"]
+
+
+@pytest.mark.parametrize(
+    "flags",
+    ["--fork", "--noauth --auth", "--storageEngine mmapv1", "--syslog", "--nojournal", "--x"],
+)
+def test_other_flags_are_rejected_by_name(flags: str, capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit) as caught:
+        options_of("mongod", *flags.split())
+    assert caught.value.code == 2
+    assert flags.split(maxsplit=1)[0] in capsys.readouterr().err
+
+
+def test_a_missing_dbpath_and_one_of_mongodb_are_refused(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert main("mongod", ["--port=0", "--dbpath", str(tmp_path / "missing")]) == 100
+    assert "NonExistentPath" in capsys.readouterr().err
+    (tmp_path / "WiredTiger").touch()
+    assert main("mongod", ["--port=0", "--dbpath", str(tmp_path)]) == 100
+    assert "contains MongoDB's data files" in capsys.readouterr().err
+
+
+@pytest.mark.slow
+def test_a_standalone_server_logs_what_launchers_wait_for(mongod: Path, tmp_path: Path) -> None:
+    flags = ["--port", "0", "--dbpath", str(tmp_path), "--storageEngine", "wiredTiger", "--noauth"]
+    with started(mongod, *flags, "--nounixsocket") as (client, lines):
+        assert (lines[23016]["c"], lines[23016]["ctx"]) == ("NETWORK", "listener")
+        assert lines[23403]["attr"]["buildInfo"]["version"] == client.server_info()["version"]
+        assert not {"setName", "msg"} & client.admin.command("hello").keys()
+        options = client.admin.command("getCmdLineOpts")
+        assert options["argv"] == ["mongod", *flags, "--nounixsocket"]
+        assert "sharding" not in options["parsed"]
+        assert code_of(client.admin.command, "_psdbClock") == 59
+
+
+@pytest.mark.long
+def test_a_sharded_cluster(mongod: Path, tmp_path: Path) -> None:
+    def initiate(client: MongoClient[Any], name: str) -> str:
+        host = "{}:{}".format(*client.address)
+        members = [{"_id": 0, "host": host}]
+        config = {"_id": name, "configsvr": name == "configsvr", "members": members}
+        client.admin.command("replSetInitiate", config)
+        wait_until(lambda: client.admin.command("hello")["isWritablePrimary"])
+        return f"{name}/{host}"
+
+    def member(role: str) -> Any:
+        (tmp_path / role).mkdir()
+        return started(
+            mongod, f"--{role}", "--replSet", role, "--port=0", "--dbpath", tmp_path / role
+        )
+
+    with member("configsvr") as (config, _), member("shardsvr") as (shard, _):
+        configdb = initiate(config, "configsvr")
+        with started(mongod.with_name("mongos"), "--port=0", "--configdb", configdb) as (router, _):
+            router.admin.command("addShard", initiate(shard, "shardsvr"))
+            router.shop.items.insert_one({"_id": 1})
+            assert shard.shop.items.find_one() == {"_id": 1}
+
+
+@pytest.mark.long
+def test_fork_and_shutdown(mongod: Path, tmp_path: Path) -> None:
+    log, pid = tmp_path / "mongod.log", tmp_path / "mongod.pid"
+    log.write_text("old\n")
+    command = [mongod, "--fork", "--dbpath", tmp_path, "--logpath", log, "--pidfilepath", pid]
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        failed = run(*command, "--logappend", "--port", taken.getsockname()[1])
+    assert failed.returncode == 48
+    assert "Address already in use" in failed.stderr
+    assert log.read_text().startswith("old\n")
+    done = run(*command, "--port=0")
+    try:
+        assert done.stdout.splitlines()[1:] == [
+            f"forked process: {int(pid.read_text())}",
+            "child process started successfully, parent exiting",
+        ]
+        port = wait_until(lambda: re.search(r'"port":(\d+)', log.read_text()))[1]
+        with MongoClient[Any]("127.0.0.1", int(port)) as client:
+            client.shop.items.insert_one({})
+    finally:
+        stopped = run(mongod, "--shutdown", "--dbpath", tmp_path)
+    assert stopped.stdout == f"Killing process with pid: {pid.read_text()}"
+    (renamed,) = tmp_path.glob("mongod.log.*")
+    assert renamed.read_text().startswith("old\n")
+    assert run(mongod, "--shutdown", "--dbpath", tmp_path).returncode == 1
+
+
+@pytest.mark.long
+def test_testserver_provides_the_launcher() -> None:
+    script = '"$MONGOMS_SYSTEM_BINARY" --version'
+    done = run(sys.executable, "-m", "psdb", "testserver", "--standalone", "--", "sh", "-c", script)
+    assert done.stdout.startswith(f"db version v{MONGODB_VERSION}\n")
