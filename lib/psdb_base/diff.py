@@ -24,6 +24,7 @@ from itertools import islice
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from psdb_base import order
+from psdb_base.bson_codec import encode
 from psdb_base.values import Document
 
 _LEVELS_MAX: Final = 10
@@ -31,7 +32,11 @@ _LEVELS_MAX: Final = 10
 
 Each document level adds two levels to the diff, which must respect a message's nesting limit.
 """
+POSITION: Final = "$"
+"""In `WrittenPaths`, the name of the element that the positional operator selects."""
 _NOT_WRITTEN: Final[Any] = object()
+_WRAPPER_BYTES: Final = 7
+"""The bytes of a BSON document around the value of its only field, whose name is empty."""
 
 
 class Appended(NamedTuple):
@@ -40,7 +45,13 @@ class Appended(NamedTuple):
     number: int | None
 
 
-WrittenPaths: TypeAlias = Mapping[str, "WrittenPaths | Appended | None"]
+class EachElement(NamedTuple):
+    """A write to the elements that `$[]` or `$[identifier]` selects, at `paths` within them."""
+
+    paths: WrittenPaths | Appended | EachElement | None
+
+
+WrittenPaths: TypeAlias = Mapping[str, "WrittenPaths | Appended | EachElement | None"]
 """A tree of the paths that an update wrote. None marks a value that was replaced whole."""
 WrittenPathsGetter: TypeAlias = Callable[[], WrittenPaths]
 
@@ -52,7 +63,7 @@ def diff(old: Document, new: Document, along: WrittenPathsGetter | None = None) 
         old: The previous version.
         new: The new version.
         along: Returns the paths that the update wrote, so that the diff can mirror the update.
-            Without it, a value that has mostly changed is replaced whole.
+            Without it, a value is replaced whole if that is shorter than its diff.
     """
     return _diff_objects(old, new, _LEVELS_MAX, along)
 
@@ -67,6 +78,36 @@ def apply(old: Document, delta: Document) -> Document:
         result[name] = _apply_value(result[name], inner)
     result.update(delta.get("i", {}))
     return result
+
+
+def oplog_form(delta: Document) -> Document:
+    """Return a diff in the form of MongoDB's delta oplog entries."""
+    if "a" in delta:
+        changed: Document = delta.get("u", {})
+        inner: Document = delta.get("s", {})
+        shown: Document = {"a": True}
+        if delta.get("t", not changed and not inner):
+            shown["l"] = delta["l"]
+        for position in sorted([*changed, *inner], key=int):
+            if position in changed:
+                shown[f"u{position}"] = changed[position]
+            else:
+                shown[f"s{position}"] = oplog_form(inner[position])
+        return shown
+    shown = {}
+    # There, an insert implies the removal of a field that moves to the end.
+    if removed := [name for name in delta.get("d", ()) if name not in delta.get("i", ())]:
+        shown["d"] = dict.fromkeys(removed, False)
+    for part in ("u", "i"):
+        if part in delta:
+            shown[part] = delta[part]
+    shown |= {f"s{name}": oplog_form(sub) for name, sub in delta.get("s", {}).items()}
+    return shown
+
+
+def oplog_size(delta: Document) -> int:
+    """Return the size by which MongoDB decides between a diff and the whole value."""
+    return len(encode(oplog_form(delta)))
 
 
 def _apply_value(old: Any, delta: Document) -> Any:
@@ -146,11 +187,22 @@ def _diff_arrays(
 
 
 def _has_grown(old: list[Any], new: list[Any], count: int | None) -> bool:
-    """Return whether `new` is a non-empty `old` plus `count` (or, if None, any) new elements."""
+    """Return whether `new` is `old` plus `count` (or, if None, any) new elements.
+
+    As in MongoDB, `$push` replaces an empty array whole, but `$addToSet` does not.
+    """
     appended = len(new) - len(old)
-    if not old or appended <= 0 or count not in (None, appended):
+    if (not old and count is not None) or appended <= 0 or count not in (None, appended):
         return False
     return order.identical(old, new[: len(old)])
+
+
+def _only_element(old: list[Any], new: list[Any], each: EachElement) -> WrittenPaths | None:
+    """Return the paths written if one element changed. MongoDB logs several as the whole array."""
+    changed = [
+        at for at, pair in enumerate(zip(old, new, strict=True)) if not order.identical(*pair)
+    ]
+    return {str(changed[0]): each.paths} if len(changed) == 1 else None
 
 
 def _diff_values(
@@ -166,7 +218,8 @@ def _diff_values(
     kind = type(old)
     if kind is type(new) and (kind is dict or kind is list) and levels:
         compare: Any = _diff_objects if kind is dict else _diff_arrays
-        subpaths = None if along is None else along().get(name, _NOT_WRITTEN)
+        written = {} if along is None else along()
+        subpaths = written[name] if name in written else written.get(POSITION, _NOT_WRITTEN)
         if type(subpaths) is dict:
             if delta := compare(old, new, levels - 1, lambda: subpaths):
                 inner[name] = delta
@@ -174,16 +227,16 @@ def _diff_values(
         # Most values are unchanged, and comparing their BSON in C detects that quickly.
         if order.identical(old, new):
             return
-        if along is not None and subpaths is not _NOT_WRITTEN:
+        if subpaths is not _NOT_WRITTEN:
             if type(subpaths) is Appended and _has_grown(old, new, subpaths.number):
                 inner[name] = compare(old, new, levels - 1, dict)
+            elif type(subpaths) is EachElement and (only := _only_element(old, new, subpaths)):
+                inner[name] = compare(old, new, levels - 1, lambda: only)
             else:
                 updated[name] = new
             return
         delta = compare(old, new, levels - 1)
-        touched = len(delta.get("u", ())) + len(delta.get("i", ())) + len(delta.get("d", ()))
-        # Replace a nested value whole if most of it changed, because its diff would be larger.
-        if 2 * touched <= len(new):
+        if oplog_size(delta) < len(encode({"": new})) - _WRAPPER_BYTES:
             inner[name] = delta
             return
     elif order.identical(old, new):

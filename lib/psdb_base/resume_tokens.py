@@ -77,6 +77,15 @@ def fragment_token(data: str, fragment: int) -> str:
     return f"{data[: -len(_END)]}{_number(fragment)}{_END}"
 
 
+def skipped_token(data: str) -> str:
+    """Return the position after an event that a stream filtered out.
+
+    The event's own token would not do, because a stream must contain the event that it resumes
+    after. No such rule applies to a fragment.
+    """
+    return fragment_token(data, 0)
+
+
 def _number(value: int) -> str:
     """Encode an integer as in a KeyString: a size tag, then the value and a fraction bit."""
     if not value:
@@ -124,6 +133,8 @@ def parse(token: Any) -> ResumeToken:
         raise MongoError(
             Code.FAILED_TO_PARSE, "resume token string was not a valid hex string"
         ) from None
+    if len(data) == _TIME_DIGITS:
+        raise MongoError(50796, "Resume Token does not contain version")
     try:
         return _read(data.upper())
     except ValueError:
@@ -158,6 +169,14 @@ def _read(data: str) -> ResumeToken:
 def document(data: str) -> Document:
     """Return a token in the document form that clients see."""
     return {"_data": data}
+
+
+def not_found(data: str) -> MongoError:
+    """Return the error for a token whose event is not in the stream that is to be resumed."""
+    return MongoError(
+        Code.CHANGE_STREAM_FATAL_ERROR,
+        f'cannot resume stream; the resume token was not found. {{_data: "{data}"}}',
+    )
 
 
 def history_lost() -> MongoError:

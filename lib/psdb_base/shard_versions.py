@@ -22,6 +22,9 @@ from psdb_base.values import Document
 NO_EPOCH: Final = ObjectId(bytes(12))
 NO_TIME: Final = Timestamp(0, 0)
 
+CONFIG_SHARD: Final = "config"
+"""The shard name of the config servers when they take part in a transaction."""
+
 
 class ShardVersion(Struct, frozen=True):
     """The version of a collection's chunks, on one shard or across the cluster."""

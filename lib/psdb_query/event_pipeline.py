@@ -74,6 +74,15 @@ class EventPipeline:
                         raise _modified_token_error(event, changed)
         return output
 
+    async def may_pass(self, event: Document, run: Run) -> bool:
+        """Return False if the stages certainly filter out an event, which has no images yet.
+
+        A looked-up document or an image may have changed since the stream returned the event.
+        """
+        wanted = self.wanted
+        looks_up = wanted.full_document == "updateLookup" and event["operationType"] == "update"
+        return looks_up or wanted.needs_images or bool(await self.run([event], run))
+
     async def _run(self, events: Batch, run: Run) -> Batch:
         output: Batch = []
         async for batch in self._rest.run(_once(events), run):

@@ -95,8 +95,6 @@ class CatalogChanges:
                 engine.catalog.apply(ns, uuid, change, wall_ms)
             if extra is not None:
                 extra()
-            for c in busy:
-                c.changed_at = engine.versions.committed_at
             release()
 
         try:
@@ -307,6 +305,9 @@ class CatalogChanges:
             attach_index(c, index)
 
         change: Document = {"createIndexes": c.name, "spec": index.spec}
+        if c.count:
+            change["built"] = True
+            self._engine.clock.tick()  # the oplog shows the build's start just before its commit
         await self._log([(c, change)], [c], attach)
 
     async def drop_index(self, c: Collection, ns: str, name: str) -> None:
@@ -384,7 +385,7 @@ class CatalogChanges:
 
 def _drop(c: Collection) -> Document:
     """Return the catalog change that drops a collection or view."""
-    return {"drop": c.name, "view": True} if c.is_view else {"drop": c.name}
+    return {"drop": c.name, "view": True} if c.is_view else {"drop": c.name, "count": c.count}
 
 
 def _blocker(c: Collection, spec: Document) -> Awaitable[None] | None:

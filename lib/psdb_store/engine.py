@@ -109,7 +109,6 @@ class Engine:
         self._changes = catalog_changes.CatalogChanges(self)
         self.catalog_lock = self._changes.lock
         self.transactions = OpenTransactions(self)
-        self.catalog.on_namespace_removed = self.transactions.namespace_removed
         self._release_lock = release_lock
         self._warm_up_task: asyncio.Task[None] | None = None
 
@@ -377,7 +376,6 @@ class Engine:
         """Save the state as of the end of the log to the data files."""
         try:
             await self.checkpointer.run()
-            self.transactions.prune_removed_namespaces()
             self.log.debug(1, 7100011, "Checkpoint completed", index=self.commit_index)
         except OSError as error:
             failure = disk_failure(error, "a checkpoint")

@@ -17,6 +17,7 @@ from psdb_store.log.entry import membership_in
 from psdb_store.log.segments import Position, is_membership
 from psdb_store.options import StoreOptions
 from psdb_store.records.catalog import Catalog
+from psdb_store.records.catalog_history import CatalogHistory
 from psdb_store.records.mvcc import MvccStore, TailEntry
 from psdb_store.records.sessions import SessionTable
 from psdb_store.transactions.prepared import PreparedTransactions
@@ -47,8 +48,8 @@ class StateMachine:
         """Initialize at a checkpoint's log position and cluster time."""
         self._clock = clock
         self.sessions = SessionTable()
-        self.catalog = Catalog(self.sessions)
         self.versions = MvccStore(self.sessions, options.history_ms, options.history_bytes)
+        self.catalog = Catalog(self.sessions, CatalogHistory(self.versions))
         self.prepared = PreparedTransactions(self.catalog, self.sessions)
         self.applier = Applier(self.catalog, self.sessions, self.prepared, position)
         self.waiters = CommitWaiters()

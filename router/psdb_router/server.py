@@ -191,6 +191,13 @@ class Router(Node):
             return (await self.routing.config.command("admin", {"getParameter": 1, name: 1}))[name]
         return await super().parameter(name)
 
+    async def run_ddl(self, command: Document) -> Document:
+        """Run a catalog change on the config server, so that `operationTime` follows its events."""
+        reply = await self.routing.config.command("admin", command)
+        if "$clusterTime" in reply:
+            self.clock.observe(reply["$clusterTime"]["clusterTime"])
+        return reply
+
     def check_database(self, name: str) -> None:
         """Reject `local` as well, because every member has its own."""
         if name == "local":

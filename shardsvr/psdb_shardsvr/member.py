@@ -27,6 +27,7 @@ from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.catalog.local_database import LocalDatabase
 from psdb_shardsvr.catalog.settings import Settings
+from psdb_shardsvr.catalog.snapshot_catalog import SnapshotCatalog
 from psdb_shardsvr.change_streams.stream import ChangeStreams
 from psdb_shardsvr.concurrency.fsync_lock import FsyncLock
 from psdb_shardsvr.concurrency.session_checkout import SessionCheckout
@@ -229,7 +230,7 @@ class Member(Node):
             self.storage,
             self.catalog,
             self.parameters,
-            self.versions.check_snapshot_time,
+            SnapshotCatalog(self.storage, self.identity, self.sharding, self.versions),
             self.world.log,
         )
         storage, collections, contexts = self.storage, self.collections, self.contexts

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any, Final, TypeAlias
 
-from psdb_base.diff import Appended, WrittenPaths
+from psdb_base.diff import POSITION, Appended, EachElement, WrittenPaths
 from psdb_base.errors import Code, MongoError
 from psdb_base.paths import array_index
 from psdb_base.values import MISSING
@@ -305,12 +305,18 @@ def has_positional(node: Node) -> bool:
 
 
 def places(node: ObjectNode) -> WrittenPaths:
-    """Return the tree of paths that the update writes, excluding the index for `$`."""
-    return {
-        name: places(child)
-        if isinstance(child, ObjectNode)
-        else child.added
-        if isinstance(child, Leaf)
-        else None
-        for name, child in node.children.items()
-    }
+    """Return the tree of paths that the update writes."""
+    positional = {} if node.positional is None else {POSITION: node.positional}
+    return {name: _places_below(child) for name, child in (node.children | positional).items()}
+
+
+def _places_below(node: Node) -> WrittenPaths | Appended | EachElement | None:
+    if isinstance(node, ObjectNode):
+        return places(node)
+    if isinstance(node, Leaf):
+        return node.added
+    below = [_places_below(child) for child in node.children.values()]
+    objects = [paths for paths in below if type(paths) is dict]
+    if len(objects) < len(below):
+        return EachElement(below[0] if len(below) == 1 else None)
+    return EachElement({name: inner for paths in objects for name, inner in paths.items()})

@@ -79,7 +79,8 @@ def _parse_command(
         if db is None:
             raise MongoError(40571, "OP_MSG requests require a $db argument")
         raise MongoError(Code.INVALID_NAMESPACE, "Invalid type for $db")
-    node.check_database(db)
+    if db != "local" or "autocommit" not in body:  # a transaction has its own error for it
+        node.check_database(db)
     if connection.kind is PeerKind.UNKNOWN and (
         command.name in _BEFORE_HELLO or len(message.body) <= _BEFORE_HELLO_BYTES_MAX
     ):

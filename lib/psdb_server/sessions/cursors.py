@@ -11,7 +11,7 @@ cursor that is in use therefore kills the `getMore`, which closes the source as 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import CURSOR_IDLE_SECONDS_MAX, FIRST_BATCH_COUNT, REPLY_BATCH_BYTES_MAX
@@ -229,28 +229,33 @@ def _fitting(documents: list[bytes], count: int) -> int:
     return limit
 
 
-def _check_transaction(cursor: Cursor, txn_number: int | None) -> None:
-    """Raise unless the cursor is used in the same transaction in which it was opened, if any."""
+_ROUTER_CODES: Final = {
+    50736: 50799,
+    50737: 50800,
+    50738: 50801,
+    50739: 50802,
+    50740: 50803,
+    50741: 50804,
+}
+"""A router's code for each way of using a cursor outside its session or transaction."""
+
+
+def _misuse(cursor: Cursor, lsid: SessionId | None, number: int | None) -> tuple[int, str] | None:
+    """Return a member's error code and the reason if a cursor's session or transaction differs."""
+    if cursor.lsid != lsid:
+        if cursor.lsid is None:
+            return 50736, "not created in a session, in a session"
+        if lsid is None:
+            return 50737, "created in a session, without an lsid"
+        return 50738, "created in another session"
     opened_in = cursor.txn_number
-    if opened_in == txn_number:
-        return
-    if txn_number is None:
-        raise MongoError(
-            50740,
-            f"Cannot run getMore on cursor {cursor.id}, which was created in transaction "
-            f"{opened_in}, without a txnNumber",
-        )
+    if opened_in == number:
+        return None
     if opened_in is None:
-        raise MongoError(
-            50739,
-            f"Cannot run getMore on cursor {cursor.id}, which was not created in a "
-            f"transaction, in transaction {txn_number}",
-        )
-    raise MongoError(
-        50741,
-        f"Cannot run getMore on cursor {cursor.id}, which was created in transaction "
-        f"{opened_in}, in transaction {txn_number}",
-    )
+        return 50739, f"not created in a transaction, in transaction {number}"
+    if number is None:
+        return 50740, f"created in transaction {opened_in}, without a txnNumber"
+    return 50741, f"created in transaction {opened_in}, in transaction {number}"
 
 
 class Cursors:
@@ -282,6 +287,8 @@ class Cursors:
         lsid: SessionId | None,
         op: Operation,
         txn_number: int | None = None,
+        *,
+        is_routed: bool = True,
     ) -> Cursor:
         """Check out a cursor for the `getMore` operation `op`. `checkin` or `end` releases it.
 
@@ -299,14 +306,13 @@ class Cursors:
                 f"Requested getMore on namespace '{ns}', but cursor belongs to a different "
                 f"namespace {cursor.ns}",
             )
-        if cursor.lsid != lsid:
+        misuse = _misuse(cursor, lsid, txn_number)
+        if misuse is not None:
+            code, reason = misuse
             raise MongoError(
-                50738,
-                f"Cannot run getMore on cursor {cursor_id}, which was "
-                f"{'not ' if cursor.lsid is None else ''}created in "
-                f"{'a' if cursor.lsid is None else 'another'} session",
+                _ROUTER_CODES[code] if is_routed else code,
+                f"Cannot run getMore on cursor {cursor_id}, which was {reason}",
             )
-        _check_transaction(cursor, txn_number)
         if cursor.in_use:
             raise MongoError(Code.CURSOR_IN_USE, f"cursor id {cursor_id} is already in use")
         if cursor.failure is not None:
@@ -339,6 +345,19 @@ class Cursors:
             await cursor.interrupt()
         return True
 
+    async def end_transaction(self, cursor: Cursor, *, is_routed: bool) -> None:
+        """Close a cursor whose transaction has ended.
+
+        A member's own cursor stays registered until it expires, so that a `getMore` is told which
+        transaction it belongs to. A router forgets its cursors with their transaction.
+        """
+        if cursor.in_use or is_routed:
+            await self.kill(cursor.id)
+            return
+        cursor.pending = []
+        await cursor.close()
+        cursor.source = EndedSource()
+
     async def kill_session(self, lsid: SessionId) -> None:
         """Close every cursor of a session."""
         for cursor in list(self.open.values()):
@@ -369,7 +388,8 @@ class Cursors:
         """
         horizon = self._clock.monotonic() - idle_seconds
         for cursor in list(self.open.values()):
-            idle = cursor.lsid is None and cursor.last_use < horizon
+            has_ended = cursor.txn_number is not None and type(cursor.source) is EndedSource
+            idle = (cursor.lsid is None or has_ended) and cursor.last_use < horizon
             if idle and not cursor.no_timeout and not cursor.in_use:
                 self.timed_out += 1
                 await self.kill(cursor.id)

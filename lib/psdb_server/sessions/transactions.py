@@ -76,9 +76,8 @@ def check_statement(generic: Generic, name: str, body: Document) -> None:
     _check_namespace(name, body)
     if generic.start_transaction and name in _NOT_FIRST:
         raise not_supported(_NOT_FIRST[name])
-    if generic.read_concern:
-        if not generic.start_transaction:
-            raise _invalid("Only the first command in a transaction may specify a readConcern")
+    if generic.read_concern and name not in ENDING:  # see `check_read_concern`
+        check_read_concern(generic)
         if generic.read_concern.get("level") not in _LEVELS:
             raise _invalid(
                 "The readConcern level must be either 'local' (default), 'majority' or 'snapshot' "
@@ -86,6 +85,12 @@ def check_statement(generic: Generic, name: str, body: Document) -> None:
             )
     if generic.write_concern and name not in ENDING:
         raise _invalid("writeConcern is not allowed within a multi-statement transaction")
+
+
+def check_read_concern(generic: Generic) -> None:
+    """Reject a read concern after the first statement. A router ignores one on the commit."""
+    if generic.read_concern and not generic.start_transaction:
+        raise _invalid("Only the first command in a transaction may specify a readConcern")
 
 
 def _invalid(message: str) -> MongoError:
@@ -116,14 +121,10 @@ def _check_namespace(name: str, body: Document) -> None:
         raise not_supported("Cannot run command against the config database in a transaction.")
     if db == "local":
         raise not_supported("Cannot run command against the 'local' database in a transaction.")
-    if target == "system.profile" or (target == "system.views" and name not in _WRITES):
+    if target == "system.profile" or (target == "system.views" and name not in WRITES):
         raise not_supported(
             f"Cannot run command against the '{db}.{target}' collection in a transaction."
         )
-    if name in _WRITES and type(target) is str and target.startswith("system."):
-        raise MongoError(
-            50791, f"Cannot write to system collection {db}.{target} within a transaction."
-        )
 
 
-_WRITES: Final = frozenset({"delete", "findAndModify", "insert", "update"})
+WRITES: Final = frozenset({"delete", "findAndModify", "insert", "update"})

@@ -20,6 +20,8 @@ from psdb_base.shard_keys import KeyPattern
 from psdb_base.values import Document
 from psdb_store.records.collection import Collection
 
+_DELTA_BYTES: Final = 15
+"""The overhead that MongoDB adds to a diff before it compares it with the whole document."""
 _DIFF_WORTHWHILE_BYTES: Final = 128
 """Format 1 logs smaller documents whole, since a diff plus its key would be no smaller."""
 
@@ -94,7 +96,7 @@ def updated(
     """
     if kind != "replacement":
         delta = differences.diff(old_doc, doc, along)
-        if kind == "operators" or len(encode(delta)) < len(raw):
+        if kind == "operators" or differences.oplog_size(delta) + _DELTA_BYTES < len(raw):
             (line,) = document_lines([delta])
             return line, b'%b%d,"k":%b,"diff":%b}' % (c.log_update, rid, key, line)
     line = document_line(raw, doc)

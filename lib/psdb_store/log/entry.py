@@ -32,6 +32,7 @@ An effect has `op`, `ns` (`db.collection`), `ui` (the collection's UUID in hex) 
 differs from the entry's, as with `capped`. `before` is the pre-image, if the collection has
 `changeStreamPreAndPostImages`. In a transaction that may span shards, `operation` is the cluster
 time at which the effect was staged, as an integer; it orders the effects across shards.
+`series: true` marks the effects on a time series; version 0.1.0 did not log it.
 
 In format 1 an update has either `o`, or `k` and `diff`, whichever is smaller, and `k` is `{_id}`.
 """
@@ -73,6 +74,11 @@ class Effect(Struct, frozen=True):
     def rid(self) -> int:
         """The record id; 0 for a catalog change."""
         return int(self.body.get("rid", 0))
+
+    @property
+    def is_of_series(self) -> bool:
+        """Whether the collection is a time series."""
+        return "series" in self.body
 
     @property
     def raw(self) -> bytes | None:

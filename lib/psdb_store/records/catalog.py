@@ -5,13 +5,13 @@ A catalog change is a `c` effect in an entry of kind `catalogue`. Its `o` field 
 | document | effect |
 |---|---|
 | `{create: name, options, idIndex?}` | creates a collection whose UUID is the effect's `ui` |
-| `{drop: name, view?}` | drops a collection or view |
+| `{drop: name, view?, count?}` | drops a view, or a collection with `count` documents |
 | `{dropDatabase: 1}` | ends an entry that dropped all collections of a database |
 | `{renameCollection: ns, to: ns, uuid?}` | renames; the UUID changes between databases |
 | `{collMod: name, options, before, asked?}` | replaces the options; `before` has the old ones |
 | `{collMod: name, options, search: true}` | replaces the option `searchIndexes` |
 | `{collMod: name, index, spec, before, options, asked?}` | replaces an index's specification |
-| `{createIndexes: name, spec}` | adds a finished index |
+| `{createIndexes: name, spec, built?}` | adds a finished index; `built` if there were documents |
 | `{dropIndexes: name, index, spec}` | drops an index |
 | `{membership: {…}}` | replica set configuration (in an entry of kind `config`) |
 | `{forgetSessions: [lsid, …]}` | removes the retryable-write records of idle sessions |
@@ -33,6 +33,7 @@ from psdb_store.files.data_file import DataFile
 from psdb_store.indexes.collations import compile_collation
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.indexes.kinds import make_index
+from psdb_store.records.catalog_history import CatalogHistory
 from psdb_store.records.collection import Collection, split_options
 from psdb_store.records.record import DOCUMENT_CACHE
 from psdb_store.records.sessions import SessionTable
@@ -47,18 +48,17 @@ class Catalog:
         by_name: Collections by database name, then by collection name.
         by_uuid: Collections by the 16 bytes of their UUID.
         discarded: Data files of dropped collections, to be removed after the next checkpoint.
-        on_namespace_removed: Called with the old namespace of a collection that is dropped or
-            renamed.
+        history: The collections that namespaces used to refer to.
         on_search_change: Called with a collection that has search indexes when their definitions
             change or it is dropped.
     """
 
-    def __init__(self, sessions: SessionTable) -> None:
+    def __init__(self, sessions: SessionTable, history: CatalogHistory) -> None:
         self._sessions = sessions
         self.by_name: dict[str, dict[str, Collection]] = {}
         self.by_uuid: dict[bytes, Collection] = {}
         self.discarded: list[DataFile] = []
-        self.on_namespace_removed: Callable[[str], None] = lambda _: None
+        self.history = history
         self.on_search_change: Callable[[Collection], None] = lambda _: None
 
     def all(self) -> list[Collection]:
@@ -75,19 +75,28 @@ class Catalog:
         if not of_db:
             del self.by_name[c.db]
         del self.by_uuid[bytes(c.uuid)]
-        self.on_namespace_removed(c.ns)
+        self.history.name_removed(c)
 
     # -- applying --------------------------------------------------------------------------------
 
-    def apply(self, ns: str, uuid: bytes, change: Document, wall_ms: int) -> None:
+    def apply(self, ns: str, uuid: bytes, change: Document, wall_ms: int, at: int = 0) -> None:
         """Apply one catalog change. A new index is left empty.
 
         Args:
             ns, uuid, change: The effect's `ns`, `ui` and `o` fields.
             wall_ms: The entry's wall time.
+            at: The commit timestamp, if the change is part of a transaction.
         """
         verb = next(iter(change))
         _APPLY[verb](self, ns, uuid, change, wall_ms)
+        c = self.by_uuid.get(bytes(change.get("uuid", uuid)))
+        if c is None or change.get("search"):
+            return
+        c.changed_at = at or self.history.now
+        if verb in ("create", "renameCollection"):
+            c.named_at = c.changed_at
+        elif verb == "createIndexes":
+            c.indexed_at[change["spec"]["name"]] = c.changed_at
 
     def _create(self, ns: str, uuid: bytes, change: Document, wall_ms: int) -> None:
         db, _, name = ns.partition(".")
@@ -101,6 +110,7 @@ class Catalog:
         self._remove(c)
         c.dropped = True
         c.dirty.clear()
+        self.history.dropped(c)
         if c.search_indexes is not None:
             self.on_search_change(c)
         DOCUMENT_CACHE.clear_if_stale(c.count)
@@ -131,6 +141,7 @@ class Catalog:
     def _drop_index(self, _ns: str, uuid: bytes, change: Document, _wall_ms: int) -> None:
         c = self.by_uuid[uuid]
         del c.indexes[change["index"]]
+        c.indexed_at.pop(change["index"], None)
         c.index_list_changed()
 
     def _forget_sessions(self, _ns: str, _uuid: bytes, change: Document, _wall_ms: int) -> None:

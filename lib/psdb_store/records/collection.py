@@ -53,7 +53,9 @@ class Collection:
         busy: Set during a catalog change. Writers await it, then look the collection up again.
         virtual: Whether it only presents data stored elsewhere, and so is never logged or saved.
         dropped: Whether it has been removed from the catalog.
-        changed_at: Cluster time, as an integer, of this member's last catalog change to it.
+        named_at, changed_at: Cluster times, as integers, of its creation or last rename, and of its
+            last catalog change of any kind. They are 0 for changes before the last startup.
+        indexed_at: Cluster time at which each index was added, by name.
         count: Number of documents.
         data_size_bytes: Total BSON size of the documents.
         records: The latest version of each record, by record id.
@@ -87,7 +89,8 @@ class Collection:
         self.virtual = False
         self.busy: Awaitable[None] | None = None
         self.dropped = False
-        self.changed_at = 0
+        self.named_at = self.changed_at = 0
+        self.indexed_at: dict[str, int] = {}
         self.intents: WriteIntents | None = None
         self.count = 0
         self.data_size_bytes = 0
@@ -116,6 +119,8 @@ class Collection:
         self.ns = f"{db}.{name}"
         self.uuid = Binary(uuid, 4)
         where = b'"ns":%b,"ui":"%b"' % (orjson.dumps(self.ns), uuid.hex().encode())
+        if self.is_timeseries:
+            where += b',"series":true'
         self.log_insert = b'{"op":"i",%b,"rid":' % where
         self.log_update = b'{"op":"u",%b,"rid":' % where
         self.log_delete = b'{"op":"d",%b,"rid":' % where

@@ -194,6 +194,12 @@ class MvccStore:
     def view_count(self) -> int:
         return len(self._views)
 
+    def oldest_readable(self, now_ms: int = 0) -> int:
+        """Return the earliest cluster time that an open view or the history window covers."""
+        window_start = (max(self.committed_wall, now_ms) - self.history_ms) // 1000 << 32
+        oldest = min(self.committed_at, window_start) if self.history_ms else self.committed_at
+        return min([oldest, *(view.at for view in self._views.values())])
+
     @property
     def pause_seconds(self) -> float:
         """How long to throttle a write because retained history far exceeds `history_bytes`."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+from collections.abc import Iterable
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Self
 
@@ -63,11 +65,8 @@ class ReadView:
         record = None if rid is None else self.record_at(c, rid)
         if record is None and c.tombstones:
             # Avoid the `_id_` index, whose tree may not be built.
-            assert self._versions is not None, "the view is closed"
-            if self._deleted is None:
-                self._deleted = DeletedRecords()
-            rid = self._deleted.find(self._versions, self, c, id_key)
-            record = None if rid is None else self.record_at(c, rid)
+            versions = (self.record_at(c, rid) for rid in self._deleted_rids(c, id_key))
+            record = next((version for version in versions if version is not None), None)
         return record
 
     def index_scan(
@@ -121,6 +120,29 @@ class ReadView:
             return pair in latest
         return key in version_keys(index, record)
 
+    def was_id_deleted_since(self, c: Collection, id_key: bytes) -> bool:
+        """Return whether a document with this `_id` key was deleted after the view's time."""
+        return bool(c.tombstones) and bool(self._deleted_rids(c, id_key))
+
+    def was_key_added_since(self, c: Collection, index: Index, key: bytes) -> bool:
+        """Return whether a superseded version that is newer than the view had this index key."""
+        assert self._versions is not None, "the view is closed"
+        old = self._versions.past.entries(c, index)
+        found = (index.scan(key, key, limit=sys.maxsize, tree=tree) for tree in old)
+        for _, rid in chain.from_iterable(found):
+            record: Record | None = c.records[rid] if rid in c.records else c.tombstones[rid][1]
+            while record is not None and record.at > self.at:
+                if key in version_keys(index, record):
+                    return True
+                record = record.prev
+        return False
+
+    def _deleted_rids(self, c: Collection, id_key: bytes) -> Iterable[int]:
+        assert self._versions is not None, "the view is closed"
+        if self._deleted is None:
+            self._deleted = DeletedRecords()
+        return self._deleted.find(self._versions, self, c, id_key)
+
     def latest_for_write(self, c: Collection, rid: int) -> Record:
         """Return the latest version of a record that the caller is about to modify.
 
@@ -152,11 +174,13 @@ class DeletedRecords:
     """The records deleted after a view's time, by `_id`. Updated on each lookup."""
 
     def __init__(self) -> None:
-        self._known: dict[tuple[int, bytes], int] = {}
+        self._known: dict[tuple[Collection, bytes], dict[int, None]] = {}
         self._upto = 0
 
-    def find(self, versions: MvccStore, view: ReadView, c: Collection, id_key: bytes) -> int | None:
-        """Return the id of the deleted record that had this `_id` key at the view's time."""
+    def find(
+        self, versions: MvccStore, view: ReadView, c: Collection, id_key: bytes
+    ) -> Iterable[int]:
+        """Return the ids of the deleted records that had this `_id` key."""
         newest = max(self._upto, versions.commit_index)
         uncommitted = (
             (entry.index, entry.at, collection, old)
@@ -172,10 +196,9 @@ class DeletedRecords:
         for index, at, collection, old in chain(uncommitted, committed):
             if index <= self._upto or at <= view.at:
                 break
-            if view.record_at(collection, old.rid) is not None:
-                self._known[id(collection), collection.id_key_of(old)] = old.rid
+            self._known.setdefault((collection, collection.id_key_of(old)), {})[old.rid] = None
         self._upto = newest  # uncommitted entries may be undone, so they are rescanned
-        return self._known.get((id(c), id_key))
+        return self._known.get((c, id_key), ())
 
 
 def entry_of(pair: tuple[bytes, int]) -> bytes:

@@ -235,7 +235,7 @@ class PreparedTransactions:
                 uuid = bytes.fromhex(effect["ui"])
                 if effect["op"] == "c":
                     change = from_json(effect["o"])
-                    self._catalog.apply(effect["ns"], uuid, change, wall_ms)
+                    self._catalog.apply(effect["ns"], uuid, change, wall_ms, at)
                 else:
                     applied.append(apply_effect(self._catalog.by_uuid[uuid], effect, at))
             record = self._sessions.get(prepared.lsid)

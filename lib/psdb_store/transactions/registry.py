@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 from bson.timestamp import Timestamp
 
@@ -17,8 +17,6 @@ from psdb_store.transactions.transaction import Transaction
 
 if TYPE_CHECKING:
     from psdb_store.engine import Engine
-
-_REMOVED_NAMESPACES_MAX: Final = 10_000
 
 
 class OpenTransactions:
@@ -34,8 +32,6 @@ class OpenTransactions:
         self._open: dict[Transaction, None] = {}
         self._blocked: dict[str, int] = {}
         self.waiting: dict[asyncio.Task[Any] | None, None] = {}
-        self._removed: dict[str, int] = {}
-        self._removed_horizon = 0
 
     def __len__(self) -> int:
         return len(self._open)
@@ -118,29 +114,6 @@ class OpenTransactions:
                 Code.LOCK_TIMEOUT,
                 f"Unable to acquire IX lock on '{{Collection : {c.ns}}}': a catalog change is "
                 "waiting for other transactions",
-            )
-
-    # -- dropped and renamed namespaces ----------------------------------------------------------
-
-    def namespace_removed(self, ns: str) -> None:
-        """Record that a namespace was dropped or renamed, so older snapshots cannot read it."""
-        self._removed.pop(ns, None)
-        self._removed[ns] = self._engine.versions.committed_at
-        if len(self._removed) > _REMOVED_NAMESPACES_MAX:
-            self._removed_horizon = self._removed.pop(next(iter(self._removed)))
-
-    def prune_removed_namespaces(self) -> None:
-        """Discard the records of namespace changes that are older than any possible snapshot."""
-        horizon = self._engine.versions.horizon
-        self._removed = {ns: at for ns, at in self._removed.items() if at > horizon}
-
-    def check_name(self, ns: str, at: int) -> None:
-        """Raise SnapshotUnavailable (246) if the namespace was dropped or renamed after `at`."""
-        if self._removed and self._removed.get(ns, self._removed_horizon) > at:
-            raise MongoError(
-                Code.SNAPSHOT_UNAVAILABLE,
-                f"Unable to read from a snapshot due to pending collection catalog changes to "
-                f"collection '{ns}'; please retry the operation.",
             )
 
 

@@ -16,15 +16,17 @@ from psdb_store.records.record import Record
 class Snapshot:
     """Reads a collection through a read view. The caller owns the view and closes it."""
 
-    __slots__ = ("collection", "view")
+    __slots__ = ("_was_dropped", "collection", "view")
 
     def __init__(self, collection: Collection, view: ReadView) -> None:
         self.collection = collection
         self.view = view
+        self._was_dropped = collection.dropped
 
     @property
     def dropped(self) -> bool:
-        return self.collection.dropped
+        """Whether the collection was dropped during the read; see `CatalogHistory` for earlier."""
+        return self.collection.dropped and not self._was_dropped
 
     @property
     def ns(self) -> str:
@@ -32,7 +34,11 @@ class Snapshot:
 
     @property
     def indexes(self) -> dict[str, Index]:
-        return self.collection.indexes
+        """The current indexes that already existed at the view's time."""
+        c, at = self.collection, self.view.at
+        if c.changed_at <= at:
+            return c.indexes
+        return {name: index for name, index in c.indexes.items() if c.indexed_at.get(name, 0) <= at}
 
     @property
     def count(self) -> int:

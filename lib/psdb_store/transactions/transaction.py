@@ -40,6 +40,7 @@ class Transaction:
 
     Attributes:
         view: The read view of its snapshot.
+        reads_at_time: Whether the snapshot's time was given, as for read concern `snapshot`.
         ended: Opens when it commits, aborts or is prepared.
         is_open: Whether it is still active.
         is_prepared: Always false. Preparing ends this object and sets `prepared`.
@@ -57,6 +58,7 @@ class Transaction:
     def __init__(self, engine: Engine, time: Timestamp | None) -> None:
         self._engine = engine
         self.view = engine.view(time)
+        self.reads_at_time = time is not None
         self.ended = Latch()
         self.is_open = True
         self.is_committed = False
@@ -79,7 +81,6 @@ class Transaction:
         if state is None:
             self.check()
             self._engine.transactions.check_use(c)
-            self._engine.transactions.check_name(c.ns, self.view.at)
             state = self._states[c] = StagedCollection(c, self)
         return state
 
@@ -156,6 +157,11 @@ class Transaction:
         return Record(rid, raw, self.view.at, doc=None if is_plain(raw, doc) else NOT_PLAIN)
 
     def _writable(self, c: Collection) -> StagedCollection:
+        self.check_writable(c)
+        return self.state(c)
+
+    def check_writable(self, c: Collection) -> None:
+        """Raise unless the collection's kind and catalog history allow writes to it."""
         self.check()
         if c.is_capped or c.is_timeseries:
             kind = "a capped collection" if c.is_capped else "a time-series collection"
@@ -164,14 +170,13 @@ class Transaction:
                 f"Collection '{c.ns}' is {kind}. Writes in transactions are not allowed on "
                 f"{kind.removeprefix('a ')}s.",
             )
-        if c.changed_at > self.view.at:
+        if c.changed_at > self.view.at or c.dropped:
             raise MongoError(
                 Code.WRITE_CONFLICT,
                 f"Caused by :: Unable to write to collection '{c.ns}' due to catalog changes; "
                 "please retry the operation :: Please retry your operation or multi-document "
                 "transaction.",
             )
-        return self.state(c)
 
     def statement(self, stmt_id: int, result: Document) -> None:
         """Do nothing: statements in a transaction are not retried individually."""

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import Any, Final, TypeGuard
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_versions import UNSHARDED, RoutingMetadata
+from psdb_base.shard_versions import CONFIG_SHARD, UNSHARDED, RoutingMetadata
 from psdb_base.values import Document
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.servers.shards import Shard
@@ -175,6 +175,8 @@ class RoutingTable:
 
     def name_of(self, channel: Shard) -> str:
         """Return the name of a channel's shard, or "" if the shard has been removed."""
+        if channel is self.config:
+            return CONFIG_SHARD
         return next((name for name, row in self._shards.items() if row[1] is channel), "")
 
     def pools(self) -> list[ConnectionPool]:

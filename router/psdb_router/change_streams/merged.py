@@ -32,6 +32,8 @@ class MergedEvents:
 
     Attributes:
         exhausted: Whether the stream has been invalidated or closed.
+        resumed: The token of the event after which the stream resumes, if the shards resend it
+            so that the pipeline can be checked against it.
     """
 
     def __init__(self, ports: RouterPorts, pipeline: EventPipeline, env: Env, start: str) -> None:
@@ -43,6 +45,7 @@ class MergedEvents:
         self._pipeline = pipeline
         self._env = env
         self._last_token = start
+        self.resumed: str | None = None
         self._names: list[str] = []
         self._streams: list[ShardStream] = []
         self._progress = asyncio.Event()
@@ -75,14 +78,28 @@ class MergedEvents:
                 taken = [event for event in taken if event[0] < self._move[0]]
                 if not taken:
                     break
+            if taken[0][0] == self.resumed:
+                await self._check_resumed(*taken[0])
             output = await self._apply_pipeline([raw for _, raw in taken])
             for raw in output:
                 check_size(raw)
-            self._last_token = max([taken[-1][0], self._last_token, *map(token_of, output[-1:])])
+            self._advance(taken[-1][0], output)
             if output or self.exhausted:
                 return output
             op.check()
         return []
+
+    async def _check_resumed(self, token: str, raw: bytes) -> None:
+        """Raise ChangeStreamFatalError (280) if the pipeline omits the event that was resumed."""
+        if not await self._pipeline.may_pass(bson_codec.decode(raw), Run(self._ports, self._env)):
+            raise resume_tokens.not_found(token)
+
+    def _advance(self, taken: str, output: list[bytes]) -> None:
+        """Move the resume token past the last event taken, whether or not it is in the output."""
+        returned = token_of(output[-1]) if output else ""
+        if returned < taken and taken > self._last_token and not self.exhausted:
+            taken = resume_tokens.skipped_token(taken)
+        self._last_token = max(taken, returned, self._last_token)
 
     def _take(self, count: int) -> list[tuple[str, bytes]]:
         """Remove and return the next events that no shard can still precede."""

@@ -10,6 +10,7 @@ from __future__ import annotations
 from typing import Any
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.shard_versions import CONFIG_SHARD
 from psdb_base.values import Document
 from psdb_router.foreign.database import ForeignDatabase, outcome_unknown
 from psdb_router.foreign.transactions import ForeignTransaction
@@ -59,6 +60,10 @@ async def commit(request: Request[Router]) -> Any:
     """Commit a transaction; a repeated commit gets the same answer."""
     transaction = _find(request)
     if transaction is None:
+        if "recoveryToken" not in request.args:
+            raise MongoError(
+                50940, "Cannot recover the transaction decision without a recoveryToken"
+            )
         return await _recover(request)
     transaction.ended = True
     reply = await _commit_participants(request, transaction)
@@ -86,7 +91,8 @@ async def _coordinate(
     request: Request[Router], shard: str, participants: list[Document]
 ) -> Document:
     """Have a shard coordinate the commit; with no participants, it only reports the outcome."""
-    channel = await request.node.routing.shard(shard)
+    routing = request.node.routing
+    channel = routing.config if shard == CONFIG_SHARD else await routing.shard(shard)
     passthrough = Passthrough.of(request)
     reply = await passthrough.run(
         channel,

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.session_id import SessionId
+from psdb_base.shard_versions import CONFIG_SHARD
 from psdb_base.values import Document
 from psdb_router.catalog.routing_table import STALE_CODES, RoutingTable
 from psdb_router.foreign.database import ForeignDatabase
@@ -214,12 +215,14 @@ class RoutedTransaction:
 
     @property
     def writers(self) -> list[Participant]:
-        """The participants that have written. The first is the coordinator and recovery shard."""
-        return [
-            participant
-            for participant in self.participants.values()
-            if participant.writes and participant.begun
-        ]
+        """The participants that have written. The first is the coordinator and recovery shard.
+
+        The config servers come last, because they cannot coordinate other shards.
+        """
+        writers = [one for one in self.participants.values() if one.writes and one.begun]
+        if len(writers) > 1:
+            writers.sort(key=lambda one: one.shard == CONFIG_SHARD)
+        return writers
 
 
 _WRITING: Final = frozenset(
@@ -281,7 +284,7 @@ class RoutedTransactions:
             return begun
         if current is None:
             raise unknown(request)
-        if current.abort_cause is not None:
+        if current.abort_cause is not None and request.command.name != "getMore":
             raise aborted(current)
         if current.committed:
             raise already_committed(current.number)

@@ -9,7 +9,6 @@ engine or `LocalCatalog` directly.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 from typing import Any
 
 from psdb_base.errors import Code, MongoError
@@ -17,8 +16,10 @@ from psdb_base.values import Document
 from psdb_server.auth.grants import Access
 from psdb_server.dispatch.operations import Operation
 from psdb_server.parameters import Parameters
+from psdb_server.sessions.transactions import WRITES
 from psdb_shardsvr.catalog.collections import check_writable_name, not_on_view, private_collection
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
+from psdb_shardsvr.catalog.snapshot_catalog import SnapshotCatalog
 from psdb_shardsvr.concurrency.write_timeout import waiting
 from psdb_shardsvr.core.storage import Storage
 from psdb_store.records.collection import Collection
@@ -28,25 +29,20 @@ from psdb_world.log import Logger
 
 
 class CollectionAccess:
-    """Opens collections on behalf of client operations.
-
-    Args:
-        check_snapshot: Raises if a snapshot at a cluster time predates a migration of a collection.
-
-    """
+    """Opens collections on behalf of client operations."""
 
     def __init__(
         self,
         storage: Storage,
         catalog: LocalCatalog,
         parameters: Parameters,
-        check_snapshot: Callable[[Collection, int], None],
+        snapshots: SnapshotCatalog,
         log: Logger,
     ) -> None:
         self._storage = storage
         self._catalog = catalog
         self._parameters = parameters
-        self._check_snapshot = check_snapshot
+        self._snapshots = snapshots
         self._log = log.bind(component="ACCESS")
 
     def check_granted(self, op: Operation, db: str, name: str, access: Access) -> None:
@@ -73,24 +69,35 @@ class CollectionAccess:
         """Return the source, pipeline and collation of a view, and grant access to its sources."""
         self.check_granted(op, view.db, view.name, Access.METADATA)
         source, pipeline, collation = self._catalog.resolve_view(view.db, view)
+        if isinstance(op.snapshot, Transaction):
+            from psdb_query.stages.transactions import check_in_transaction
+
+            check_in_transaction(pipeline)
         if op.grants is not None:
             op.grants.imply_view_sources(view.db, view.name, source, pipeline)
         return source, pipeline, collation
 
     def get(self, op: Operation, db: str, name: str) -> Collection | None:
-        """Return the collection that a name refers to for an operation, or None.
-
-        A transaction sees a collection that it created, even if another operation has since created
-        one with that name. Its commit then fails.
-        """
+        """Return the collection that a name refers to for an operation, or None."""
         found = self.latest(op, db, name)
-        if op.snapshot is not None:
-            made: Collection | None = op.snapshot.made.get(f"{db}.{name}")
-            if made is not None:
-                return made
-            if found is None:
-                self._storage.engine.transactions.check_name(f"{db}.{name}", op.snapshot.view.at)
-        return found
+        if op.snapshot is None:
+            return found
+        if op.name in WRITES or op.name == "bulkWrite":
+            return self._to_write(op, db, name)
+        return self._snapshots.for_read(op.snapshot, f"{db}.{name}", found)
+
+    def _to_write(self, op: Operation, db: str, name: str) -> Collection | None:
+        """Return the collection that a write changes. Only a transaction writes to a snapshot."""
+        found = self._storage.collection(db, name)
+        if not isinstance(op.snapshot, Transaction):
+            return found
+        if found is not None and found.is_capped and op.name == "delete":
+            raise MongoError(
+                Code.ILLEGAL_OPERATION,
+                "Cannot remove from a capped collection in a multi-document transaction: "
+                f"{found.ns}",
+            )
+        return self._snapshots.for_write(op.snapshot, f"{db}.{name}", found)
 
     def state_of(self, op: Operation, collection: Collection) -> State:
         """Return the state of a collection that an operation reads: latest, committed or snapshot.
@@ -101,7 +108,7 @@ class CollectionAccess:
         if self._storage.holder(collection.db, collection.name) is not self._storage:
             return collection
         if op.snapshot is not None:
-            self._check_snapshot(collection, op.snapshot.view.at)
+            self._snapshots.check_ownership(collection, op.snapshot.view.at)
             state: State = op.snapshot.state(collection)
             return state
         if not op.committed or collection.virtual:
@@ -136,10 +143,8 @@ class CollectionAccess:
         """
         self.check_granted(op, db, name, access)
         check_writable_name(db, name)
-        if op.snapshot is not None and f"{db}.{name}" in op.snapshot.made:
-            return private_collection(op, db, name)
         while True:
-            collection = self._storage.engine.collection(db, name)
+            collection = self._to_write(op, db, name)
             if collection is None:
                 self._catalog.check_new_name(db, name)
                 if isinstance(op.snapshot, Transaction):  # not a snapshot read with `$merge`
@@ -158,7 +163,7 @@ class CollectionAccess:
         """Return an existing collection once no catalog change holds it, or None."""
         self.check_granted(op, db, name, access)
         while True:
-            collection = self.get(op, db, name)
+            collection = self._to_write(op, db, name)
             if collection is None or collection.busy is None:
                 return collection
             await self._until_free(op, collection)

@@ -2,7 +2,8 @@
 
 `changes_of` returns every change that some stream might show. The part of an event that all streams
 share is built once and cached, and each stream selects its changes with `Change.concerns`. Inserts
-and deletes that only move documents between shards produce no events.
+and deletes that only move documents between shards produce no events. A time series appears only
+as the view that it is in MongoDB.
 """
 
 from __future__ import annotations
@@ -17,7 +18,9 @@ from bson.int64 import Int64
 from psdb_base import bson_codec, diff, order, resume_tokens
 from psdb_base.values import Document
 from psdb_query.stages.change_stream import ChangeStreamOptions
+from psdb_server.arguments.namespaces import BUCKETS
 from psdb_shardsvr.change_streams import updates
+from psdb_shardsvr.replication.oplog.catalog_entries import state_before
 from psdb_shardsvr.sharding.documents import KEYS
 from psdb_store.log.entry import Effect, LogEntry
 from psdb_store.transactions.prepared import OUTCOME
@@ -45,6 +48,7 @@ class Change:
         ends: The namespaces whose streams this change invalidates.
         is_expanded: Only streams with `showExpandedEvents` show the change.
         key: The document key, or None for a catalog change.
+        databases: The only values of a stream's `database` for which it is shown, or None for all.
     """
 
     __slots__ = (
@@ -52,6 +56,7 @@ class Change:
         "_raw",
         "collection",
         "data",
+        "databases",
         "db",
         "details",
         "effect",
@@ -84,6 +89,7 @@ class Change:
         self.ends = ends
         self.is_expanded = is_expanded
         self.key = key
+        self.databases: tuple[str | None, ...] | None = None
         self.uuid = uuid
         identity = b"" if key is None else order.key(key)
         self.data = resume_tokens.event_token(self.time, place, uuid, identity)
@@ -99,6 +105,8 @@ class Change:
     def concerns(self, wanted: ChangeStreamOptions) -> bool:
         """Return whether a stream shows this change."""
         if self.is_expanded and not wanted.expanded:
+            return False
+        if self.databases is not None and wanted.database not in self.databases:
             return False
         if wanted.collection is not None:
             ns = wanted.scope
@@ -124,7 +132,7 @@ class Change:
         """Return the event as a new document."""
         entry, effect = self._entry, self.effect
         event: Document = {}
-        if self.key is not None and entry.lsid is not None and OUTCOME in _ids(entry):
+        if entry.lsid is not None and OUTCOME in _ids(entry):
             event["txnNumber"] = Int64(entry.txn_number or 0)
             event["lsid"] = {"id": Binary(entry.lsid.id, UUID_SUBTYPE), "uid": entry.lsid.uid}
         if self.kind == "rename":
@@ -200,14 +208,25 @@ def changes_of(entry: LogEntry) -> list[Change]:
             changes.append(_of_shard_key(entry, effect, place))
         if effect.by in _MOVES or effect.ns.partition(".")[0] in _INTERNAL:
             continue
-        change = (
-            _of_catalog(entry, effects, at, place)
-            if effect.op == "c"
-            else _of_document(entry, effect, place)
-        )
-        if change is not None:
+        if effect.op != "c":
+            if not effect.is_of_series:
+                changes.append(_of_document(entry, effect, place))
+        elif (change := _of_catalog(entry, effects, at, place)) is not None:
             changes.append(change)
+            if change.kind == "rename" and change.details["to"]["db"] != change.db:
+                changes.append(_left_database(entry, change, place))
     return changes
+
+
+def _left_database(entry: LogEntry, rename: Change, place: int) -> Change:
+    """Split a rename to another database: the streams of the source see it as a drop.
+
+    MongoDB copies the documents, and so shows their inserts elsewhere. PSDB shows the rename there.
+    """
+    rename.databases = (None, rename.details["to"]["db"])
+    drop = Change(entry, rename.effect, place, "drop", ends=rename.ends[:1], uuid=rename.uuid)
+    drop.databases = (rename.db,)
+    return drop
 
 
 def _place(entry: LogEntry, effect: Effect, at: int) -> int:
@@ -251,7 +270,10 @@ _KINDS: Final = {"d": "delete", "i": "insert", "u": "update"}
 
 def _of_catalog(entry: LogEntry, effects: list[Effect], at: int, place: int) -> Change | None:
     change: Any = effects[at].document
-    make = _CATALOG.get(next(iter(change)))
+    verb = next(iter(change))
+    if effects[at].is_of_series and verb not in ("create", "drop"):
+        return None
+    make = _CATALOG.get(verb)
     return None if make is None else make(entry, effects, at, place, change)
 
 
@@ -264,11 +286,21 @@ def _created(
         kind = "view"
     elif "timeseries" in options:
         kind = "timeseries"
+        options = _as_view(change["create"], options)
     details: Document = {**options, "nsType": kind}
     if "idIndex" in change:
         details["idIndex"] = change["idIndex"]
-    uuid = None if kind == "view" else effects[at].uuid
+    uuid = effects[at].uuid if kind == "collection" else None
     return Change(entry, effects[at], place, "create", details=details, is_expanded=True, uuid=uuid)
+
+
+def _as_view(name: str, options: Document) -> Document:
+    """Return the options of the view through which MongoDB presents a time series."""
+    series = options["timeseries"]
+    fields = ("timeField", "metaField", "bucketMaxSpanSeconds")
+    unpack = {field: series[field] for field in fields if field in series}
+    view: Document = {"viewOn": BUCKETS + name, "pipeline": [{"$_internalUnpackBucket": unpack}]}
+    return view | ({"collation": options["collation"]} if "collation" in options else {})
 
 
 def _dropped(
@@ -277,7 +309,7 @@ def _dropped(
     following: Any = effects[at + 1].document if at + 1 < len(effects) else {}
     if "renameCollection" in following:  # the rename event reports it as `dropTarget`
         return None
-    is_view = bool(change.get("view"))
+    is_view = bool(change.get("view")) or effects[at].is_of_series
     return Change(
         entry,
         effects[at],
@@ -349,33 +381,16 @@ def _modified(
     if "viewOn" in before:
         details: Document = _changed(before, change["options"]) if requested is None else requested
         return Change(entry, effects[at], place, "modify", details=details, is_expanded=True)
-    state: Document = {"collectionOptions": {"uuid": Binary(uuid, UUID_SUBTYPE)}}
     if "index" in change:
-        state["collectionOptions"] |= _shown_options(change["options"])
         if requested is None:
             requested = {"name": change["index"], **_changed(before, change["spec"])}
-        state["indexOptions"] = {
-            name: before.get(name, False) for name in requested if name in _REPORTED_BEFORE
-        }
         details = {"index": requested}
     else:
-        state["collectionOptions"] |= _shown_options(before)
         details = (
             _changed_options(before, change["options"]) if requested is None else dict(requested)
         )
-    details["stateBeforeChange"] = state
+    details["stateBeforeChange"] = state_before(uuid, change, requested or {})
     return Change(entry, effects[at], place, "modify", details=details, is_expanded=True, uuid=uuid)
-
-
-_REPORTED_BEFORE: Final = ("expireAfterSeconds", "hidden", "prepareUnique")
-"""The index options whose previous values appear in an event."""
-_LAST: Final = ("validator", "validationLevel", "validationAction")
-
-
-def _shown_options(options: Document) -> Document:
-    """Return a collection's options in MongoDB's order."""
-    last = {name: options[name] for name in _LAST if name in options}
-    return {name: value for name, value in options.items() if name not in _LAST} | last
 
 
 def _changed_options(before: Document, after: Document) -> Document:

@@ -14,6 +14,7 @@ from psdb_query.event_pipeline import EventPipeline, check_size, with_full_docum
 from psdb_query.stages.change_stream import ChangeStreamOptions
 from psdb_query.stages.model import Run
 from psdb_server.dispatch.operations import Operation
+from psdb_shardsvr.catalog import compatibility
 from psdb_shardsvr.catalog.settings import CHANGE_STREAM_OPTIONS, Settings
 from psdb_shardsvr.change_streams import images
 from psdb_shardsvr.change_streams.events import Change
@@ -40,12 +41,14 @@ class Start(NamedTuple):
     """The starting position of a stream.
 
     The stream reads the entries after index `behind` and processes the changes whose tokens are
-    greater than `bound`. It returns the resulting events with tokens after `returned_up_to`.
+    greater than `bound`. It returns the resulting events with tokens after `returned_up_to`. If
+    `resumed` is the token of an event, the stream must contain that event.
     """
 
     behind: int
     bound: str
     returned_up_to: str
+    resumed: str | None = None
 
 
 class ChangeStreams:
@@ -86,11 +89,14 @@ class ChangeStreams:
         after = wanted.after
         if after is not None:
             index = await feed.index_before(after.time)
+            # Version 0.1.0 also issued the tokens of events that a stream had filtered out.
+            is_current = compatibility.version_of(self.storage.engine) == compatibility.LATEST
+            resumed = after.data if is_current and after.is_event else None
             if after.fragment is None:
-                return Start(index, after.data, after.data)
+                return Start(index, after.data, after.data, resumed)
             # Process the split event again, to return its remaining fragments.
             returned_up_to = resume_tokens.fragment_token(after.data, after.fragment)
-            return Start(index, after.data[:-2], returned_up_to)
+            return Start(index, after.data[:-2], returned_up_to, resumed)
         index, start = versions.commit_index, versions.committed_at + 1
         if wanted.start is not None:
             start = wanted.start
@@ -134,6 +140,7 @@ class ChangeStreamSource:
         self._ready: deque[tuple[str, bytes]] = deque()
         self._given = start.returned_up_to
         self._is_part = is_part
+        self._resumed = start.resumed
         self._undecided: dict[Any, int] = {}
         self._held: list[Change] = []
         self._moved = False
@@ -172,6 +179,8 @@ class ChangeStreamSource:
             if not entries:
                 break
             scanned += len(entries)
+            if self._resumed is not None:
+                await self._check_resumed(entries)
             self._take(entries)
             await op.checkpoint(sum(1 + entry.size // _BYTES_PER_DOCUMENT for entry in entries))
         found: list[bytes] = []
@@ -181,6 +190,25 @@ class ChangeStreamSource:
             found.append(raw)
             self._moved = False
         return found
+
+    async def _check_resumed(self, entries: list[ParsedEntry]) -> None:
+        """Raise ChangeStreamFatalError (280) if the stream omits the event that it resumes after.
+
+        The event may be on another shard, so it is no error if the log does not have it.
+        """
+        token = self._resumed
+        found = [change for entry in entries for change in entry.changes if change.data == token]
+        if not found:
+            return
+        self._resumed = None
+        wanted, run = self._wanted, Run(self._ports, self._env)
+        for change in found:
+            if change.concerns(wanted) and (
+                token != self._returned_up_to
+                or await self._pipeline.may_pass(change.document(expanded=wanted.expanded), run)
+            ):
+                return
+        raise resume_tokens.not_found(found[0].data)
 
     def _take(self, entries: list[ParsedEntry]) -> None:
         """Queue the changes of entries, stopping at one that invalidates the stream."""
@@ -257,7 +285,11 @@ class ChangeStreamSource:
         await op.checkpoint(len(events) + looked_up_bytes // _BYTES_PER_DOCUMENT)
 
     async def _emit(self, events: list[Document]) -> None:
-        for event in await self._pipeline.run(events, Run(self._ports, self._env)):
+        output = await self._pipeline.run(events, Run(self._ports, self._env))
+        if events and self._last == events[-1]["_id"]["_data"] and not self.invalidated:
+            if not output or output[-1]["_id"]["_data"] < self._last:
+                self._last = resume_tokens.skipped_token(self._last)
+        for event in output:
             data = event["_id"]["_data"]
             if data > self._returned_up_to or self._is_part:  # a router drops duplicate fragments
                 raw = bson_codec.encode(event)
@@ -283,9 +315,12 @@ class ChangeStreamSource:
         return 0 if seconds == "off" else self._streams.clock.now_ms() - int(seconds) * 1000
 
     def _look_up(self, change: Change) -> Record | None:
-        """Return the currently committed version of an updated document, for `updateLookup`."""
+        """Return the currently committed version of an updated document, for `updateLookup`.
+
+        As in MongoDB, the collection is found by name, so it may have been recreated since.
+        """
         collection = self._streams.storage.engine.collection(change.db, change.collection)
-        if collection is None or bytes(collection.uuid) != change.uuid or change.key is None:
+        if collection is None or change.key is None:
             return None
         key = order.key(change.key["_id"], collection.collation)
         return Committed(collection, self._streams.storage.engine.versions).by_id(key)

@@ -65,7 +65,8 @@ class _Description:
         # Older diffs have no `t` flag, and show a truncation only if nothing else changed.
         if delta.get("t", not changed and not inner):
             self.truncated.append({"field": self._named(path), "newSize": delta["l"]})
-        for position, value in changed.items():
-            self.updated[self._named((*path, int(position)))] = value
-        for position, below in inner.items():
-            self._of_inner(below, (*path, int(position)))
+        for position in sorted([*changed, *inner], key=int):
+            if position in changed:
+                self.updated[self._named((*path, int(position)))] = changed[position]
+            else:
+                self._of_inner(inner[position], (*path, int(position)))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from psdb_base.errors import Code, MongoError
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.sessions.transactions import check_read_concern, not_supported
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.transactions.session_transaction import SessionTransaction
 from psdb_shardsvr.transactions.sessions import aborted, committed, session_of
@@ -17,6 +18,8 @@ def _transaction(request: Request[Member]) -> SessionTransaction | None:
         raise MongoError(
             Code.COMMAND_FAILED, f"{request.command.name} must be run within a transaction"
         )
+    if not request.node.identity.is_shard:
+        check_read_concern(request.generic)
     return request.node.transactions.ending(request)
 
 
@@ -86,8 +89,10 @@ async def prepare(request: Request[Member]) -> Reply:
         transaction = _transaction(request)
         if transaction is None:
             raise committed(session_of(request)[1])
-        work = transaction.work.prepare("commitTransaction", *session_of(request))
-        known = await (request.node.catalog.change(work) if transaction.work.made else work)
+        if transaction.work.made:
+            transaction.work.end()
+            raise not_supported("Cannot create new collections inside distributed transactions")
+        known = transaction.work.prepare_now("commitTransaction", *session_of(request))
     return {"prepareTimestamp": int_to_timestamp(known.at)}
 
 

@@ -33,6 +33,11 @@ class ShardIdentity:
         return self._document().get("shardName")
 
     @property
+    def is_shard(self) -> bool:
+        """Whether clients reach this member through a router, whose errors it therefore reports."""
+        return self.shard_name is not None
+
+    @property
     def config_host(self) -> str | None:
         """The connection string of the cluster's config servers."""
         stored: str | None = self._document().get("configsvrConnectionString")

@@ -34,6 +34,7 @@ class Reaper:
         """Run one pass. A session's record is removed after 30 minutes without a write."""
         self._storage.engine.versions.collect(self._clock.now_ms())
         self._history.tidy()
+        self._storage.engine.catalog.history.prune(self._clock.now_ms())
         for collection in self._storage.engine.catalog.all():
             if collection.scan_cache is not None:
                 await collection.scan_cache.tidy(collection.count)

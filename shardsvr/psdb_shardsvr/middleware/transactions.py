@@ -17,7 +17,9 @@ from psdb_base.shard_versions import RoutingMetadata
 from psdb_server.dispatch.command import Reply, Request
 from psdb_server.dispatch.error_labels import is_transient
 from psdb_server.dispatch.middleware import AdmissionCheck, Run
+from psdb_server.dispatch.replies import write_error
 from psdb_server.dispatch.templates import RequestTemplate
+from psdb_server.sessions.transactions import WRITES, not_supported
 from psdb_shardsvr.concurrency.session_checkout import SessionCheckout
 from psdb_shardsvr.core.metadata_epoch import MetadataEpoch
 from psdb_shardsvr.core.role import ReplicationRole
@@ -60,15 +62,20 @@ class StatementSteps:
             raise not_primary()
 
     def check_member(self, _request: Request) -> None:
-        """Raise IllegalOperation (20) on a standalone server that is not a shard."""
-        if not self._role.is_replicated and self._identity.shard_name is None:
+        """Raise IllegalOperation (20) on a standalone server that is not in a cluster."""
+        if not self._has_transactions:
             raise MongoError(
                 Code.ILLEGAL_OPERATION,
                 "Transaction numbers are only allowed on a replica set member or mongos",
             )
 
     def has_transactions(self, _template: RequestTemplate, _routed: RoutingMetadata | None) -> bool:
-        return self._role.is_replicated or self._identity.shard_name is not None
+        return self._has_transactions
+
+    @property
+    def _has_transactions(self) -> bool:
+        identity = self._identity
+        return self._role.is_replicated or bool(identity.shard_name or identity.config_host)
 
     def ownership(self, check: AdmissionCheck) -> AdmissionCheck:
         """Wrap the version check so that it fails instead of waiting for a critical section.
@@ -117,6 +124,7 @@ class StatementSteps:
             transaction = self._transactions.enter(request)
             metrics, started = self._transactions.metrics, request.op.elapsed_seconds()
             transaction.connection = request.connection
+            transaction.is_routed = self._identity.is_shard
             request.op.snapshot = transaction.work
             metrics.running += 1
             transaction.running = True
@@ -125,6 +133,10 @@ class StatementSteps:
             )
             try:
                 await decided(self._storage.engine, request, transaction.work.view.at)
+                refusal = self._refusal(request) if request.command.name in WRITES else None
+                if refusal is not None:
+                    transaction.work.end()
+                    return _refuse(request, refusal, is_routed=transaction.is_routed)
                 reply: Reply = await run(request)
             except BaseException as error:
                 transaction.work.end()
@@ -139,6 +151,30 @@ class StatementSteps:
 
         return part
 
+    def _refusal(self, request: Request) -> MongoError | None:
+        """Return the error for a write to a collection that transactions may not write."""
+        db, name = request.db, request.target
+        if name.startswith("system."):
+            return MongoError(
+                50791, f"Cannot write to system collection {db}.{name} within a transaction."
+            )
+        collection = self._storage.engine.collection(db, name)
+        if collection is not None and collection.is_timeseries:
+            return not_supported(
+                f"Cannot write to a time-series collection in a multi-document transaction: "
+                f"{db}.{name}"
+            )
+        return None
+
     def has_nothing_prepared(self, _template: RequestTemplate) -> bool:
         """Return whether a statement cannot have to wait for a prepared transaction."""
         return self._epoch.end is not None
+
+
+def _refuse(request: Request, error: MongoError, *, is_routed: bool) -> Reply:
+    """Fail a write command. Through a router, a batch reports the error as a write error."""
+    name = request.command.name
+    if not is_routed or name == "findAndModify":
+        raise error
+    counts = {"n": 0, "nModified": 0} if name == "update" else {"n": 0}
+    return {**counts, "writeErrors": [write_error(0, error)]}

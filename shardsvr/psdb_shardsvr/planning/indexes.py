@@ -24,7 +24,7 @@ from psdb_shardsvr.planning.implication import implies
 from psdb_shardsvr.planning.query import Query
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import component, is_descending
-from psdb_store.records.collection import Collection
+from psdb_store.records.states import State
 
 PLANNER_ERROR_PREFIX: Final = "error processing query: planner returned error :: caused by :: "
 """The prefix of planner error messages."""
@@ -87,7 +87,7 @@ class Access(Struct, frozen=True):
         )
 
 
-def ready_indexes(collection: Collection) -> Iterator[Index]:
+def ready_indexes(collection: State) -> Iterator[Index]:
     """Yield the indexes that are fully built and not hidden."""
     for index in collection.indexes.values():
         if not index.hidden and index.ready:
@@ -236,9 +236,10 @@ def _column(direction: Any, index: Index) -> FieldEncoding:
 # Hints.
 
 
-def hinted_index(collection: Collection, hint: Any) -> Index:
+def hinted_index(collection: State, hint: Any) -> Index:
     """Return the index that a hint identifies. Raises BadValue (2) if there is none."""
-    if collection.is_clustered and hint == collection.options["clusteredIndex"].get("name"):
+    stored = collection.collection
+    if stored.is_clustered and hint == stored.options["clusteredIndex"].get("name"):
         hint = {"_id": 1}  # the clustered index can have a custom name
     for index in ready_indexes(collection):
         if is_identified_by(index, hint):

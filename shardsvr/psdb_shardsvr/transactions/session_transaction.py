@@ -22,6 +22,7 @@ class SessionTransaction:
         active_seconds: The total running time of its commands.
         lifetime_seconds: Its time limit.
         running: One of its commands is running.
+        is_routed: Its commands come from a router.
         timer: Aborts the transaction at its time limit.
     """
 
@@ -39,7 +40,7 @@ class SessionTransaction:
         self.began = began
         self.active_seconds = 0.0
         self.lifetime_seconds = 0
-        self.running = False
+        self.running = self.is_routed = False
         self.timer: asyncio.TimerHandle | None = None
 
     @property

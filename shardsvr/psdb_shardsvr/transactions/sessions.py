@@ -81,6 +81,12 @@ class Transactions:
         known = self._current(lsid, number)
         if request.generic.start_transaction:
             if self.active(lsid) == number and not _may_repeat_start(request, known):
+                if known is None and (request.message.routed or request.generic.routed):
+                    raise MongoError(
+                        50911,
+                        f"Cannot start a transaction at given transaction number {number}: a "
+                        "retryable write or transaction with that number has been executed",
+                    )
                 raise MongoError(
                     Code.CONFLICTING_OPERATION_IN_PROGRESS,
                     "Only servers in a sharded cluster can start a new transaction at the active "
@@ -244,7 +250,7 @@ class Transactions:
         cursors = self._cursors
         for cursor in list(cursors.open.values()):
             if cursor.txn_number == transaction.number and cursor.lsid == transaction.lsid:
-                self._tasks.keep(cursors.kill(cursor.id))
+                self._tasks.keep(cursors.end_transaction(cursor, is_routed=transaction.is_routed))
 
     async def _decided(
         self, transaction: SessionTransaction, prepared: PreparedTransaction

@@ -41,6 +41,8 @@ class SnapshotRead:
         made: Always empty, since only a transaction creates private collections.
     """
 
+    reads_at_time = True
+
     def __init__(self, engine: Engine, time: Timestamp) -> None:
         self._engine = engine
         self.time = time
@@ -56,7 +58,6 @@ class SnapshotRead:
                 "Reading from non replicated capped collections with readConcern snapshot is not "
                 "supported",
             )
-        self._engine.transactions.check_name(c.ns, self.view.at)
         return Snapshot(c, self.view)
 
     def hold(self) -> None:

@@ -27,6 +27,7 @@ from bson.timestamp import Timestamp
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.session_id import SessionId
+from psdb_base.shard_versions import CONFIG_SHARD
 from psdb_base.values import Document
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
 from psdb_server.parameters import Parameters
@@ -194,12 +195,7 @@ class TwoPhaseCommit(Coordinator[CommitCoordinators]):
         time = decision.get("commitTimestamp")
         command: Document = {"_shardsvrDecideTransaction": 1}
         if time is None:
-            self.fail(
-                MongoError(
-                    Code.NO_SUCH_TRANSACTION,
-                    f"Transaction was aborted :: caused by :: {decision['reason']}",
-                )
-            )
+            self.fail(_abort_error(decision))
         else:
             command["commitTimestamp"] = time
         await self._with_all(lambda row: self._send(row, command), lambda: self._commit_here(time))
@@ -217,7 +213,10 @@ class TwoPhaseCommit(Coordinator[CommitCoordinators]):
         return {}
 
     async def _send(self, participant: Document, command: Document) -> Document:
-        return await self.context.peers.hand_over(participant["host"], command | self._fields)
+        host = participant["host"]
+        if participant["shard"] == CONFIG_SHARD:
+            host = self.context.identity.config_host
+        return await self.context.peers.hand_over(host, command | self._fields)
 
 
 TWO_PHASE_COMMIT = Kind(
@@ -230,6 +229,15 @@ TWO_PHASE_COMMIT = Kind(
     ),
     make=TwoPhaseCommit,
 )
+
+
+def _abort_error(decision: Document) -> MongoError:
+    """Return the client's error for an abort. It is transient unless a retry would fail too."""
+    if decision["code"] == Code.OPERATION_NOT_SUPPORTED_IN_TRANSACTION:
+        return MongoError(decision["code"], decision["reason"])
+    return MongoError(
+        Code.NO_SUCH_TRANSACTION, f"Transaction was aborted :: caused by :: {decision['reason']}"
+    )
 
 
 def _key(document: Document) -> tuple[SessionId, int]:

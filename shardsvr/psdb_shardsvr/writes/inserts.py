@@ -29,7 +29,11 @@ from psdb_store.transactions.write_intents import IntentConflictError
 from psdb_store.write_unit import WriteUnit
 
 _PER_DOCUMENT_ERRORS: Final = frozenset(
-    {int(Code.COLLECTION_UUID_MISMATCH), int(Code.COMMAND_NOT_SUPPORTED_ON_VIEW)}
+    {
+        int(Code.COLLECTION_UUID_MISMATCH),
+        int(Code.COMMAND_NOT_SUPPORTED_ON_VIEW),
+        int(Code.OPERATION_NOT_SUPPORTED_IN_TRANSACTION),
+    }
 )
 """Collection-level errors that MongoDB reports as a write error for each document."""
 

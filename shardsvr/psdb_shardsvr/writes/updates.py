@@ -262,7 +262,7 @@ def update_record(result: UpdateResult, *, keep_images: bool) -> Document:
 
 def update_from_record(record: Document) -> UpdateResult:
     """Rebuild the original result of a retried update statement."""
-    result = UpdateResult(record["n"], record["nModified"])
+    result = UpdateResult(record["n"], record.get("nModified", 0))
     if "upserted" in record:
         result.upserted_id = record["upserted"]
         result.matched = 0
@@ -386,18 +386,23 @@ class UpdateExecutor:
             document = await Outcomes(update, selection.context, selection.env).upsert(
                 request.op, selection.spec, self._random.object_id
             )
-        collection = await self._collections.for_write(op, db, name)
-        self._upsert(
-            collection,
-            selection,
-            document,
-            result,
-            writer,
-            index,
-            validate=validate,
-            keep_images=keep_images,
-        )
-        return result
+        while True:
+            collection = await self._collections.for_write(op, db, name)
+            try:
+                self._upsert(
+                    collection,
+                    selection,
+                    document,
+                    result,
+                    writer,
+                    index,
+                    validate=validate,
+                    keep_images=keep_images,
+                )
+            except IntentConflictError as conflict:
+                await ended(op, conflict)  # only the insert is repeated, so it may be a duplicate
+            else:
+                return result
 
     def _upsert(
         self,

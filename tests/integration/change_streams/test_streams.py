@@ -12,6 +12,8 @@ from pymongo import MongoClient
 from pymongo.database import Database
 from pymongo.errors import OperationFailure
 
+from support.errors import code_of
+
 Db = Database[dict[str, Any]]
 
 
@@ -400,3 +402,19 @@ def test_a_large_event_is_split_and_resumed_within(db: Db) -> None:
         **wanted,  # type: ignore[arg-type]
     ) as stream:
         assert take(stream, 1) == [second]
+
+
+@pytest.mark.long
+def test_tokens_are_not_checked_until_the_compatibility_version_is_raised(
+    fresh_server: Any,
+) -> None:
+    """Version 0.1.0 gave clients the tokens of events that their streams had filtered out."""
+    with MongoClient(fresh_server.uri) as own:
+        with own.db.c.watch() as stream:
+            own.db.c.insert_one({"_id": 1})
+            token = stream.next()["_id"]
+        own.db.c.delete_one({})
+        deletes = [{"$match": {"operationType": "delete"}}]
+        assert code_of(lambda: own.db.c.watch(deletes, resume_after=token).next()) == 280
+        own.admin.command("setFeatureCompatibilityVersion", "8.2", confirm=True)
+        assert own.db.c.watch(deletes, resume_after=token).next()["documentKey"] == {"_id": 1}

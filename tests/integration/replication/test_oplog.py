@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 from bson import SON, Timestamp
-from pymongo import CursorType, MongoClient
+from pymongo import CursorType, MongoClient, ReplaceOne
 from pymongo.collection import Collection
 from pymongo.database import Database
 from pymongo.errors import OperationFailure
@@ -53,26 +53,51 @@ def newest(client: Client) -> Timestamp:
     return found
 
 
-def test_an_entry_for_each_operation(source: Client) -> None:
+def test_an_entry_for_each_operation_or_batch(source: Client) -> None:
     things, start = source.each.things, newest(source)
     things.insert_many([{"_id": number} for number in range(3)])
     things.update_many({}, {"$set": {"a": 1}})
     things.delete_many({"_id": {"$gt": 0}})
     things.insert_one({"_id": 9})
-    query = {"ts": {"$gt": start}, "ns": "each.things"}
+    query = {"ts": {"$gt": start}, "$or": [{"ns": "each.things"}, {"o.applyOps.ns": "each.things"}]}
     found = list(oplog(source).find(query))
-    assert "".join(entry["op"] for entry in found) == "iiiuuuddi"
+    assert "".join(entry["op"] for entry in found) == "cuuuci"
+    assert ["".join(one["op"] for one in found[at]["o"]["applyOps"]) for at in (0, 4)] == [
+        "iii",
+        "dd",
+    ]
     times = [entry["ts"] for entry in found]
     assert times == sorted(set(times))
     for time in times:  # resuming after any entry misses nothing
-        behind = oplog(source).find({"ts": {"$gt": time}, "ns": "each.things"})
+        behind = oplog(source).find({**query, "ts": {"$gt": time}})
         assert [entry["ts"] for entry in behind] == [one for one in times if one > time]
-    backwards = oplog(source).find({**query, "ts": {"$gt": start, "$lte": times[5]}})
-    assert [entry["ts"] for entry in backwards.sort("$natural", -1)] == times[5::-1]
-    assert oplog(source).count_documents(query) == 9
-    assert oplog(source).distinct("op", query) == ["d", "i", "u"]
+    backwards = oplog(source).find({**query, "ts": {"$gt": start, "$lte": times[2]}})
+    assert [entry["ts"] for entry in backwards.sort("$natural", -1)] == times[2::-1]
+    assert oplog(source).count_documents(query) == 6
+    assert oplog(source).distinct("op", query) == ["c", "i", "u"]
     by_operation = oplog(source).find(query, {"op": 1, "_id": 0}).sort("op", 1).limit(3)
-    assert [entry["op"] for entry in by_operation] == ["d", "d", "i"]
+    assert [entry["op"] for entry in by_operation] == ["c", "c", "i"]
+
+
+def test_a_large_insert_is_split_into_batches(source: Client) -> None:
+    start = newest(source)
+    source.batches.things.insert_many([{"_id": number} for number in range(1200)])
+    entries = list(oplog(source).find({"ts": {"$gt": start}, "o.applyOps.ns": "batches.things"}))
+    assert max(len(entry["o"]["applyOps"]) for entry in entries) <= 500
+    inserted = [one["o"]["_id"] for entry in entries for one in entry["o"]["applyOps"]]
+    assert inserted == list(range(1200))
+
+
+def test_the_entries_of_a_view_can_be_applied(source: Client, target: Client) -> None:
+    start = newest(source)
+    for name in ("kept", "gone"):
+        source.views.create_collection(name, viewOn="a", pipeline=[])
+    source.views.command("collMod", "kept", viewOn="b", pipeline=[{"$limit": 1}])
+    source.views.gone.drop()
+    entries = list(oplog(source).find({"ts": {"$gt": start}, "ns": "views.system.views"}))
+    assert target.admin.command("applyOps", entries)["applied"] == 4
+    views = target.views.list_collections(filter={"type": "view"})
+    assert [(row["name"], row["options"]["viewOn"]) for row in views] == [("kept", "b")]
 
 
 def test_a_transaction_is_one_entry(source: Client) -> None:
@@ -119,7 +144,7 @@ def test_tailing_returns_each_entry_once(source: Client) -> None:
     )
     seen: list[Any] = []
     for start in range(0, 50, 10):
-        things.insert_many([{"_id": start + number} for number in range(10)])
+        things.bulk_write([ReplaceOne({"_id": start + n}, {}, upsert=True) for n in range(10)])
         wait_until(lambda: seen.extend(tail) or len(seen) >= start + 10, "the entries")  # noqa: B023
     assert [entry["o"]["_id"] for entry in seen] == list(range(50))
     assert tail.alive

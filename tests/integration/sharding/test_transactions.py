@@ -12,6 +12,7 @@ from pymongo.client_session import ClientSession
 from pymongo.errors import OperationFailure
 
 from integration.sharding.conftest import Sharded
+from support.errors import code_of
 from support.servers import RawClient
 
 
@@ -149,20 +150,18 @@ def test_conflicting_transactions(accounts: Any, session: ClientSession) -> None
     assert [row["money"] for row in accounts.find().sort("n")] == [10, 10, 11, 10, 11, 10]
 
 
-def test_a_transaction_creates_collections_on_several_shards(
+def test_a_transaction_cannot_create_collections_on_several_shards(
     sharded: Sharded, accounts: Any, session: ClientSession
 ) -> None:
     client, name = accounts.database.client, f"{accounts.database.name}_other"
     client.admin.command("enableSharding", name, primaryShard=shards(sharded)[1])
     try:
-        with session.start_transaction():
-            accounts.database.made.insert_one({"_id": 1}, session=session)
-            client[name].made.insert_one({"_id": 2}, session=session)
-            assert accounts.database.list_collection_names() == ["accounts"]
-        assert [one.find_one()["_id"] for one in (accounts.database.made, client[name].made)] == [
-            1,
-            2,
-        ]
+        session.start_transaction()
+        accounts.database.made.insert_one({"_id": 1}, session=session)
+        client[name].made.insert_one({"_id": 2}, session=session)
+        assert code_of(session.commit_transaction) == 263
+        assert accounts.database.list_collection_names() == ["accounts"]
+        assert client[name].list_collection_names() == []
     finally:
         client.drop_database(name)
 

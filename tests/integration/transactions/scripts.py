@@ -336,7 +336,6 @@ SCRIPTS: dict[str, list[Step]] = {
         ("a", add(2, 1), {"n": 1}),
         ("a", "commit", OK),
         ("plain!", {}, OK),
-        ("b", find(1), [ONE]),
         ("b", add(1, 1), CONFLICT),
     ],
     "a collection is dropped when those that have read it have ended": [
@@ -380,12 +379,12 @@ SCRIPTS: dict[str, list[Step]] = {
         ("plain", {"drop": "c"}, OK),
         ("b", "commit", OK),
     ],
-    "a name that has meant another collection cannot be read": [
+    "a name that has meant another collection cannot be written": [
         ("a", "start"),
         ("a", {"find": "other"}, []),
         ("plain", {"drop": "c"}, OK),
         ("plain", insert(1, new=1), {"n": 1}),
-        ("a", find(1), 246),
+        ("a", add(1, 1), CONFLICT),
     ],
     "a collection that it has made stays its own": [
         ("a", "start"),

@@ -34,7 +34,7 @@ async def on_config(request: Request[Router]) -> Document:
     if adds and config is not None:
         command["configdb"] = config
     try:
-        reply = await request.op.wait(router.routing.config.command("admin", command))
+        reply = await request.op.wait(router.run_ddl(command))
     finally:
         target = request.target
         if type(target) is str:

@@ -226,9 +226,7 @@ async def drop_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Drop a sharded collection on all shards."""
     router = request.node
     try:
-        await router.routing.config.command(
-            "admin", {"_configsvrDropCollection": 1, "ns": chunk_map.ns}
-        )
+        await router.run_ddl({"_configsvrDropCollection": 1, "ns": chunk_map.ns})
     finally:
         router.routing.forget_dropped(chunk_map.ns)
     return {"ns": chunk_map.ns}
@@ -251,7 +249,7 @@ async def drop(request: Request[Router]) -> Any:
     if isinstance(placement, ChunkMap):
         return NotImplemented
     ns = f"{db}.{name}"
-    reply = await router.routing.config.command("admin", {"_configsvrDropCollection": 1, "ns": ns})
+    reply = await router.run_ddl({"_configsvrDropCollection": 1, "ns": ns})
     if not reply["dropped"]:
         return NotImplemented
     router.routing.forget_dropped(ns)
@@ -264,7 +262,7 @@ async def drop_database(request: Request[Router]) -> Any:
     if request.target not in (1, 1.0) or db in ("admin", "config", "local"):
         return NotImplemented
     try:
-        await router.routing.config.command("admin", {"_configsvrDropDatabase": 1, "database": db})
+        await router.run_ddl({"_configsvrDropDatabase": 1, "database": db})
     finally:
         router.routing.forget_dropped(db)
     return {}
@@ -289,14 +287,13 @@ async def rename_collection(request: Request[Router]) -> Any:
         await rename_tracked(router.routing, router.world.random, source, fields)
         return {}
     if target_db != source_db and placement.exists:
-        await router.routing.config.command(
-            "admin",
+        await router.run_ddl(
             {
                 "_configsvrGetDatabase": 1,
                 "database": target_db,
                 "create": True,
                 "primaryShard": placement.shard,
-            },
+            }
         )
     destination = await router.routing.primary_target(target_db, create=False)
     if destination.channel is not placement.channel:

@@ -67,12 +67,29 @@ async def open_stream(request: Request[Router]) -> Any:
             await ports.passthrough.run(channel, "admin", {"ping": 1, **_preference(body)})
     start = _start(router, pipeline)
     source = MergedEvents(ports, pipeline, env, start["token"])
+    if await _checks_resumed_event(router, pipeline):
+        source.resumed = start["token"]
+        again = resume_tokens.fragment_token(start["token"], 0)  # makes a shard resend the event
+        start["stage"] = {"startAfter": resume_tokens.document(again)}
     try:
         await _open_on_all(ports.passthrough, router.clock, source, body, start["stage"], shards)
         return await _first_batch(request, source, ns, size)
     except BaseException:
         await source.close()
         raise
+
+
+async def _checks_resumed_event(router: Router, pipeline: EventPipeline) -> bool:
+    """Return whether the stream resumes after an event that its stages might filter out.
+
+    Version 0.1.0 also issued the tokens of such events, so the check needs the latest feature
+    compatibility version.
+    """
+    after = pipeline.wanted.after
+    if after is None or pipeline.passes or after.fragment is not None or after.is_invalidate:
+        return False
+    name = "featureCompatibilityVersion"
+    return after.is_event and await router.parameter(name) == router.parameters[name]
 
 
 def _preference(body: Document) -> Document:

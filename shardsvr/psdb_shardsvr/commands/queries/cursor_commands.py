@@ -29,6 +29,7 @@ async def get_more(request: Request[Member]) -> Reply:
         request.generic.lsid,
         request.op,
         request.generic.txn_number,
+        is_routed=node.identity.is_shard,
     )
     if request.body.get("maxTimeMS") is not None and not cursor.await_data:
         node.cursors.checkin(cursor)

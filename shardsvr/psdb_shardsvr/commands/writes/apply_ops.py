@@ -22,16 +22,18 @@ from psdb_server.auth.rules import Check, Rule, namespace_of
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.nested import nested_request
 from psdb_shardsvr.member import Member
+from psdb_shardsvr.replication.oplog.catalog_entries import VIEWS
 from psdb_wire.frames import BODY_AT, OP_MSG, Message, build_op_msg
 
 _FIELDS: Final = frozenset({
-    "_id", "fromMigrate", "hash", "lsid", "needsRetryImage", "ns", "o", "o2", "op",
+    "_id", "fromMigrate", "hash", "lsid", "multiOpType", "needsRetryImage", "ns", "o", "o2", "op",
     "postImageOpTime", "preImageOpTime", "prevOpTime", "stmtId", "t", "ts", "txnNumber", "ui", "v",
     "versionContext", "wall",
 })  # fmt: skip
 _KINDS: Final = ("c", "d", "i", "n", "u")
 _ACTIONS: Final = {"d": ("remove",), "i": ("insert",), "u": ("insert", "update")}
 """An update inserts the document if it is missing."""
+_VIEW_COMMANDS: Final = {"d": "drop", "i": "create", "u": "collMod"}
 _BYPASS: Final = "bypassDocumentValidation"
 
 
@@ -85,7 +87,20 @@ def _entries(request: Request) -> list[Document]:
                     Code.BAD_VALUE,
                     f"Enumeration value '{verb}' for field 'commandString' is not a valid value.",
                 )
-    return operations
+    return [_as_view_command(operation) for operation in operations]
+
+
+def _as_view_command(operation: Document) -> Document:
+    """Return a write to `system.views` as the equivalent command, and other entries unchanged."""
+    verb, view = _VIEW_COMMANDS.get(operation["op"]), operation.get("o")
+    db, _, collection = str(operation.get("ns")).partition(".")
+    if verb is None or collection != VIEWS or type(view) is not dict or "_id" not in view:
+        return operation
+    command = {verb: str(view["_id"]).removeprefix(f"{db}.")}
+    if verb != "drop":
+        fields = ("viewOn", "pipeline", "collation") if verb == "create" else ("viewOn", "pipeline")
+        command |= {name: view[name] for name in fields if name in view}
+    return {"op": "c", "ns": f"{db}.$cmd", "o": command}
 
 
 def _require_privileges(request: Request[Member], check: Check) -> None:

@@ -11,7 +11,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from psdb_base import bson_codec
-from psdb_base.errors import Code, MongoError
+from psdb_base.errors import MongoError
 from psdb_base.values import MISSING, Document
 from psdb_server.arguments.writes import BulkNamespace, bulk_write_of, check_batch_size
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
@@ -65,10 +65,6 @@ async def bulk_write(request: Request[Member]) -> Reply:
     operations, namespaces = request.once(bulk_write_of)
     check_batch_size(len(operations))
     bulk = _Bulk(request, namespaces, request.node.writers.for_request(request))
-    if bulk.writer.retryable and any(row.get("multi") for row in operations):
-        raise MongoError(
-            Code.INVALID_OPTIONS, "Cannot use (or request) retryable writes with multi=true"
-        )
     await _run_all(bulk, operations)
     return await _reply(bulk)
 

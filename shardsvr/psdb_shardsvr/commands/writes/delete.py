@@ -51,10 +51,6 @@ async def delete(request: Request[Member]) -> Reply:
     statements = [STATEMENT.parse(item) for item in request.args["deletes"]]
     check_batch_size(len(statements))
     writer = request.node.writers.for_request(request)
-    if writer.retryable and any(item["limit"] != 1 for item in statements):
-        raise MongoError(
-            Code.INVALID_OPTIONS, "Cannot use (or request) retryable writes with limit=0"
-        )
     ordered = request.args.get("ordered", True)
     deleted = 0
     errors: list[Document] = []
@@ -97,6 +93,10 @@ async def run_statement(
     request: Request[Member], name: str, statement: Document, writer: Writer, index: int
 ) -> int:
     """Run one validated statement, and return the number of documents that it deleted."""
+    if writer.retryable and statement["limit"] != 1:
+        raise MongoError(
+            Code.INVALID_OPTIONS, "Cannot use (or request) retryable writes with limit=0"
+        )
     earlier = writer.result(index)
     if earlier is not None:
         count: int = earlier["n"]

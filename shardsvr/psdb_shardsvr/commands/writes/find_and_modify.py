@@ -58,6 +58,8 @@ async def find_and_modify(request: Request[Member]) -> Reply:
     project = _projection(args, selection)
     writer = request.node.writers.for_request(request)
     earlier = writer.result(0)
+    if earlier is not None:
+        _check_retry(earlier, removes=bool(args.get("remove")))
     collection = request.node.engine.collection(request.db, name)
     if earlier is None and collection is not None and collection.is_timeseries:
         timeseries.check_find_and_modify(args, retryable=writer.retryable)
@@ -91,6 +93,19 @@ async def find_and_modify(request: Request[Member]) -> Reply:
         request.node.operations.counters.updated(result.modified, upserted=upserted)
     reply = _update_reply(result, project, want_new=args.get("new", False))
     return reply if result.leaving is None else {**reply, LEAVING: [result.leaving]}
+
+
+def _check_retry(earlier: Document, *, removes: bool) -> None:
+    """Reject a retry whose transaction number belonged to another kind of write."""
+    if not removes and "nModified" not in earlier:
+        raise MongoError(
+            40606, "findAndModify retry request is not compatible with the previous write"
+        )
+    if "before" not in earlier:
+        raise MongoError(
+            Code.INCOMPLETE_TRANSACTION_HISTORY,
+            "findAndModify retry request wants a document image, but the previous write has none",
+        )
 
 
 def _projection(args: Document, selection: Selection) -> Any:

@@ -29,10 +29,6 @@ async def update(request: Request[Member]) -> Reply:
     for statement in statements:
         check_stages(statement["u"])
     writer = request.node.writers.for_request(request)
-    if writer.retryable and any(item.get("multi") for item in statements):
-        raise MongoError(
-            Code.INVALID_OPTIONS, "Cannot use (or request) retryable writes with multi=true"
-        )
     ordered = request.args.get("ordered", True)
     matched = modified = 0
     upserted: list[Document] = []
@@ -111,6 +107,10 @@ async def run_statement(
     request: Request[Member], name: str, statement: Document, writer: Writer, index: int
 ) -> UpdateResult:
     """Run one validated statement, or return its stored result if it is a retry."""
+    if writer.retryable and statement.get("multi"):
+        raise MongoError(
+            Code.INVALID_OPTIONS, "Cannot use (or request) retryable writes with multi=true"
+        )
     earlier = writer.result(index)
     if earlier is not None:
         return updates.update_from_record(earlier)

@@ -41,7 +41,7 @@ def candidates(query: Query, predicates: Predicates) -> list[Candidate] | None:
             raise MongoError(Code.BAD_VALUE, "min and max are incompatible with a $natural hint")
         residual = enumeration.residual_of(predicates, frozenset())
         return [Candidate(nodes.CollectionScan(residual, reverse=direction < 0))]
-    index = hinted_index(query.collection, query.hint)
+    index = hinted_index(query.state, query.hint)
     if query.min or query.max:
         return [_min_max_candidate(query, index, predicates)]
     if index.kind == "text":

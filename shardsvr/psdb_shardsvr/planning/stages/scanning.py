@@ -78,7 +78,7 @@ def check_collection(collection: State) -> None:
 def check_index(collection: State, index: Index) -> None:
     """Raise QueryPlanKilled (175) if the index was dropped and is no longer maintained."""
     check_collection(collection)
-    if collection.indexes.get(index.name) is not index:
+    if collection.collection.indexes.get(index.name) is not index:
         raise MongoError(Code.QUERY_PLAN_KILLED, f"index '{index.name}' dropped")
 
 
