@@ -34,6 +34,8 @@ _ID_AT: Final = len(_BY_INT)
 _CURSOR: Final = struct.Struct("<8si12s")
 _CURSOR_OF_ONE: Final = struct.Struct("<8si12si3s")
 _FIRST_STAGE_AT: Final = len(b"\x04pipeline\0size\x030\0")
+_SECOND_NAME_AT: Final = len(b"\x031\0size\x03")
+_SECOND_STAGES: Final = (b"$count", b"$group", b"$limit", b"$project", b"$skip", b"$sort")
 _SELECTIONS_MAX: Final = 32
 
 
@@ -203,6 +205,8 @@ class Aggregate(_Read):
         size = int.from_bytes(elements[_FIRST_STAGE_AT : _FIRST_STAGE_AT + 4], "little")
         rest = elements[_FIRST_STAGE_AT + size :]
         if template.body.get("cursor") != {} or self._selections.get(rest, True) is None:
+            return None
+        if rest != b"\0" and not rest.startswith(_SECOND_STAGES, _SECOND_NAME_AT):
             return None
         pipeline = varying_fields(template).get("pipeline")
         if type(pipeline) is not list or not pipeline or _stage(pipeline[0])[0] != "$match":

@@ -7,6 +7,7 @@ from itertools import product
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import astuple
 
 from psdb_query.bounds.index import Predicates
 from psdb_query.bounds.intervals import FieldBounds, looseness
@@ -24,6 +25,7 @@ from psdb_shardsvr.planning.indexes import (
     layout_of,
     usable_indexes,
 )
+from psdb_shardsvr.planning.key_filter import FilteredIndexScan, is_on_keys
 from psdb_shardsvr.planning.nodes import Node
 from psdb_shardsvr.planning.query import Query
 from psdb_store.indexes.index import Index
@@ -116,8 +118,13 @@ def with_fetch(access: Access, scan: Node, predicates: Predicates) -> Node:
     """Wrap an index scan in a FETCH node with the residual filter."""
     if access.exact:
         return nodes.Fetch(scan, None, (access.index,), checked=access.index.multikey)
-    residual = residual_of(predicates, access.bounds.answered)
-    return nodes.Fetch(scan, residual, (access.index,))
+    rest = [n for at, n in enumerate(predicates.conjuncts) if at not in access.bounds.answered]
+    if type(scan) is nodes.IndexScan and not access.is_unique_lookup:
+        on_keys = [node for node in rest if is_on_keys(access, node)]
+        if (condition := conjunction(on_keys)) is not None:
+            scan = FilteredIndexScan(*astuple(scan), filter=condition)
+            rest = [node for node in rest if not is_on_keys(access, node)]
+    return nodes.Fetch(scan, conjunction(rest), (access.index,))
 
 
 def whole_index_candidates(query: Query, predicates: Predicates) -> list[Candidate]:
