@@ -123,7 +123,7 @@ class Member(Node):
         self.storage = Storage(dbpath)
         self.storage.on_engine.append(self._attach_engine)
         self.tasks = BackgroundTasks()
-        self.identity = ShardIdentity(self.storage)
+        self.identity = ShardIdentity(self.storage, is_config_server=self.is_config_server)
         self.peers = ClusterPeers(self.clock, self.identity)
         self.contexts = QueryContexts(
             world.random, self.scripts, self.moment, self.parameters, world.scan_report

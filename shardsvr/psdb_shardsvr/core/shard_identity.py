@@ -22,7 +22,8 @@ class ShardIdentity:
 
     """
 
-    def __init__(self, storage: Storage) -> None:
+    def __init__(self, storage: Storage, *, is_config_server: bool = False) -> None:
+        self._is_config_server = is_config_server
         self._storage = storage
         self.given_config_host: str | None = None
         self._cached: tuple[Record | None, Document] = (None, {})
@@ -35,7 +36,7 @@ class ShardIdentity:
     @property
     def is_shard(self) -> bool:
         """Whether clients reach this member through a router, whose errors it therefore reports."""
-        return self.shard_name is not None
+        return self._is_config_server or self.shard_name is not None
 
     @property
     def config_host(self) -> str | None:

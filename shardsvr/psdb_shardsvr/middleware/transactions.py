@@ -74,8 +74,7 @@ class StatementSteps:
 
     @property
     def _has_transactions(self) -> bool:
-        identity = self._identity
-        return self._role.is_replicated or bool(identity.shard_name or identity.config_host)
+        return self._role.is_replicated or self._identity.is_shard
 
     def ownership(self, check: AdmissionCheck) -> AdmissionCheck:
         """Wrap the version check so that it fails instead of waiting for a critical section.
