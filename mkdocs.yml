@@ -63,6 +63,7 @@ nav:
       - internals/architecture.md
       - internals/source-map.md
       - internals/requests.md
+      - internals/vectorized-execution.md
       - internals/storage.md
       - internals/replication.md
       - internals/transactions.md

@@ -37,6 +37,9 @@ It appears in `Expr.variables` if the expression calls JavaScript or loops over 
 variable can have this name.
 """
 
+VOLATILE: Final = "$volatile"
+"""A pseudo-variable that marks an expression as depending on more than its inputs, like `$rand`."""
+
 SLOT_BASED: Final = "$slotBased"
 """A key that is present in the `Env` where MongoDB would use its slot-based execution engine."""
 
@@ -94,6 +97,7 @@ class CompileContext(Struct, frozen=True):
         table_scans: Whether the planner may scan a whole collection to evaluate a filter.
         skip_scans: Whether the planner may use an index whose first field is unconstrained.
         report_scan: Receives the namespace and query of each collection scan, on a test server.
+        vectorized: Whether scans of large collections may use columns.
     """
 
     collation: Collation | None = None
@@ -108,6 +112,7 @@ class CompileContext(Struct, frozen=True):
     table_scans: bool = True
     skip_scans: bool = False
     report_scan: Callable[[Document], None] | None = None
+    vectorized: bool = True
 
     def binding(self, *names: str) -> CompileContext:
         """Return a copy of this context with additional variables in scope."""

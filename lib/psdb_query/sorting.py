@@ -29,7 +29,7 @@ from psdb_base.paths import array_index
 from psdb_base.values import MISSING, UNDEFINED, Document
 from psdb_query.context import Collation, CompileContext, Env
 from psdb_query.describe import text_of
-from psdb_query.expressions.core import compile_expression, split_path
+from psdb_query.expressions.core import Expr, compile_expression, split_path
 from psdb_query.numeric import clamp_to_long, is_number
 
 __all__ = ["SortPart", "Sorter", "compile_sort", "key_values"]
@@ -56,6 +56,7 @@ class SortPart(Struct, frozen=True):
         meta: The name of a computed key: the `$meta` keyword, or a label such as `partitionBy`.
         evaluate: The function that computes the key.
         reads: The paths that `evaluate` reads.
+        expression: The expression behind `evaluate`, if the key depends only on the document.
     """
 
     path: str
@@ -64,6 +65,7 @@ class SortPart(Struct, frozen=True):
     meta: str | None = None
     evaluate: Callable[[Any, Env], Any] | None = None
     reads: frozenset[str] = frozenset()
+    expression: Expr | None = None
 
     @property
     def direction(self) -> int:

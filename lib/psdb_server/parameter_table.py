@@ -71,6 +71,7 @@ PARAMETERS: Final[dict[str, Parameter]] = {
     "enableLocalhostAuthBypass": Parameter(True, "bool", at_runtime=False),
     "enableSearch": Parameter(True, "bool", at_runtime=False),
     "enableTestCommands": Parameter(False, "bool", at_runtime=False),
+    "enableVectorizedExecution": Parameter(True, "bool"),
     "featureCompatibilityVersion": Parameter(
         {"version": "8.3"}, "object", at_startup=False, at_runtime=False
     ),

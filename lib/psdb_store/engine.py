@@ -26,6 +26,7 @@ from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_store import catalog_changes, statistics
 from psdb_store.catalog_changes import Change
+from psdb_store.columns.budget import COLUMN_BUDGET
 from psdb_store.errors import disk_failure
 from psdb_store.files.checkpoint import Checkpointer
 from psdb_store.files.checkpoint_schedule import CheckpointSchedule
@@ -41,7 +42,6 @@ from psdb_store.options import StoreOptions
 from psdb_store.records import record
 from psdb_store.records.collection import Collection
 from psdb_store.records.read_view import ReadView
-from psdb_store.records.scan_cache import ScanCache
 from psdb_store.startup import Recovered, recover
 from psdb_store.transactions.registry import OpenTransactions
 from psdb_store.write_unit import WriteUnit
@@ -139,7 +139,7 @@ class Engine:
         try:
             with collector.paused():
                 record.DOCUMENT_CACHE.set_limit(min(record.CACHE_BYTES, options.cache_bytes // 8))
-                ScanCache.bytes_max = options.cache_bytes // 8
+                COLUMN_BUDGET.bytes_max = options.cache_bytes // 4
                 recovered = await recover(world, dbpath, clock, options)
                 engine = cls(world, dbpath, clock, options, recovered, release)
                 await engine._begin()

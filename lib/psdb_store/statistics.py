@@ -38,6 +38,9 @@ def sizes(catalog: Catalog, record_cache: RecordCache) -> Document:
             "unsavedRecordBytes": Int64(record_bytes - record_cache.resident_bytes),
             "recordOverheadBytes": Int64(documents * RECORD_OVERHEAD_BYTES),
             "indexBytes": Int64(index_bytes),
+            "columnBytes": Int64(
+                sum(c.column_cache.size_bytes for c in collections if c.column_cache)
+            ),
             "coldRecords": Int64(record_cache.records),
             "coldBytes": Int64(record_cache.evicted_bytes),
             "recordsReadBack": Int64(record_cache.reads),

@@ -12,10 +12,17 @@ from typing import Any
 import pytest
 from bson.datetime_ms import DatetimeMS
 
+from psdb_base.bson_codec import encode, is_plain
 from psdb_base.errors import MongoError
+from psdb_query.columnar.column import Column, batch_of
+from psdb_query.columnar.fallback import attempt
+from psdb_query.columnar.filters import ColumnFilter
 from psdb_query.context import CompileContext, make_env
 from psdb_query.filters import compile_filter
 from psdb_query.projection import compile_projection
+from psdb_store.columns.reader import ColumnReader
+from psdb_store.records.collection import Collection
+from psdb_store.records.record import NOT_PLAIN, Record
 from support.expression_kit import Err, exactly
 
 FilterCase = tuple[str, Sequence[Any], dict[str, Any], Any]
@@ -38,10 +45,30 @@ def with_ids(docs: Sequence[Any]) -> list[dict[str, Any]]:
     return out
 
 
+def stored_batch(docs: list[Any]) -> Column:
+    """Return documents as a batch whose columns are read from their BSON."""
+    raws = [encode(doc) for doc in docs]
+    records = [
+        Record(rid, raw, 0, doc=None if is_plain(raw) else NOT_PLAIN)
+        for rid, raw in enumerate(raws, 1)
+    ]
+    return ColumnReader(Collection("db", "c", bytes(16), {})).batch_of(records)
+
+
+def selected(filter_: Any, batch: Column, docs: list[Any], env: Any = ENV) -> list[Any]:
+    """Return the documents that a filter selects from their batch, as a collection scan does."""
+    vectorized = ColumnFilter(filter_)
+    matches = attempt(vectorized.select, batch, env)
+    if matches is None:
+        return filter_.batch([docs[row] for row in batch.data], env)
+    found = [docs[row] for row in matches.data]
+    return found if vectorized.rest is None else vectorized.rest.batch(found, env)
+
+
 def scanned(filter_: Any, docs: list[Any]) -> list[Any]:
-    """Run the columnar scan on all documents, and on pairs of equal ones (a single-type column)."""
-    found = filter_.scan.batch(docs, ENV)
-    twice = [one for doc in docs for one in filter_.scan.batch([doc, doc], ENV)]
+    """Run the vectorized filter on all documents, and on pairs of equal ones (a single type)."""
+    found = selected(filter_, batch_of(docs), docs)
+    twice = [one for doc in docs for one in selected(filter_, batch_of([doc, doc]), [doc, doc])]
     assert list(map(id, twice)) == [id(doc) for doc in found for _ in range(2)]
     return found
 

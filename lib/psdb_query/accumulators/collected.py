@@ -39,7 +39,9 @@ class PushColumn(Column):
         self._lists += [[] for _ in ids]
 
     def take(self, slots: Sequence[int], batch: list[Document], env: Env) -> None:
-        values = self._values(batch, env)
+        self.add(slots, self._values(batch, env))
+
+    def add(self, slots: Sequence[int], values: list[Any]) -> None:
         lists = self._lists
         for slot, value in zip(slots, values, strict=True):
             if value is not MISSING:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any, Final, cast
 
 from psdb_base.values import MISSING, Document
@@ -41,8 +41,12 @@ class FirstColumn(Column):
         for slot, doc in zip(slots, batch, strict=True):
             if slot >= seen:
                 first_docs.setdefault(slot, doc)
-        values = self._values(list(first_docs.values()), env)
-        for slot, value in zip(first_docs, values, strict=True):
+        self.add(first_docs, self._values(list(first_docs.values()), env))
+
+    def add(self, slots: Iterable[int], values: list[Any]) -> None:
+        """Store the first value of each of these groups, which must be new."""
+        kept = self._kept
+        for slot, value in zip(slots, values, strict=True):
             kept[slot] = null_if_missing(value)
         while self._seen < len(kept) and kept[self._seen] is not MISSING:
             self._seen += 1
@@ -77,9 +81,11 @@ class LastColumn(Column):
     def take(self, slots: Sequence[int], batch: list[Document], env: Env) -> None:
         """Evaluate only the last document of each group in the batch."""
         last_docs = dict(zip(slots, batch, strict=True))
-        values = self._values(list(last_docs.values()), env)
+        self.add(last_docs, self._values(list(last_docs.values()), env))
+
+    def add(self, slots: Iterable[int], values: list[Any]) -> None:
         kept = self._kept
-        for slot, value in zip(last_docs, values, strict=True):
+        for slot, value in zip(slots, values, strict=True):
             kept[slot] = null_if_missing(value)
 
     def finish(self, slot: int) -> Any:

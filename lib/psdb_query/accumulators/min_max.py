@@ -45,8 +45,10 @@ class ExtremeColumn(Column):
         self._best += [MISSING] * len(ids)
 
     def take(self, slots: Sequence[int], batch: list[Document], env: Env) -> None:
-        """Add a batch, using Python's comparison while all values so far are of one simple kind."""
-        values = self._values(batch, env)
+        self.add(slots, self._values(batch, env))
+
+    def add(self, slots: Sequence[int], values: list[Any]) -> None:
+        """Add values, using Python's comparison while all so far are of one simple kind."""
         kind = _plain_kind(values, self._collation)
         if self._kind is None:
             self._kind = kind

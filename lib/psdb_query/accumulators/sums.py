@@ -170,6 +170,9 @@ class SumColumn(Column):
         self.add(slots, self._values(batch, env))
 
     def add(self, slots: Sequence[int], values: list[Any]) -> None:
+        self.add_subtotals(slots, values)
+
+    def add_subtotals(self, slots: Sequence[int], values: list[Any]) -> None:
         """Add values, with fast paths for batches of only integers or only doubles."""
         kinds = set(map(type, values))
         if kinds == {int}:
@@ -241,6 +244,8 @@ class SumColumn(Column):
             total = self._integers[slot]
             if -0x80000000 <= total <= 0x7FFFFFFF:
                 return total
+        elif self._doubles and self._doubles[slot] and not (self._integers[slot] or self._others):
+            return exact_sum(self._doubles[slot])
         return self.total(slot).result()
 
     def partial(self, slot: int) -> Any:
@@ -279,6 +284,9 @@ class CountColumn(Column):
             return
         for slot in slots:
             counts[slot] += 1
+
+    def add_counts(self, slots: Sequence[int], counts: Sequence[int]) -> None:
+        _add_counts(self._counts, slots, counts)
 
     def finish(self, slot: int) -> Any:
         return bson_integer(self._counts[slot] * self._step)
@@ -323,6 +331,10 @@ class AvgColumn(SumColumn):
             if type(value) in RANKS:
                 counts[slot] += 1
 
+    def add_counts(self, slots: Sequence[int], counts: Sequence[int]) -> None:
+        """Count the numbers behind the sums that `add_subtotals` received."""
+        _add_counts(self._counts, slots, counts)
+
     def finish(self, slot: int) -> Any:
         count = self._counts[slot]
         return self.total(slot).average(count) if count else None
@@ -333,6 +345,11 @@ class AvgColumn(SumColumn):
     def merge(self, slot: int, partial: Any) -> None:
         super().merge(slot, partial[:5])
         self._counts[slot] += int(partial[5])
+
+
+def _add_counts(totals: list[int], slots: Sequence[int], counts: Sequence[int]) -> None:
+    for slot, count in zip(slots, counts, strict=True):
+        totals[slot] += count
 
 
 def _compile_sum(argument: Any, ctx: CompileContext) -> Accumulator:

@@ -147,6 +147,7 @@ def _ranked(name: str, *, last: bool, has_n: bool) -> Callable[[Any, CompileCont
         keys = Expr(
             lambda doc, env: [key(doc, env), null_if_missing(output.evaluate(doc, env))],
             paths=sorter.paths | output.paths,
+            variables=output.variables,
         )
         values = _values(key, output)
         return Accumulator(name, argument, lambda: StateColumn(new, values), (keys,))

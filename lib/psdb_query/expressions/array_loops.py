@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from psdb_base.errors import MongoError
 from psdb_base.values import MISSING
-from psdb_query.context import CompileContext, Env
+from psdb_query.context import CompileContext, Env, Evaluate
 from psdb_query.describe import type_name, value_text
 from psdb_query.expressions.core import (
     Expr,
@@ -62,6 +62,12 @@ def _without_variables(body: Expr, *names: str) -> Expr:
     return replace(body, variables=body.variables.difference(names))
 
 
+def _loop(evaluate: Evaluate, inputs: tuple[Expr, ...], body: Expr, *names: str) -> Expr:
+    """Build the expression of a loop whose body has the variables `names` in scope."""
+    loop = derive(evaluate, (*inputs, _without_variables(body, *names)))
+    return replace(loop, operands=(*inputs, body))
+
+
 def _element_and_index(operands: dict[str, Any], conflict_code: int) -> tuple[str, str]:
     """Return the variable names of `$map` or `$filter`."""
     element, index = _variable_name(operands, "as"), _variable_name(operands, "arrayIndexAs")
@@ -112,7 +118,7 @@ def _compile_map(spec: Any, ctx: CompileContext) -> Expr:
                 check_weight(size, "$map")
         return values
 
-    return mark_slow(derive(evaluate, (source, _without_variables(body, element, index))), ctx)
+    return mark_slow(_loop(evaluate, (source,), body, element, index), ctx)
 
 
 # $filter
@@ -154,9 +160,7 @@ def _compile_filter(spec: Any, ctx: CompileContext) -> Expr:
                     break
         return kept
 
-    return mark_slow(
-        derive(evaluate, (source, limit, _without_variables(body, element, index))), ctx
-    )
+    return mark_slow(_loop(evaluate, (source, limit), body, element, index), ctx)
 
 
 def _filter_limit(value: Any) -> int | None:

@@ -25,7 +25,7 @@ from msgspec.structs import replace
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import MISSING, UNDEFINED
 from psdb_query import steps
-from psdb_query.context import SCRIPT, SLOT_BASED, CompileContext, Env, Evaluate
+from psdb_query.context import SCRIPT, SLOT_BASED, VOLATILE, CompileContext, Env, Evaluate
 from psdb_query.describe import text_of, type_name
 from psdb_query.expressions import table
 from psdb_query.sizes import check_expanded, checked_text, repeats
@@ -40,6 +40,13 @@ PATH_PARTS_MAX: Final = 200
 _DOLLAR_NAMES: Final = frozenset(("$db", "$id", "$ref"))
 """The only `$` names allowed in a path: the fields of a DBRef."""
 
+ARRAY_LITERAL: Final = "array"
+CONSTANT: Final = "constant"
+FIELD_PATH: Final = "path"
+OBJECT_LITERAL: Final = "object"
+VARIABLE: Final = "variable"
+"""The values of `Expr.operator` for syntax other than operators."""
+
 
 class Expr(Struct, frozen=True):
     """A compiled expression.
@@ -51,6 +58,8 @@ class Expr(Struct, frozen=True):
         value: The constant value, if there is one.
         path: The dotted path, if the expression is a plain field path of the current document.
         variables: The free variables read from the environment (`NOW`, user variables).
+        operator, argument, operands: The syntax tree, from which `psdb_query.columnar` evaluates
+            whole batches. `argument` is the operator's specification, or the parts of a path.
     """
 
     evaluate: Evaluate
@@ -59,6 +68,9 @@ class Expr(Struct, frozen=True):
     value: Any = MISSING
     path: str | None = None
     variables: frozenset[str] = field(default=EMPTY)
+    operator: str = ""
+    argument: Any = None
+    operands: tuple[Expr, ...] = ()
 
 
 class Operator(Struct, frozen=True):
@@ -88,7 +100,12 @@ def compile_expression(spec: Any, ctx: CompileContext) -> Expr:
         for name in spec:
             if name.startswith("$"):
                 operator, argument = _operator_of(spec, ctx)
-                return _folded(operator.compile(argument, ctx), ctx, folds=operator.folds)
+                expr = operator.compile(argument, ctx)
+                if expr.operands and not expr.operator:  # otherwise it reduced to an operand
+                    expr = replace(expr, operator=name, argument=argument)
+                if not operator.folds:
+                    expr = replace(expr, variables=expr.variables | {VOLATILE})
+                return _folded(expr, ctx, folds=operator.folds)
             break
         return _compile_object(spec, ctx)
     elif kind is list:
@@ -100,19 +117,24 @@ def constant(value: Any) -> Expr:
     """Return an expression that always evaluates to `value`, which may be MISSING."""
     if type(value) is str:
         checked_text(value)
-    return Expr(lambda _doc, _env: value, is_constant=True, value=value)
+    return Expr(lambda _doc, _env: value, is_constant=True, value=value, operator=CONSTANT)
 
 
-def derive(evaluate: Evaluate, operands: Iterable[Expr]) -> Expr:
+def derive(
+    evaluate: Evaluate, operands: Iterable[Expr], operator: str = "", argument: Any = None
+) -> Expr:
     """Build an expression with the dependencies of its operands; constant if they all are."""
     is_constant = True
     paths = EMPTY
     variables = EMPTY
+    operands = tuple(operands)
     for operand in operands:
         is_constant = is_constant and operand.is_constant
         paths |= operand.paths
         variables |= operand.variables
-    return Expr(evaluate, is_constant=is_constant, paths=paths, variables=variables)
+    return Expr(
+        evaluate, is_constant, paths, MISSING, None, variables, operator, argument, operands
+    )
 
 
 def mark_slow(expr: Expr, ctx: CompileContext) -> Expr:
@@ -167,7 +189,8 @@ def _compile_object(spec: dict[str, Any], ctx: CompileContext) -> Expr:
                 result[name] = value
         return result
 
-    return _folded(derive(_with_size_check(build, spec), operands.values()), ctx)
+    checked = _with_size_check(build, spec)
+    return _folded(derive(checked, operands.values(), OBJECT_LITERAL, spec), ctx)
 
 
 def _compile_array(spec: list[Any], ctx: CompileContext) -> Expr:
@@ -179,7 +202,7 @@ def _compile_array(spec: list[Any], ctx: CompileContext) -> Expr:
             None if (value := evaluate(doc, env)) is MISSING else value for evaluate in evaluates
         ]
 
-    return _folded(derive(_with_size_check(build, spec), operands), ctx)
+    return _folded(derive(_with_size_check(build, spec), operands, ARRAY_LITERAL), ctx)
 
 
 def _with_size_check(build: Evaluate, spec: Any) -> Evaluate:
@@ -281,7 +304,13 @@ def _current_path(parts: tuple[str, ...], ctx: CompileContext) -> Expr:
     if ctx.current_rebound:
         walk = walker(parts)
         return Expr(lambda doc, _env: walk(doc), paths=EMPTY, path=path)
-    return Expr(document_path(parts), paths=frozenset((path,)), path=path)
+    return Expr(
+        document_path(parts),
+        paths=frozenset((path,)),
+        path=path,
+        operator=FIELD_PATH,
+        argument=parts,
+    )
 
 
 def document_path(parts: tuple[str, ...]) -> Evaluate:
@@ -356,8 +385,9 @@ def _compile_variable(text: str, ctx: CompileContext) -> Expr:
 
 
 def _whole_current(ctx: CompileContext) -> Expr:
-    paths = EMPTY if ctx.current_rebound else WHOLE_DOCUMENT
-    return Expr(lambda doc, _env: doc, paths=paths)
+    if ctx.current_rebound:
+        return Expr(lambda doc, _env: doc)
+    return Expr(lambda doc, _env: doc, paths=WHOLE_DOCUMENT, operator=FIELD_PATH, argument=())
 
 
 def _root_path(parts: tuple[str, ...], ctx: CompileContext) -> Expr:
@@ -369,10 +399,11 @@ def _root_path(parts: tuple[str, ...], ctx: CompileContext) -> Expr:
 
 
 def _variable_path(name: str, parts: tuple[str, ...]) -> Expr:
-    reads = frozenset((name,))
-    if not parts:
-        return Expr(lambda _doc, env: env[name], variables=reads)
-    return Expr(lambda _doc, env: walk_path(env[name], parts, 0), variables=reads)
+    def read_path(_doc: Any, env: Env) -> Any:
+        return walk_path(env[name], parts, 0)
+
+    read = read_path if parts else lambda _doc, env: env[name]
+    return Expr(read, variables=frozenset((name,)), operator=VARIABLE, argument=(name, parts))
 
 
 def _system_variable(name: str, parts: tuple[str, ...]) -> Expr:

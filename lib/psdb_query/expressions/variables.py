@@ -59,6 +59,9 @@ def _compile_let(spec: Any, ctx: CompileContext) -> Expr:
         is_constant=bindings.is_constant and body.is_constant,
         paths=bindings.paths | body.paths,
         variables=bindings.variables | body.variables.difference(names),
+        operator="$let",
+        argument=tuple(bound),
+        operands=(*bound.values(), body),
     )
 
 

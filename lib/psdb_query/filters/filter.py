@@ -11,15 +11,14 @@ from psdb_base.errors import MongoError
 from psdb_base.values import Document
 from psdb_query.context import SCRIPT, CompileContext, Env
 from psdb_query.filters import tree
-from psdb_query.filters.batch import BatchFilter, compile_scan
-from psdb_query.filters.build import Match, compile_match
+from psdb_query.filters.build import Match, compile_match, is_leaf
 from psdb_query.filters.normalization import normalize_filter
 from psdb_query.filters.operands import bad_value
 from psdb_query.filters.parse import parse_filter
 from psdb_query.filters.positions import NO_INDEX, Position, compile_position
 
-_COLUMNAR_BATCH_MIN: Final = 32
-"""Below this batch size, columnar evaluation is slower than matching each document."""
+_REORDERED_BATCH_MIN: Final = 32
+"""Below this batch size, compiling the conditions one by one costs more than it saves."""
 
 
 class Filter:
@@ -42,9 +41,9 @@ class Filter:
     """
 
     __slots__ = (
+        "_conditions",
         "_ctx",
         "_position",
-        "_scan",
         "guard",
         "is_costly",
         "is_scripted",
@@ -61,11 +60,12 @@ class Filter:
         self.spec = spec
         self.tree = node
         self._ctx = ctx
-        self.matches: Match = compile_match(node, ctx)
-        self._scan: BatchFilter | None = None
+        self._conditions: list[Match] | None = None
         self.paths: frozenset[str] = frozenset(_paths(node))
         self.is_trivial = _is_trivial(node)
         nodes = list(walk(node))
+        can_fail = any(isinstance(found, tree.ExprNode) for found in nodes)
+        self.matches: Match = compile_match(_cheapest_first(node) if can_fail else node, ctx)
         self.is_costly = any(map(_is_costly, nodes))
         self.is_scripted = ctx.javascript is not None and (
             self.is_costly or any(map(_is_scripted, nodes))
@@ -84,18 +84,15 @@ class Filter:
         self.text: tree.Text | None = texts[0] if texts else None
         self._position: Position | None = None
 
-    @property
-    def scan(self) -> BatchFilter:
-        """The batch evaluator, compiled on first use."""
-        if self._scan is None:
-            self._scan = compile_scan(self.tree, self._ctx)
-        return self._scan
-
     def batch(self, documents: list[Any], env: Env) -> list[Any]:
         """Return the documents that match, in order."""
-        if len(documents) < _COLUMNAR_BATCH_MIN or self.is_scripted:
+        if len(documents) < _REORDERED_BATCH_MIN or self.is_scripted:
             return [document for document in documents if self.matches(document, env)]
-        return self.scan.batch(documents, env)
+        if self._conditions is None:
+            self._conditions = [compile_match(part, self._ctx) for part in conjuncts(self.tree)]
+        for match in self._conditions:
+            documents = [document for document in documents if match(document, env)]
+        return list(documents) if self.guard is None else self.guard.select(documents)
 
     def match_position(self, document: Document, env: Env) -> str | None:
         """Return the array index for the positional operator `$` of an update or projection.
@@ -204,6 +201,34 @@ def walk(node: tree.Node) -> Iterator[tree.Node]:
         return
     for child in children:
         yield from walk(child)
+
+
+def conjuncts(node: tree.Node) -> list[tree.Node]:
+    """Return the conditions that a document must satisfy, cheapest first and without the guard.
+
+    Those that read whole documents keep their order, so that an `$expr` cannot fail on a document
+    that an earlier condition rejects.
+    """
+    if isinstance(node, tree.And):
+        return sorted([part for child in node.children for part in conjuncts(child)], key=_cost)
+    return [] if isinstance(node, tree.Guard) else [node]
+
+
+def _cheapest_first(node: tree.Node) -> tree.Node:
+    """Return a filter in the order of `conjuncts`, so that it fails on the same documents."""
+    if not isinstance(node, tree.And):
+        return node
+    guards = [child for child in node.children if isinstance(child, tree.Guard)]
+    return tree.And((*conjuncts(node), *guards))
+
+
+def _cost(node: tree.Node) -> int:
+    if not all(is_leaf(part) or isinstance(part, _LOGICAL) for part in walk(node)):
+        return 2
+    return 1 if isinstance(node, tree.Regex) else 0
+
+
+_LOGICAL: Final = (tree.And, tree.Nor, tree.Not, tree.Or)
 
 
 def _is_costly(node: tree.Node) -> bool:

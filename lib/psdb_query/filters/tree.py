@@ -219,6 +219,10 @@ class GuardRule(Protocol):
         """Return the visible documents, in order."""
         ...
 
+    def passes_all(self) -> bool:
+        """Return whether `select` would currently return all documents, whatever they are."""
+        ...
+
     def verify(self) -> None:
         """Raise an error if visible documents may have been removed since the read began."""
         ...

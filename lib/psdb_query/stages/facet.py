@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
-from typing import Any, Final
+from collections.abc import AsyncIterator, Mapping
+from typing import Any, Final, Protocol
 
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
@@ -17,6 +17,12 @@ from psdb_query.stages.ports import Batch
 
 OUTPUT_BYTES_MAX: Final = 100 * 1024 * 1024
 """The limit on the total size of the output arrays (MongoDB's default)."""
+
+
+class SubPipeline(Protocol):
+    """A `Pipeline`, or its vectorized form."""
+
+    def run(self, source: AsyncIterator[Any], run: Run) -> AsyncIterator[Batch]: ...
 
 
 class FacetStage(Stage):
@@ -37,8 +43,15 @@ class FacetStage(Stage):
         return tuple(pair for pipeline in self.pipelines.values() for pair in pipeline.foreign)
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
+        yield [await self.gather(source, run, self.pipelines)]
+
+    @staticmethod
+    async def gather(
+        source: AsyncIterator[Any], run: Run, pipelines: Mapping[str, SubPipeline]
+    ) -> Document:
+        """Run sub-pipelines concurrently over the same batches, and return all their results."""
         tee = _Tee(source)
-        outputs = [_Output(pipeline, tee.branch(), run) for pipeline in self.pipelines.values()]
+        outputs = [_Output(pipeline, tee.branch(), run) for pipeline in pipelines.values()]
         failure: BaseException | None = None
         try:
             async with asyncio.TaskGroup() as group:
@@ -49,8 +62,7 @@ class FacetStage(Stage):
         if failure is not None:
             raise failure
         _check_size(sum(output.size_bytes for output in outputs))
-        names = self.pipelines
-        yield [{name: output.documents for name, output in zip(names, outputs, strict=True)}]
+        return {name: output.documents for name, output in zip(pipelines, outputs, strict=True)}
 
     def modified(self) -> ModifiedPaths:
         return REPLACED
@@ -94,7 +106,7 @@ def _check_size(size_bytes: int) -> None:
 class _Output:
     """Collects the results of one sub-pipeline."""
 
-    def __init__(self, pipeline: Pipeline, source: AsyncIterator[Batch], run: Run) -> None:
+    def __init__(self, pipeline: SubPipeline, source: AsyncIterator[Batch], run: Run) -> None:
         self.documents: Batch = []
         self.size_bytes = 0
         self._source = source

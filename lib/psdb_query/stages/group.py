@@ -7,9 +7,9 @@ states (`$willBeMerged`) and the router merges them (`$doingMerge`).
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from bson.decimal128 import Decimal128
 from bson.int64 import Int64
@@ -43,6 +43,8 @@ from psdb_query.stages.model import (
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.spilling import Record, SortedRuns
 
+T = TypeVar("T")
+
 _SLOT_BYTES: Final = 200
 _COALESCED_DOCUMENTS: Final = 256
 _INCLUSIONS: Final = (Decimal128, Int64, bool, float, int)
@@ -54,6 +56,7 @@ class GroupKey:
     Attributes:
         fields: The expression of each field, if `_id` is an object. A missing value becomes null if
             the object has one field, and is omitted if it has several.
+        expressions: The expressions of the fields, or else that of the whole `_id`.
         constant: The `_id` of the only group if the expression is constant, otherwise MISSING.
     """
 
@@ -73,9 +76,8 @@ class GroupKey:
         if whole.is_constant:
             value = null_if_missing(whole.value)
             self.constant = {**dict.fromkeys(spec), **value} if len(self.fields) == 1 else value
-        self._columns: list[Values] = [
-            values_of(expr) for expr in (self.fields.values() if self.fields else [whole])
-        ]
+        self.expressions = list(self.fields.values()) or [whole]
+        self._columns: list[Values] = list(map(values_of, self.expressions))
 
     def columns(self, batch: Batch, env: Env) -> list[list[Any]]:
         """Evaluate `_id` for a batch, returning one column per component."""
@@ -155,11 +157,17 @@ class GroupStage(Stage):
             GroupStage(self.key, self.accumulators, merging=True, collation=self.collation),
         )
 
-    async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
-        groups = _GroupTable(self, run.binding({SLOT_BASED: True}) if self.slot_based else run)
+    def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
+        return self.aggregate(coalesce_batches(source, run), run, GroupTable.take)
+
+    async def aggregate(
+        self, source: AsyncIterator[T], run: Run, take: Callable[[GroupTable, T], Awaitable[None]]
+    ) -> AsyncIterator[Batch]:
+        """Group batches of any representation, which `take` adds to the hash table."""
+        groups = GroupTable(self, run.binding({SLOT_BASED: True}) if self.slot_based else run)
         try:
-            async for batch in coalesce_batches(source, run):
-                await self._take(groups, batch)
+            async for batch in source:
+                await self._translating_errors(take(groups, batch))
                 if groups.is_full():
                     await groups.spill()
             async for result in groups.results():
@@ -167,9 +175,9 @@ class GroupStage(Stage):
         finally:
             await groups.runs.close()
 
-    async def _take(self, groups: _GroupTable, batch: Batch) -> None:
+    async def _translating_errors(self, work: Awaitable[None]) -> None:
         try:
-            await groups.take(batch)
+            await work
         except MongoError as error:
             if self.translate_error is None:
                 raise
@@ -216,7 +224,7 @@ async def coalesce_batches(source: AsyncIterator[Batch], run: Run) -> AsyncItera
         yield pending
 
 
-class _GroupTable:
+class GroupTable:
     """The hash table and accumulator states of one execution."""
 
     def __init__(self, stage: GroupStage, run: Run) -> None:
@@ -248,8 +256,8 @@ class _GroupTable:
         return self._finish(slots)
 
     def add(self, batch: Batch) -> None:
-        self._since_check += len(batch)
         if self.stage.merging:
+            self._since_check += len(batch)
             self._merge(batch)
         elif type(batch) is MetaBatch:
             for doc, env in zip(batch, envs(batch, self.run.env), strict=True):
@@ -257,18 +265,24 @@ class _GroupTable:
         else:
             self._add(batch, self.run.env)
 
-    def _add(self, batch: Batch, env: Env) -> None:
+    def slots_of(self, parts: list[list[Any]], documents: int) -> list[int]:
+        """Return the slot of each `_id`, given by component, and open the groups that are new."""
+        self._since_check += documents
         key = self.stage.key
         if key.constant is not MISSING:
-            slots: Sequence[int] = [0] * len(batch)
             if not self.ids:
                 self._open([key.constant])
                 self.slots[None] = 0
-        else:
-            parts = key.columns(batch, env)
-            slots = list(map(self.slots.__getitem__, key.keys(parts)))
-            if len(self.slots) > len(self.ids):
-                self._open([key.id_at(parts, at) for at in self._first_positions(slots)])
+            return [0] * len(parts[0])
+        slots = list(map(self.slots.__getitem__, key.keys(parts)))
+        if len(self.slots) > len(self.ids):
+            self._open([key.id_at(parts, at) for at in self._first_positions(slots)])
+        return slots
+
+    def _add(self, batch: Batch, env: Env) -> None:
+        key = self.stage.key
+        parts = key.columns(batch, env) if key.constant is MISSING else [batch]
+        slots = self.slots_of(parts, len(batch))
         if len(self.columns) > 1:
             env = {**env, COLUMNS: (batch, {})}
         for column in self.columns:

@@ -230,7 +230,7 @@ async def _split_large_batches(source: AsyncIterator[Batch]) -> AsyncIterator[Ba
             yield batch[at : at + YIELD_DOCUMENTS]
 
 
-async def close(source: AsyncIterator[Batch]) -> None:
+async def close(source: AsyncIterator[object]) -> None:
     """Close a stream, whether or not it is exhausted."""
     closer = getattr(source, "aclose", None)
     if closer is not None:

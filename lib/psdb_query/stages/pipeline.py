@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Iterable, Sequence
+from itertools import takewhile
 from typing import Any
 
 from msgspec import Struct
@@ -129,6 +130,12 @@ def _leading(stages: tuple[Stage, ...]) -> LeadingStages:
         elif not stage.one_to_one:
             break
     return LeadingStages(match, after_match, sort, after_sort, limit)
+
+
+def gains_from_columns(stages: Sequence[Stage]) -> bool:
+    """Return whether vectorized execution can avoid decoding every input document in full."""
+    vectorized = takewhile(lambda stage: STAGES[stage.name].vectorized, stages)
+    return needed_paths(stages) is not None or any(STAGES[s.name].selects for s in vectorized)
 
 
 def needed_paths(stages: Iterable[Stage]) -> frozenset[str] | None:

@@ -58,6 +58,7 @@ class SetWindowFieldsStage(Stage):
         self.sorter = sorter
         self.sort_path = sort_path
         self.output = output
+        self.context = ctx
         self.collation = ctx.collation
         self.paths = [split_path(path) for path in output]
         reads = set() if partition_by is None else set(partition_by.paths)
@@ -302,7 +303,7 @@ def _sort_before(
             parts = tuple(part for part in parts if part.path != name)
         else:
             evaluate = _partition_evaluate(partition)
-            lead = SortPart("", (), True, "partitionBy", evaluate, partition.paths)
+            lead = SortPart("", (), True, "partitionBy", evaluate, partition.paths, partition)
             keys = {"partitionBy": {"$computed": spec}, **keys}
         parts = (lead, *parts)
     if not parts:

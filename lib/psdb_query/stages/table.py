@@ -45,6 +45,8 @@ class StageDefinition(Struct, frozen=True):
         of_database: Accepts both `{aggregate: 1}` and a collection name.
         of_change_streams: Requires a preceding `$changeStream`; otherwise IllegalOperation (20).
         api_v1: Belongs to Stable API version 1.
+        vectorized: The module of `psdb_query.columnar.stages` with its vectorized form, if any.
+        selects: Can drop, reorder or aggregate documents after reading only some of their fields.
 
     """
 
@@ -68,6 +70,8 @@ class StageDefinition(Struct, frozen=True):
     of_database: bool = False
     of_change_streams: bool = False
     api_v1: bool = True
+    vectorized: str | None = None
+    selects: bool = False
 
     def not_first_error(self, name: str) -> MongoError:
         """Return the error for a `first_only` stage in another position."""
@@ -104,6 +108,7 @@ def _grouping(module: str, *, on_shard: bool = True) -> StageDefinition:
     return StageDefinition(module, on_shard=on_shard)
 
 
+_PROJECTION: Final = StageDefinition("projection", in_update=True, vectorized="projection")
 _FUSION: Final = StageDefinition(
     "fusion",
     on_shard=False,
@@ -118,7 +123,7 @@ _FUSION: Final = StageDefinition(
 STAGES: Final[dict[str, StageDefinition]] = {
     "$_internalRank": StageDefinition("fusion", on_shard=False, api_v1=False),
     "$_internalUnwrapScore": StageDefinition("score", on_shard=False, api_v1=False),
-    "$addFields": StageDefinition("projection", in_update=True),
+    "$addFields": _PROJECTION,
     "$bucket": _grouping("bucket"),
     "$bucketAuto": _grouping("bucket_auto", on_shard=False),
     "$changeStream": StageDefinition(
@@ -137,20 +142,22 @@ STAGES: Final[dict[str, StageDefinition]] = {
         "sources", on_shard=False, first_only=True, source=True, in_facet=False,
         collectionless=True,
     ),
-    "$facet": StageDefinition("facet", on_shard=False, in_facet=False),
+    "$facet": StageDefinition(
+        "facet", on_shard=False, in_facet=False, vectorized="facet", selects=True,
+    ),
     "$fill": StageDefinition("fill", on_shard=False),
     "$geoNear": StageDefinition("geo_near", in_facet=False),
     "$graphLookup": StageDefinition("graph_lookup", on_shard=False, foreign=True),
-    "$group": _grouping("group"),
+    "$group": StageDefinition("group", vectorized="group", selects=True),
     "$indexStats": _server(on_every_shard=True),
-    "$limit": StageDefinition("slicing"),
+    "$limit": StageDefinition("slicing", vectorized="selection"),
     "$listClusterCatalog": _server(collectionless=True, in_view=False),
     "$listLocalSessions": _server("diagnostics", collectionless=True, in_view=False),
     "$listSampledQueries": _server(collectionless=True, in_view=False),
     "$listSearchIndexes": replace(_server("search"), on_shard=True),
     "$listSessions": _server("diagnostics", in_view=False),
-    "$lookup": StageDefinition("lookup", on_shard=False, foreign=True),
-    "$match": StageDefinition("match"),
+    "$lookup": StageDefinition("lookup", on_shard=False, foreign=True, vectorized="lookup"),
+    "$match": StageDefinition("match", vectorized="selection", selects=True),
     "$merge": StageDefinition(
         "output", on_shard=False, last_only=True, writes=True, foreign=True, in_facet=False,
         in_sub_pipeline=False, in_view=False, in_transaction=False,
@@ -160,28 +167,30 @@ STAGES: Final[dict[str, StageDefinition]] = {
         in_sub_pipeline=False, in_view=False, in_transaction=False,
     ),
     "$planCacheStats": _server("diagnostics", on_every_shard=True),
-    "$project": StageDefinition("projection", in_update=True),
+    "$project": _PROJECTION,
     "$querySettings": _server("diagnostics", collectionless=True, in_view=False),
     "$queryStats": _server(collectionless=True, in_view=False),
     "$rankFusion": _FUSION,
     "$redact": StageDefinition("redact"),
-    "$replaceRoot": StageDefinition("projection", in_update=True),
-    "$replaceWith": StageDefinition("projection", in_update=True),
+    "$replaceRoot": _PROJECTION,
+    "$replaceWith": _PROJECTION,
     "$rerank": StageDefinition(None, api_v1=False),
     "$sample": StageDefinition("slicing"),
     "$score": StageDefinition("score", on_shard=False, api_v1=False),
     "$scoreFusion": _FUSION,
     "$search": _search(),
     "$searchMeta": _search(),
-    "$set": StageDefinition("projection", in_update=True),
-    "$setWindowFields": StageDefinition("set_window_fields", on_shard=False),
+    "$set": _PROJECTION,
+    "$setWindowFields": StageDefinition(
+        "set_window_fields", on_shard=False, vectorized="set_window_fields",
+    ),
     "$shardedDataDistribution": _server(collectionless=True, in_view=False),
-    "$skip": StageDefinition("slicing"),
-    "$sort": StageDefinition("sort"),
+    "$skip": StageDefinition("slicing", vectorized="selection", selects=True),
+    "$sort": StageDefinition("sort", vectorized="sort", selects=True),
     "$sortByCount": _grouping("group"),
     "$unionWith": StageDefinition("union_with", on_shard=False, foreign=True, in_transaction=False),
-    "$unset": StageDefinition("projection", in_update=True),
-    "$unwind": StageDefinition("unwind"),
+    "$unset": _PROJECTION,
+    "$unwind": StageDefinition("unwind", vectorized="unwind"),
     "$vectorSearch": _search(in_lookup=False),
 }  # fmt: skip
 

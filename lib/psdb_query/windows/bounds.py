@@ -51,9 +51,12 @@ class Bounds(Struct, frozen=True):
             return self._by_range(count, sort_values)
         return self._by_position(count)
 
+    def offsets(self) -> tuple[int | None, int | None]:
+        """Return the bounds of a document window relative to the row. None means unbounded."""
+        return _offset(self.lower), _offset(self.upper)
+
     def _by_position(self, count: int) -> Iterator[Window]:
-        lower = _offset(self.lower)
-        upper = _offset(self.upper)
+        lower, upper = self.offsets()
         for position in range(count):
             first = 0 if lower is None else max(0, position + lower)
             end = count if upper is None else min(count, position + upper + 1)

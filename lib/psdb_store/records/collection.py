@@ -21,12 +21,11 @@ from psdb_base import order
 from psdb_base.values import MISSING, Document
 from psdb_store.files.data_file import DataFile
 from psdb_store.indexes.index import IdIndex, Index
-from psdb_store.records.blocks import BLOCK_BITS, Block
 from psdb_store.records.lazy_record_map import LazyRecordMap
-from psdb_store.records.record import DOCUMENT_CACHE, Record, documents_of
-from psdb_store.records.scan_cache import ScanCache
+from psdb_store.records.record import DOCUMENT_CACHE, Record
 
 if TYPE_CHECKING:
+    from psdb_store.columns.cache import ColumnCache
     from psdb_store.transactions.write_intents import WriteIntents
 
 __all__ = ["Collection", "IdIndex", "Index", "Record"]
@@ -65,7 +64,7 @@ class Collection:
         saved_rid: The highest record id that a checkpoint may have saved.
         rewrite: Forces the next checkpoint to compact the data file.
         intents: The write intents of open transactions; None if there are none.
-        scan_cache: The cache of fields and columns decoded by scans.
+        column_cache: The columns that scans have read, or None. It is told of every change.
         scans: Number of collection scans, maintained by the planner.
         usage: The server's usage statistics. Reset by a rename.
         collation: The compiled default collation; None means binary comparison.
@@ -94,7 +93,7 @@ class Collection:
         self.intents: WriteIntents | None = None
         self.count = 0
         self.data_size_bytes = 0
-        self.scan_cache: ScanCache | None = None
+        self.column_cache: ColumnCache | None = None
         self.rewrite = False
         self.scans = 0
         self.next_rid = 1
@@ -225,36 +224,12 @@ class Collection:
         if data is not None and data.cached_file.evicted_count:
             data.cached_file.read_back_all(records)
 
-    def decoded(self, records: list[Record], paths: frozenset[str] | None) -> list[Document]:
-        """Return documents that contain at least `paths`. None or a "" path means all fields."""
-        if self.data_size_bytes <= DOCUMENT_CACHE.bytes_max or paths is None or "" in paths:
-            return documents_of(records)
-        if self.scan_cache is None:
-            self.scan_cache = ScanCache()
-        return self.scan_cache.documents(records, paths)
-
-    def block_after(self, after: int, paths: frozenset[str]) -> tuple[Block, int] | None:
-        """Return the block that holds the next record, with columns for `paths`, and its last id.
-
-        Returns None at the end of the collection.
-        """
-        all_rids = self._order
-        start = bisect_right(all_rids, after)
-        if start == len(all_rids):
-            return None
-        number = all_rids[start] >> BLOCK_BITS
-        scan_cache = self.scan_cache = self.scan_cache or ScanCache()
-        block = scan_cache.block(number)
-        first, end = number << BLOCK_BITS, number + 1 << BLOCK_BITS
-        if block is None:
-            rids = all_rids[bisect_left(all_rids, first) : bisect_left(all_rids, end)]
-            block = Block(list(filter(None, map(self.records.get, rids))))
-        if not block.columns.keys() >= paths:
-            records, is_small = block.records, self.data_size_bytes <= DOCUMENT_CACHE.bytes_max
-            self.warm(records)
-            documents = documents_of(records) if is_small else [record.peek() for record in records]
-            scan_cache.fill(number, block, documents, paths)
-        return block, min(end - 1, all_rids[-1])
+    def peek_raws(self, records: list[Record]) -> list[bytes]:
+        """Return the BSON of records for a scan, which must not evict other records."""
+        data = self.data
+        if data is not None and data.cached_file.evicted_count:
+            return data.cached_file.peek_all(records)
+        return [record.raw for record in records]
 
     def batches(self, size: int) -> Iterator[list[Record]]:
         """Yield all records in natural order, `size` at a time."""
@@ -262,6 +237,10 @@ class Collection:
         while records := self.scan(after, size):
             yield records
             after = records[-1].rid
+
+    def rids_between(self, after: int, last: int) -> array[int]:
+        """Return the record ids after `after` and up to `last`, including those of tombstones."""
+        return self._order[bisect_right(self._order, after) : bisect_right(self._order, last)]
 
     def rid_slices(
         self, after: int | None, size: int, *, reverse: bool = False
@@ -319,8 +298,6 @@ class Collection:
         for observer in self.observers:
             for record in records:
                 observer(record.rid, record)
-        if self.scan_cache is not None:
-            self.scan_cache.invalidate(self.next_rid)  # later blocks are still empty
         index = self.id_index
         if index is not None and index.is_built:
             index.add_all([id_key + rid.to_bytes(8, "big") for id_key, rid in ids.items()])
@@ -334,8 +311,8 @@ class Collection:
         if old.cached_file is not None:
             old.cached_file.detach(old)
         self.records[record.rid] = record
-        if self.scan_cache is not None:
-            self.scan_cache.replaced(record)
+        if self.column_cache is not None:
+            self.column_cache.changed(record.rid)
         self.dirty[record.rid] = record
         for observer in self.observers:
             observer(record.rid, record)
@@ -355,8 +332,8 @@ class Collection:
 
     def _link(self, id_key: bytes, rid: int) -> None:
         self.ids[id_key] = rid
-        if self.scan_cache is not None:
-            self.scan_cache.invalidate(rid)
+        if self.column_cache is not None:
+            self.column_cache.changed(rid)
         index = self.id_index
         if index is not None and index.is_built:
             index.add((id_key,), rid)
@@ -365,8 +342,8 @@ class Collection:
         del self.ids[id_key]
         for observer in self.observers:
             observer(rid, None)
-        if self.scan_cache is not None:
-            self.scan_cache.invalidate(rid)
+        if self.column_cache is not None:
+            self.column_cache.changed(rid)
         index = self.id_index
         if index is not None and index.is_built:
             index.discard((id_key,), rid)
@@ -433,7 +410,7 @@ class Collection:
         self, records: MutableMapping[int, Record], rids: array[int], data_size_bytes: int
     ) -> None:
         """Install the records of a data file and their sorted ids. `ids` is already filled."""
-        self.records, self._order, self.scan_cache = records, rids, None
+        self.records, self._order, self.column_cache = records, rids, None
         self._first_rid = 0
         self.count = len(rids)
         self.data_size_bytes = data_size_bytes

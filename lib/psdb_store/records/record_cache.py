@@ -16,6 +16,7 @@ from __future__ import annotations
 import struct
 from array import array
 from collections import deque
+from collections.abc import Iterator
 from typing import Final
 
 from psdb_base.bson_codec import encode_plain
@@ -283,6 +284,23 @@ class CachedFile:
 
     def read_back_all(self, records: list[Record]) -> None:
         """Make the evicted ones among these records resident."""
+        for evicted, raws in self._read_evicted(records):
+            self._restore(evicted, raws)
+
+    def peek_all(self, records: list[Record]) -> list[bytes]:
+        """Return the BSON of records, leaving the evicted ones evicted unless there is room.
+
+        A scan that made them resident would evict the very records that it reads next.
+        """
+        if self._cache.has_room:
+            self.read_back_all(records)
+        read: dict[Record, bytes] = {}
+        for evicted, raws in self._read_evicted(records):
+            read.update(zip(evicted, raws, strict=True))
+        return [read.get(record) or record.raw for record in records]
+
+    def _read_evicted(self, records: list[Record]) -> Iterator[tuple[list[Record], list[bytes]]]:
+        """Yield the evicted ones among these records with their BSON, one read at a time."""
         evicted: list[Record] = [record for record in records if record.__class__ is EvictedRecord]
         if not evicted:
             return
@@ -301,7 +319,10 @@ class CachedFile:
                 and offsets[end] - offsets[start] < _PIECE_BYTES
             ):
                 end += 1
-            self._restore(evicted[start:end], self._lines(offsets[start:end]))
+            yield (
+                evicted[start:end],
+                self._parse(evicted[start:end], self._lines(offsets[start:end])),
+            )
             start = end
 
     def _lines(self, offsets: list[int]) -> list[bytes]:
@@ -333,8 +354,8 @@ class CachedFile:
                 Code.FILE_STREAM_FAILED, f"{self._cache.full_path(self.path)}: {error.strerror}"
             ) from error
 
-    def _restore(self, records: list[Record], lines: list[bytes]) -> None:
-        """Verify the lines and restore the records' BSON from them."""
+    def _parse(self, records: list[Record], lines: list[bytes]) -> list[bytes]:
+        """Verify the records' lines and convert them to BSON."""
         text = b"\n".join(lines)
         parsed = parse_lines(text) if have_valid_checksums(lines) else []
         if [parsed_line.rid for parsed_line in parsed] != [record.rid for record in records]:
@@ -345,7 +366,8 @@ class CachedFile:
             )
             raise self._corruption(self.offsets.get(wrong.rid), "the line is damaged (checksum)")
         values = [parsed_line.o for parsed_line in parsed]
-        raws = (
+        self._cache.reads += len(records)
+        return (
             encode_plain(values)
             if b'{"$' not in text
             else [
@@ -353,9 +375,10 @@ class CachedFile:
                 for value, line in zip(values, lines, strict=True)
             ]
         )
+
+    def _restore(self, records: list[Record], raws: list[bytes]) -> None:
         total = sum(map(len, raws))
         self._cache.make_room(total)
-        self._cache.reads += len(records)
         for record, raw in zip(records, raws, strict=True):
             record.raw = raw
             record.__class__ = Record

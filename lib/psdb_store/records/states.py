@@ -46,6 +46,11 @@ class Committed(Snapshot):
         self._versions = versions
 
     @property
+    def is_latest(self) -> bool:
+        """Whether nothing is uncommitted, so that it equals the latest state."""
+        return not self._versions.tail
+
+    @property
     def count(self) -> int:
         uncommitted = self._versions.tail_of(self.collection)
         grown = sum((new is not None) - (old is not None) for _, new, old in uncommitted)
@@ -107,3 +112,8 @@ class Committed(Snapshot):
 
 State: TypeAlias = Collection | Snapshot
 """The input of a query plan."""
+
+
+def sees_latest(state: State) -> bool:
+    """Return whether a state is known to show the latest version of every record."""
+    return state.is_latest if isinstance(state, Committed) else isinstance(state, Collection)

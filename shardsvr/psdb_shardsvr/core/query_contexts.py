@@ -73,6 +73,7 @@ class QueryContexts:
             table_scans=not self._parameters["notablescan"],
             skip_scans=self._parameters["enableIndexSkipScans"],
             report_scan=self._report_scan,
+            vectorized=self._parameters["enableVectorizedExecution"],
         )
 
     def env(self, let: Document | None = None, op: Operation | None = None) -> Env:

@@ -36,8 +36,8 @@ class Reaper:
         self._history.tidy()
         self._storage.engine.catalog.history.prune(self._clock.now_ms())
         for collection in self._storage.engine.catalog.all():
-            if collection.scan_cache is not None:
-                await collection.scan_cache.tidy(collection.count)
+            if collection.column_cache is not None and collection.column_cache.has_expired():
+                collection.column_cache = None
         self._backups.expire(self._clock.monotonic())
         horizon_ms = self._idle_timeout.horizon_ms()
         if horizon_ms is None or not self._admission.may_start():

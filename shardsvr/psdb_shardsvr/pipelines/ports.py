@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
-from functools import cached_property, partial
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 
 from bson.objectid import ObjectId
@@ -16,7 +16,7 @@ from psdb_query.context import Collation, CompileContext, Env
 from psdb_query.filters import compile_filter
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.stages.meta import MetaBatch
-from psdb_query.stages.model import Run
+from psdb_query.stages.model import Run, close
 from psdb_query.stages.pipeline import Pipeline, needed_paths
 from psdb_query.stages.ports import Batch
 from psdb_server.auth.grants import Access
@@ -28,8 +28,9 @@ from psdb_shardsvr.catalog.collections import view_collation_error
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.core.storage import Storage
+from psdb_shardsvr.pipelines.column_source import ColumnSource, may_use_columns
 from psdb_shardsvr.pipelines.geo_near import geo_index
-from psdb_shardsvr.pipelines.source_planning import plan_lazy_source
+from psdb_shardsvr.pipelines.source_planning import PlannedSource, plan_lazy_source
 from psdb_shardsvr.pipelines.spill import SpillFile
 from psdb_shardsvr.planning import Query, next_records, plan_query, scan_report
 from psdb_shardsvr.planning.indexes import same_collation
@@ -39,7 +40,7 @@ from psdb_shardsvr.replication.oplog.local_collections import is_log
 from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
 from psdb_store.records.collection import Collection
-from psdb_store.records.record import documents_of
+from psdb_store.records.record import Record, documents_of
 from psdb_store.records.states import State
 from psdb_world.ports import World
 
@@ -115,6 +116,20 @@ class Ports:
         self.validates = validates
         self._source_rows = source_rows
         self._open_search = open_search
+
+    def start(self, pipeline: Pipeline, env: Env, *, allow_disk_use: bool) -> Run:
+        """Return the context for one execution of a pipeline."""
+        engine = pipeline.context.expressions.javascript
+        if engine is not None and engine.used:
+            assert isinstance(engine, Scripts)
+            self.scripts = engine
+        return Run(
+            self,
+            env,
+            allow_disk_use=allow_disk_use,
+            memory_bytes=self.runner.parameters["internalQueryMaxBlockingSortMemoryUsageBytes"],
+            scripted=engine is not None and engine.used,
+        )
 
     def state_of(self, collection: Collection) -> State:
         """Return the state of a collection that the pipeline reads."""
@@ -269,20 +284,22 @@ async def scan(
     *,
     needs_fields: bool,
     meta: Callable[[Any], dict[str, Any]] | None = None,
-    decoded: Callable[[list[Any]], Batch] = documents_of,
+    read_ahead: list[Record] | None = None,
 ) -> AsyncIterator[Batch]:
     """Yield the documents of a query execution in batches.
 
     If `meta` is given, it computes each record's metadata. If `needs_fields` is false, as for a
     pipeline that only counts, empty documents are yielded so that nothing is decoded.
+    `read_ahead` holds the records that the caller has already taken from the execution.
     """
     while True:
-        records = await next_records(execution, ports.op, YIELD_DOCUMENTS)
+        records = read_ahead or await next_records(execution, ports.op, YIELD_DOCUMENTS)
+        read_ahead = None
         if records and meta is not None:
             documents = [record.document() for record in records]
             yield MetaBatch(documents, [meta(record) for record in records])
         elif records and needs_fields:
-            yield decoded(records)
+            yield documents_of(records)
         elif records:
             yield [_EMPTY] * len(records)
         if execution.done:
@@ -307,17 +324,7 @@ def run_over(
     allow_disk_use: bool = True,
 ) -> AsyncIterator[Batch]:
     """Run a pipeline over a collection, pushing its leading match and sort into the planner."""
-    engine = pipeline.context.expressions.javascript
-    if engine is not None and engine.used:
-        assert isinstance(engine, Scripts)
-        ports.scripts = engine
-    run = Run(
-        ports,
-        env,
-        allow_disk_use=allow_disk_use,
-        memory_bytes=ports.runner.parameters["internalQueryMaxBlockingSortMemoryUsageBytes"],
-        scripted=engine is not None and engine.used,
-    )
+    run = ports.start(pipeline, env, allow_disk_use=allow_disk_use)
     if pipeline.source_stage is not None or collection is None:
         return pipeline.run(nothing(), run)
     if is_log(collection):
@@ -332,11 +339,38 @@ def run_over(
     needed = needed_paths(pipeline.stages[found.done :])
     execution = found.plan.open()
     ports.op.ran(execution)
+    needs_fields = needed is None or bool(needed)
+    if may_use_columns(pipeline, found):
+        return _run_adaptively(ports, pipeline, found, execution, run, needs_fields=needs_fields)
     source = scan(
         ports,
         execution,
-        needs_fields=needed is None or bool(needed),
+        needs_fields=needs_fields,
         meta=record_meta(found.plan, execution, found.wanted) if found.wanted else None,
-        decoded=partial(collection.decoded, paths=None if found.near else needed),
     )
     return pipeline.run(source, run, skip_stages=found.done)
+
+
+async def _run_adaptively(
+    ports: Ports,
+    pipeline: Pipeline,
+    found: PlannedSource,
+    execution: Any,
+    run: Run,
+    *,
+    needs_fields: bool,
+) -> AsyncIterator[Batch]:
+    """Run a pipeline on columns, or on rows if its plan turns out to return few documents."""
+    source = ColumnSource(found.plan.query, execution)
+    if (needs_fields or source.is_cached) and await source.is_large(ports.op):
+        from psdb_query.columnar.pipeline import ColumnPipeline
+
+        results = ColumnPipeline(pipeline, found.done).run(source.batches(lambda: ports.op), run)
+    else:
+        rows = scan(ports, execution, needs_fields=needs_fields, read_ahead=source.read_ahead)
+        results = pipeline.run(rows, run, skip_stages=found.done)
+    try:
+        async for batch in results:
+            yield batch
+    finally:
+        await close(results)

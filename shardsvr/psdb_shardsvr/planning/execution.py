@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from psdb_shardsvr.planning.nodes import Node
 from psdb_shardsvr.planning.query import Query
+from psdb_shardsvr.planning.stages.column_scan import ColumnScan
 from psdb_shardsvr.planning.stages.combining import SortOverflowError
 from psdb_shardsvr.planning.stages.scanning import Selector, Stage
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
+
+if TYPE_CHECKING:
+    from psdb_query.columnar.column import Column
 
 SLICE_MAX: Final = 1024
 """The maximum number of keys or documents that one pull examines."""
@@ -68,6 +72,16 @@ class Execution:
         if not self._buffer and self.root.done:
             self.done = True
         self.returned += len(batch)
+        return batch
+
+    def next_columns(self) -> Column:
+        """Return the next matches, possibly none, of a plan that is just a `ColumnScan`."""
+        assert isinstance(self.root, ColumnScan)
+        if self._guard is not None:
+            self._guard.verify()
+        batch = self.root.pull_batch()
+        self.returned += len(batch)
+        self.done = self.root.done
         return batch
 
     def first(self) -> Record | None:

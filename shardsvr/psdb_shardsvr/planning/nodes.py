@@ -17,6 +17,8 @@ from psdb_shardsvr.planning.filter_text import filter_document
 from psdb_shardsvr.planning.query import Query
 from psdb_shardsvr.planning.scan_report import note_scan
 from psdb_shardsvr.planning.stages import combining, count_distinct, scanning
+from psdb_shardsvr.planning.stages.column_scan import ColumnScan, may_scan_columns, may_vectorize
+from psdb_shardsvr.planning.stages.column_sort import ColumnSort
 from psdb_shardsvr.planning.stages.scanning import Selector, Stage
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import is_descending
@@ -85,6 +87,8 @@ class CollectionScan(Node, Struct, frozen=True):
 
     def open(self, query: Query) -> Stage:
         note_scan(query)
+        if not self.reverse and may_scan_columns(query):
+            return ColumnScan(query, _selector(query))
         return scanning.CollectionScan(query.state, _selector(query), reverse=self.reverse)
 
 
@@ -297,7 +301,8 @@ class Sort(Node, Struct, frozen=True):
 
     def open(self, query: Query) -> Stage:
         assert query.sort is not None
-        return combining.Sort(
+        is_plain = query.sort.collation is None and not query.sort.needs_meta
+        return (ColumnSort if is_plain and may_vectorize(query) else combining.Sort)(
             self.child.open(query),
             query.state,
             query.sort,

@@ -100,10 +100,14 @@ class ShardFilter:
             )
         self._deleted = deleted
 
-    def matches(self, document: Document) -> bool:
+    def passes_all(self) -> bool:
+        """Check the statement's versions, and return whether there is nothing to hide."""
         if self._check is not None:
             self._check()
-        if self.hides_nothing:
+        return self.hides_nothing
+
+    def matches(self, document: Document) -> bool:
+        if self.passes_all():
             return True
         return self._own.contains(self.ownership.pattern.key(document)) and all(
             ranges.contains(pattern.key(document)) for pattern, ranges in self._former
@@ -111,9 +115,7 @@ class ShardFilter:
 
     def select(self, documents: list[Any]) -> list[Any]:
         """Return the visible documents, in order."""
-        if self._check is not None and documents:
-            self._check()
-        if self.hides_nothing:
+        if not documents or self.passes_all():
             return documents
         for pattern, ranges in self._former:
             documents = [

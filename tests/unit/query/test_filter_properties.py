@@ -21,7 +21,6 @@ from psdb_query.context import CompileContext
 from psdb_query.describe import type_name
 from psdb_query.filters import compile_filter
 from psdb_query.filters.build import COMPILERS, TESTS
-from psdb_query.filters.columns import columns_of
 from psdb_query.filters.parse import FIELD, PATHLESS
 from psdb_query.jsonschema.schema import KEYWORDS
 from psdb_query.projection import (
@@ -30,7 +29,7 @@ from psdb_query.projection import (
     compile_projection,
     compile_unset,
 )
-from support.filter_kit import CTX, ENV, scanned
+from support.filter_kit import CTX, ENV, scanned, selected, stored_batch
 from support.slices import examples
 from support.strategies import bson_documents, bson_values, plain_documents
 
@@ -250,15 +249,14 @@ _OF_ROWS = st.builds(
 @settings(relaxed, max_examples=examples(200))
 @given(st.lists(filters() | _OF_ROWS, min_size=1, max_size=3), st.lists(_ALIKE, max_size=8))
 def test_columns_that_are_kept_serve_any_filter_from_any_place(specs, documents) -> None:
-    columns = {}
+    documents *= 64  # enough to be read from their bytes
+    batch = stored_batch(documents)
     for spec in [*specs, {"$and": specs}, {"$or": specs}]:
-        columnar, rest = (scan := compile_filter(spec, CTX).scan).columnar, scan.rest
-        if columnar is not None and rest is None:
-            columns |= columns_of(documents, columnar.paths.difference(columns))
-            for first in range(len(documents)):
-                places = range(first, len(documents))
-                wanted = [at for at in places if holds(spec, documents[at])]
-                assert list(columnar.narrow(columns, places)) == wanted
+        filter_ = compile_filter(spec, CTX)
+        for first in range(len(documents) // 64):
+            wanted = [doc for doc in documents[first:] if filter_.matches(doc, ENV)]
+            found = selected(filter_, batch.take(slice(first, None)), documents)
+            assert list(map(id, found)) == list(map(id, wanted))
 
 
 @settings(relaxed, max_examples=examples(100))

@@ -13,6 +13,7 @@ from psdb_base.errors import MongoError
 from psdb_base.values import MISSING, Document
 from psdb_query.bounds.index import IndexField, Predicates, index_bounds
 from psdb_query.collation.spec import Collation
+from psdb_query.columnar.column import batch_of
 from psdb_query.context import CompileContext
 from psdb_query.expressions.core import compile_expression
 from psdb_query.filters import compile_filter
@@ -26,7 +27,7 @@ from psdb_query.query_shapes import hash_of, shape_of_command
 from psdb_query.sorting import compile_sort
 from psdb_query.updates import compile_update
 from support.expression_kit import exactly
-from support.filter_kit import ENV
+from support.filter_kit import ENV, selected
 from support.query_grammar import NAMES, Statement, statement
 from support.update_kit import NEW_ID
 
@@ -51,9 +52,8 @@ def filters(one: Statement) -> None:
     fields = [IndexField("a", 1), IndexField("b"), IndexField("a.b", 1)]
     index_bounds(Predicates(filter_.tree, dict(ENV, x=1)), fields, context(one).collation)
     matching = [doc for doc in one.documents if filter_.matches(doc, dict(ENV, x=1))]
-    assert [id(doc) for doc in filter_.scan.batch(one.documents, dict(ENV, x=1))] == [
-        id(doc) for doc in matching
-    ]
+    found = selected(filter_, batch_of(one.documents), one.documents, dict(ENV, x=1))
+    assert list(map(id, found)) == list(map(id, matching))
     for doc in one.documents:
         filter_.match_position(doc, dict(ENV, x=1))
         if not any(doc is match for match in matching):

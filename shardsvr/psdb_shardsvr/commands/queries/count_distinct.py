@@ -14,10 +14,12 @@ from psdb_query.filters import compile_filter
 from psdb_query.filters.restricted import reject_near
 from psdb_server.arguments.numbers import count_limit
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
+from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.replies import document_elements
 from psdb_shardsvr.catalog.query_settings import apply_query_settings
 from psdb_shardsvr.commands.targets import find_collection
 from psdb_shardsvr.member import Member
+from psdb_shardsvr.pipelines.column_source import ColumnSource
 from psdb_shardsvr.planning import Plan, Query, next_records, plan_query
 from psdb_shardsvr.planning.distinct_values import reads_index_keys, values_at
 from psdb_shardsvr.planning.indexes import natural_direction
@@ -25,6 +27,7 @@ from psdb_shardsvr.reads import buckets
 from psdb_shardsvr.replication.oplog.local_collections import is_log
 from psdb_shardsvr.transactions.snapshot_reads import time_of
 from psdb_store.records.collection import Collection
+from psdb_store.records.record import documents_of
 
 
 def query_plan(request: Request[Member], collection: Collection) -> Plan:
@@ -90,9 +93,12 @@ def is_whole(request: Request[Member]) -> bool:
 
 
 async def _count_matching(request: Request[Member], collection: Collection, enough: int) -> int:
-    execution = query_plan(request, collection).open()
+    plan = query_plan(request, collection)
+    execution = plan.open()
     request.op.ran(execution)
-    total = 0
+    total, source = 0, ColumnSource(plan.query, execution)
+    if not enough and source.is_cached:
+        return sum([len(batch) async for batch in source.batches(lambda: request.op)])
     while True:
         total += len(await next_records(execution, request.op, YIELD_DOCUMENTS))
         if execution.done or (enough and total >= enough):
@@ -120,18 +126,34 @@ async def distinct(request: Request[Member]) -> Reply:
     execution = plan.open()
     request.op.ran(execution)
     found: dict[bytes, Any] = {}
-    while True:
+    source = ColumnSource(plan.query, execution)
+    if not as_keys and context.collation is None and await source.is_large(request.op):
+        await _collect_columns(found, source, key, request.op)
+    _collect(found, documents_of(source.read_ahead), key, None)
+    while not execution.done:
         records = await next_records(execution, request.op, YIELD_DOCUMENTS)
-        documents = (record.document() for record in records)
-        _collect(found, documents, key, context.collation, as_keys=as_keys)
-        if execution.done:
-            break
-        await request.op.checkpoint(YIELD_DOCUMENTS)
+        _collect(found, documents_of(records), key, context.collation, as_keys=as_keys)
+        await request.op.checkpoint(len(records) if execution.done else YIELD_DOCUMENTS)
     values = [found[key] for key in sorted(found)]
     if len(bson_codec.encode({"values": values})) > DOCUMENT_BYTES_MAX:
         raise MongoError(17217, "distinct too big, 16mb cap")
     at = time_of(request.op)
     return {"values": values} if at is None else {"values": values, "atClusterTime": at}
+
+
+async def _collect_columns(
+    found: dict[bytes, Any], source: ColumnSource, key: str, op: Operation
+) -> None:
+    from psdb_query.columnar.distinct import values_in
+    from psdb_query.columnar.fallback import attempt
+
+    parts = paths.split(key)
+    async for batch in source.batches(lambda: op):
+        values = attempt(values_in, batch, parts)
+        if values is None:
+            _collect(found, batch.values(frozenset(parts[:1])), key, None)
+        for value in values or ():
+            found.setdefault(order.key(value), value)
 
 
 def _of_view(view: Collection, reply: Document) -> Reply:

@@ -17,9 +17,12 @@ from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.nested import explained_request
 from psdb_shardsvr.catalog.query_settings import KINDS, apply_query_settings
 from psdb_shardsvr.commands.queries import count_distinct, explain_writes, find
+from psdb_shardsvr.commands.queries.aggregation import Aggregation
 from psdb_shardsvr.commands.queries.explain_pipeline import as_find
 from psdb_shardsvr.commands.targets import find_collection, name_of
 from psdb_shardsvr.member import Member
+from psdb_shardsvr.pipelines.column_source import ColumnSource, may_use_columns
+from psdb_shardsvr.pipelines.source_planning import PlannedSource, plan_source
 from psdb_shardsvr.planning import bypass_plan_cache, fast_count_plan, next_records
 from psdb_store.records.collection import Collection
 
@@ -72,11 +75,13 @@ async def _explain_plan(
     return _finish(request, document)
 
 
-async def _execution(request: Request[Member], plan: Any, verbosity: str) -> Any:
+async def _execution(
+    request: Request[Member], plan: Any, verbosity: str, started: Any = None
+) -> Any:
     """Run a plan to completion if the verbosity includes execution statistics."""
     if verbosity == "queryPlanner":
         return None
-    execution = plan.open()
+    execution = started or plan.open()
     while not execution.done:
         if isinstance(execution, explain_writes.DryRun):
             await execution.fetch(request.op, YIELD_DOCUMENTS)
@@ -178,8 +183,6 @@ async def explain_aggregate(request: Request[Member], args: Document, verbosity:
     from psdb_query.stages.model import Run
     from psdb_query.stages.output import MergeStage
     from psdb_query.stages.search import SearchStage
-    from psdb_shardsvr.commands.queries.aggregation import Aggregation
-    from psdb_shardsvr.pipelines.source_planning import plan_source
 
     name = name_of(request) if type(request.target) is str else None
     aggregation = Aggregation(request, name, args["pipeline"], args)
@@ -191,6 +194,7 @@ async def explain_aggregate(request: Request[Member], args: Document, verbosity:
         stages[0] = await pipeline.source_stage.explain(Run(aggregation.ports, aggregation.env))
     if pipeline.source_stage is not None:
         return _finish(request, {"stages": stages})
+    vectorized: list[Document] = []
     found_as = as_find(stages) if collection is not None and collection.name == name else None
     if collection is None:
         document, done = _nothing(request, verbosity), 0
@@ -205,11 +209,33 @@ async def explain_aggregate(request: Request[Member], args: Document, verbosity:
                 collection, pipeline, aggregation.env, args.get("hint"), aggregation.ports.scope
             )
         done = found.done
-        execution = await _execution(request, found.plan, verbosity)
+        vectorized, execution = await _vectorized_stages(aggregation, found, verbosity)
+        execution = await _execution(request, found.plan, verbosity, execution)
         document = found.plan.explain(verbosity, execution)
-    if done is None or done == len(stages):
-        return _finish(request, document)
-    return _finish(request, {"stages": [{"$cursor": document}, *stages[done:]]})
+    if done is not None and done < len(stages):
+        document = {"stages": [{"$cursor": document}, *stages[done:]]}
+    return _finish(request, document | ({"vectorizedStages": vectorized} if vectorized else {}))
+
+
+async def _vectorized_stages(
+    aggregation: Aggregation, found: PlannedSource, verbosity: str
+) -> tuple[list[Document], Any]:
+    """Describe the stages that run on columns. Also return the execution, if they were run."""
+    if not may_use_columns(aggregation.pipeline, found):
+        return [], None
+    from psdb_query.columnar.pipeline import ColumnPipeline
+
+    columns = ColumnPipeline(aggregation.pipeline, found.done)
+    if verbosity == "queryPlanner":
+        return columns.explain(with_statistics=False), None
+    execution, op = found.plan.open(), aggregation.ports.op
+    source = ColumnSource(found.plan.query, execution)
+    if not await source.is_large(op):
+        return [], execution
+    run = aggregation.ports.start(aggregation.pipeline, aggregation.env, allow_disk_use=True)
+    async for _ in columns.run_vectorized(source.batches(lambda: op), run):
+        pass
+    return columns.explain(with_statistics=True), execution
 
 
 _SHARED: Final = ("collation", "hint", "let")

@@ -23,6 +23,7 @@ from psdb_shardsvr.commands.targets import find_collection
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.planning import Query, SortOverflowError, next_records, plan_query, split_natural
 from psdb_shardsvr.reads import buckets
+from psdb_shardsvr.reads.field_copying import CopyFields, field_copier
 from psdb_shardsvr.reads.oplog import LogScan, OplogSource, direction_of
 from psdb_shardsvr.reads.tailing import TailSource, check_tailable
 from psdb_shardsvr.replication.oplog.local_collections import is_log
@@ -45,7 +46,9 @@ class FindSource:
         meta: Callable[[Any], Document] | None = None,
         spilled: Any = None,
         scripts: Any = None,
+        copy: CopyFields | None = None,
     ) -> None:
+        self._copy = copy
         self._scripts = scripts
         self._execution = execution
         self._spilled = spilled
@@ -66,6 +69,9 @@ class FindSource:
             self._held = self._held[room:]
             if self._shape is None and not self._show_record_id:
                 result.extend([record.raw for record in records])
+            elif self._copy is not None and (copied := self._copy(records)) is not None:
+                result += copied
+                size += sum(map(len, copied))
             else:
                 work = partial(self._project_some, records, result)
                 size += work() if self._scripts is None else await self._scripts.run(op, work)
@@ -289,6 +295,7 @@ def open_find(request: Request[Member], collection: Collection) -> FindSource:
         meta=meta,
         spilled=spilled,
         scripts=scripts if scripts is not None and scripts.used else None,
+        copy=None if show_record_id else field_copier(plan.query),
     )
 
 

@@ -13,7 +13,7 @@ from psdb_query.sorting import Sorter
 from psdb_query.stages.meta import META
 from psdb_query.stages.spilling import memory_limit_error
 from psdb_shardsvr.planning.stages.scanning import Selector, Stage
-from psdb_store.records.record import Record
+from psdb_store.records.record import Record, documents_of
 from psdb_store.records.states import State
 
 _EAGER_KEYS_THRESHOLD: Final = 20_000
@@ -251,8 +251,7 @@ class Sort(Stage):
     def _ordered(self, rows: list[Record]) -> list[Record]:
         if self._sorter.needs_meta:
             return sorted(rows, key=self._key)
-        documents = self._collection.collection.decoded(rows, self._sorter.reads)
-        positions = self._sorter.order(documents, self._env)
+        positions = self._sorter.order(documents_of(rows), self._env)
         return [rows[position] for position in positions]
 
     def _order(self) -> list[Record]:

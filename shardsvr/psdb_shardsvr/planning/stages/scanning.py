@@ -9,22 +9,16 @@ all other stages produce records.
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Any
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_query.bounds.ranges import KeyRanges
 from psdb_query.context import Env
 from psdb_query.filters import Filter
-from psdb_query.filters.batch import Batch, BatchFilter, ColumnarFilter
 from psdb_store.indexes.index import IdIndex, Index
-from psdb_store.records.blocks import BLOCK_BITS
-from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record, documents_of
 from psdb_store.records.states import State
-
-_BLOCK_SCAN_MIN_DOCUMENTS: Final = 1000
-"""The minimum collection size at which a scan caches columns for later scans."""
 
 
 class Stage:
@@ -108,10 +102,6 @@ class CollectionScan(Stage):
 
     def pull(self, want: int) -> list[Record]:
         check_collection(self._collection)
-        if want >> BLOCK_BITS and self._filter is not None and self._can_scan_blocks():
-            columnar = self._filter.scan.columnar
-            if columnar is not None:
-                return self._pull_blocks(self._filter, columnar, want >> BLOCK_BITS)
         records = self._collection.scan(self._after, want, self._reverse)
         if self._after is not None and self._collection.collection.is_capped:
             self._check_capped_position()
@@ -122,40 +112,9 @@ class CollectionScan(Stage):
         self.works += len(records)
         self.docs_examined += len(records)
         if self._filter is not None:
-            records = self._filter.select(records, self._collection.collection)
+            records = self._filter.select(records)
         self.advanced += len(records)
         return records
-
-    def _can_scan_blocks(self) -> bool:
-        """Return whether this is a forward scan of the latest state of a large collection."""
-        state = self._collection
-        return (
-            type(state) is Collection
-            and state.count >= _BLOCK_SCAN_MIN_DOCUMENTS
-            and not state.is_capped
-            and not state.virtual
-            and not self._reverse
-        )
-
-    def _pull_blocks(
-        self, selector: Selector, columnar: ColumnarFilter, count: int
-    ) -> list[Record]:
-        collection, found = self._collection.collection, []
-        for _ in range(count):
-            after = self._after or 0
-            next_block = collection.block_after(after, columnar.paths)
-            if next_block is None:
-                self.done = True
-                break
-            block, self._after = next_block
-            records, positions = block.records, block.positions_after(after)
-            self.works += len(positions)
-            self.docs_examined += len(positions)
-            found += [records[at] for at in columnar.narrow(block.columns, positions)]
-        collection.warm(found)
-        found = selector.finish(found, collection)
-        self.advanced += len(found)
-        return found
 
     def _check_capped_position(self) -> None:
         """Raise CappedPositionLost (136) if a capped collection evicted the last scanned record."""
@@ -183,31 +142,15 @@ class Selector:
         self._env = env
         self._filter = filter_
 
-    @property
-    def scan(self) -> BatchFilter:
-        """The filter compiled for block scans."""
-        return self._filter.scan
-
     def matches(self, record: Record) -> bool:
         return self._filter.matches(record.document(), self._env)
 
-    def select(self, records: list[Record], scanned: Collection | None = None) -> list[Record]:
-        """Return the matching records in order. `scanned` is the source of a collection scan."""
+    def select(self, records: list[Record]) -> list[Record]:
+        """Return the matching records in order."""
         if len(records) < 4:
             return [record for record in records if self.matches(record)]
-        return self._apply_batch(self._filter.batch, records, scanned)
-
-    def finish(self, records: list[Record], scanned: Collection) -> list[Record]:
-        """Apply the rest of the filter to records that passed its column prefilter."""
-        rest = self.scan.rest
-        return records if rest is None or not records else self._apply_batch(rest, records, scanned)
-
-    def _apply_batch(
-        self, batch: Batch, records: list[Record], scanned: Collection | None
-    ) -> list[Record]:
-        paths = self._filter.paths
-        docs = documents_of(records) if scanned is None else scanned.decoded(records, paths)
-        kept = batch(docs, self._env)
+        docs = documents_of(records)
+        kept = self._filter.batch(docs, self._env)
         if len(kept) == len(docs):
             return records
         if not kept:

@@ -1,0 +1,256 @@
+"""Column extraction from BSON, without decoding documents.
+
+The documents of a batch are concatenated. A vector holds one offset for each of them, and every
+step advances all offsets by one element, so the number of NumPy calls depends on the number of
+fields and not on the number of documents.
+
+The input must be valid BSON without duplicate field names.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import cached_property
+from typing import Final
+
+from msgspec import Struct
+
+from psdb_base.numpy_import import np
+from psdb_query.columnar import column as tags
+from psdb_query.columnar.column import Column
+from psdb_query.columnar.fallback import require
+from psdb_query.columnar.segments import Array, Ints, Mask, factorize, offsets_of, ranges
+
+BSON_OBJECT: Final = 0x03
+BSON_ARRAY: Final = 0x04
+_BSON_REGEX: Final = 0x0B
+
+_TYPES: Final = {
+    # BSON type: (tag, fixed size, whether the value starts with a size to add)
+    0x00: (tags.MISSING, 0, False),
+    0x01: (tags.DOUBLE, 8, False),
+    0x02: (tags.STRING, 4, True),
+    0x03: (tags.OBJECT, 0, True),
+    0x04: (tags.ARRAY, 0, True),
+    0x05: (tags.OTHER, 5, True),  # binary data
+    0x06: (tags.OTHER, 0, False),  # undefined
+    0x07: (tags.OBJECT_ID, 12, False),
+    0x08: (tags.BOOL, 1, False),
+    0x09: (tags.DATE, 8, False),
+    0x0A: (tags.NULL, 0, False),
+    0x0B: (tags.OTHER, 0, False),  # regular expression: two C strings
+    0x0C: (tags.OTHER, 16, True),  # DBPointer
+    0x0D: (tags.OTHER, 4, True),  # JavaScript
+    0x0E: (tags.OTHER, 4, True),  # symbol
+    0x0F: (tags.OTHER, 0, True),  # JavaScript with scope
+    0x10: (tags.INT, 4, False),
+    0x11: (tags.OTHER, 8, False),  # timestamp
+    0x12: (tags.LONG, 8, False),
+    0x13: (tags.OTHER, 16, False),  # decimal
+}
+_BY_TYPE: Final = [_TYPES.get(code, (tags.OTHER, 0, False)) for code in range(256)]
+_TAG, _FIXED_SIZE, _IS_SIZED = (np.array(part, np.int64) for part in zip(*_BY_TYPE, strict=True))
+
+_STEPS_MAX: Final = 512
+"""The most elements in one object or array. Decoding is faster than that many NumPy steps."""
+_NAME_WORDS_MAX: Final = 32
+_LOW_BITS: Final = np.uint64(0x0101010101010101)
+_HIGH_BITS: Final = np.uint64(0x8080808080808080)
+_BYTE_MASKS: Final = np.array([(1 << 8 * count) - 1 for count in range(9)], np.uint64)
+_SHORT_STRING_BYTES: Final = 24
+"""Strings up to this length are deduplicated as integers before any of them is decoded."""
+_PADDING: Final = bytes(32)
+
+
+class Buffer:
+    """Concatenated documents, with views that read an integer at any byte offset."""
+
+    def __init__(self, raws: list[bytes]) -> None:
+        self.raw = b"".join([*raws, _PADDING])
+        self.starts = offsets_of(np.fromiter(map(len, raws), np.int64))[:-1]
+        self.bytes = np.frombuffer(self.raw, np.uint8)
+        self.int32 = np.ndarray(len(self.raw) - 3, "<i4", self.raw, strides=(1,))
+        self.words = np.ndarray(len(self.raw) - 7, "<u8", self.raw, strides=(1,))
+
+    def string_ends(self, starts: Ints) -> Ints:
+        """Return the offset after the NUL that ends each C string."""
+        ends = starts + (lengths := _leading_nonzero_bytes(self.words[starts]))
+        unfinished = np.flatnonzero(lengths == 8)
+        for _ in range(_NAME_WORDS_MAX):
+            if not len(unfinished):
+                return ends + 1
+            lengths = _leading_nonzero_bytes(self.words[ends[unfinished]])
+            ends[unfinished] += lengths
+            unfinished = unfinished[lengths == 8]
+        ends[unfinished] = [self.raw.index(0, at) for at in ends[unfinished].tolist()]
+        return ends + 1
+
+    def value_ends(self, types: Array, starts: Ints) -> Ints:
+        """Return the offset after each value."""
+        first = int(types[0])
+        if first != _BSON_REGEX and not (types != first).any():
+            ends: Ints = starts + _FIXED_SIZE[first]
+            return ends + self.int32[starts] if _IS_SIZED[first] else ends
+        ends = starts + _FIXED_SIZE[types] + _IS_SIZED[types] * self.int32[starts]
+        if len(regexes := np.flatnonzero(types == _BSON_REGEX)):
+            ends[regexes] = self.string_ends(self.string_ends(starts[regexes]))
+        return ends
+
+
+def _leading_nonzero_bytes(words: Array) -> Array:
+    """Return the number of bytes, up to 8, before the first NUL of each little-endian word."""
+    nuls = (words - _LOW_BITS) & ~words & _HIGH_BITS  # the lowest bit set marks the first NUL
+    lengths: Array = np.bitwise_count(~nuls & (nuls - np.uint64(1))) >> 3
+    return lengths
+
+
+class Step(Struct, frozen=True):
+    """The element at one position of every container that has that many elements.
+
+    Attributes:
+        rows: The containers.
+        types: The BSON type of each element.
+        starts, values, ends: The offsets of the element, of its value, and after it.
+    """
+
+    rows: Ints
+    types: Array
+    starts: Ints
+    values: Ints
+    ends: Ints
+
+    def named(self, name: bytes, buffer: Buffer) -> Ints:
+        """Return the positions in this step of the elements with a name."""
+        found = np.flatnonzero(self.values - self.starts == len(name) + 2)
+        for at in range(0, len(name) if len(found) else 0, 8):
+            piece = name[at : at + 8]
+            words = buffer.words[self.starts[found] + (at + 1)] & _BYTE_MASKS[len(piece)]
+            found = found[words == int.from_bytes(piece, "little")]
+        return found
+
+
+class BsonValues:
+    """The positions of a sequence of encoded values. Type 0 marks a missing value."""
+
+    def __init__(self, buffer: Buffer, types: Array, offsets: Ints) -> None:
+        self.buffer = buffer
+        self.types = types
+        self.offsets = offsets
+        self._fields: dict[str, BsonValues] = {}
+        self._walks: dict[int, list[Step]] = {BSON_ARRAY: [], BSON_OBJECT: []}
+
+    @staticmethod
+    def of_documents(raws: list[bytes]) -> BsonValues:
+        buffer = Buffer(raws)
+        return BsonValues(buffer, np.full(len(raws), BSON_OBJECT, np.uint8), buffer.starts)
+
+    def __len__(self) -> int:
+        return len(self.types)
+
+    def _missing(self, size: int) -> BsonValues:
+        return BsonValues(self.buffer, np.zeros(size, np.uint8), np.zeros(size, np.int64))
+
+    def walk(self, container: int) -> Iterator[Step]:
+        """Step through all objects or all arrays. Steps are computed on demand, and only once."""
+        buffer, steps = self.buffer, self._walks[container]
+        yield from steps
+        while True:
+            if steps:
+                rows, starts = steps[-1].rows, steps[-1].ends
+            else:
+                rows = np.flatnonzero(self.types == container)
+                starts = self.offsets[rows] + 4
+            types = buffer.bytes[starts]
+            if not types.all():
+                more = np.flatnonzero(types)
+                rows, starts, types = rows[more], starts[more], types[more]
+            if not len(rows):
+                return
+            require(len(steps) < _STEPS_MAX)
+            values = buffer.string_ends(starts + 1)
+            steps.append(Step(rows, types, starts, values, buffer.value_ends(types, values)))
+            yield steps[-1]
+
+    def field(self, name: str) -> BsonValues:
+        """Locate a field of each value; see `Column.field`."""
+        if name not in self._fields:
+            found, encoded = self._missing(len(self)), name.encode()
+            remaining = np.count_nonzero(self.types == BSON_OBJECT)
+            for step in self.walk(BSON_OBJECT):
+                at = step.named(encoded, self.buffer)
+                rows = step.rows[at]
+                found.types[rows], found.offsets[rows] = step.types[at], step.values[at]
+                remaining -= len(at)
+                if not remaining:
+                    break
+            self._fields[name] = found
+        return self._fields[name]
+
+    def elements(self) -> tuple[Ints, BsonValues]:
+        """Locate the elements of each value; see `Column.elements`."""
+        return self._elements
+
+    @cached_property
+    def _elements(self) -> tuple[Ints, BsonValues]:
+        steps = list(self.walk(BSON_ARRAY))
+        lengths = np.zeros(len(self), np.int64)
+        for position, step in enumerate(steps):
+            lengths[step.rows] = position + 1
+        offsets = offsets_of(lengths)
+        found = self._missing(int(offsets[-1]))
+        for position, step in enumerate(steps):
+            at = offsets[step.rows] + position
+            found.types[at], found.offsets[at] = step.types, step.values
+        return lengths, found
+
+    def scalars(self) -> Column:
+        """Read the values. The result has no heap, so nested values have only their tags."""
+        strings: list[str] = []
+        data = np.zeros(len(self), np.int64)
+        column = Column(_TAG[self.types].astype(np.uint8), data, strings)
+        for tag in column.kinds - tags.NULLISH - tags.IN_HEAP:
+            rows: slice | Mask = slice(None) if len(column.kinds) == 1 else column.tags == tag
+            offsets = self.offsets[rows]
+            if tag in tags.IN_DICTIONARY:
+                read = _read_strings if tag == tags.STRING else _read_object_ids
+                codes, texts = read(self.buffer, offsets)
+                data[rows] = codes + len(strings)
+                strings += texts
+            elif tag == tags.INT:
+                data[rows] = self.buffer.int32[offsets]
+            elif tag == tags.BOOL:
+                data[rows] = self.buffer.bytes[offsets]
+            else:
+                data[rows] = self.buffer.words[offsets].view(np.int64)
+        return column
+
+
+def _read_strings(buffer: Buffer, offsets: Ints) -> tuple[Ints, list[str]]:
+    """Return the dictionary code of each string, and the dictionary."""
+    starts, lengths = offsets + 4, buffer.int32[offsets].astype(np.int64) - 1
+    if lengths.max() <= _SHORT_STRING_BYTES:
+        codes, first = _deduplicate(buffer, starts, lengths)
+        return codes, _decode(buffer, starts[first], lengths[first])
+    numbers: dict[str, int] = {}
+    texts = _decode(buffer, starts, lengths)
+    return np.array([numbers.setdefault(text, len(numbers)) for text in texts]), list(numbers)
+
+
+def _read_object_ids(buffer: Buffer, offsets: Ints) -> tuple[Ints, list[str]]:
+    codes, first = _deduplicate(buffer, offsets, np.full(len(offsets), 12))
+    distinct = buffer.bytes[ranges(offsets[first], np.full(len(first), 12))]
+    return codes, distinct.tobytes().hex(" ", 12).split()
+
+
+def _deduplicate(buffer: Buffer, starts: Ints, lengths: Ints) -> tuple[Ints, Ints]:
+    """Group equal short byte strings; see `factorize`."""
+    words = [
+        (buffer.words[starts + at] & _BYTE_MASKS[np.clip(lengths - at, 0, 8)]).view(np.int64)
+        for at in range(0, int(lengths.max()), 8)
+    ]
+    return factorize([lengths, *words], len(starts))
+
+
+def _decode(buffer: Buffer, starts: Ints, lengths: Ints) -> list[str]:
+    raw, spans = buffer.raw, zip(starts.tolist(), (starts + lengths).tolist(), strict=True)
+    return [raw[start:end].decode() for start, end in spans]

@@ -1,0 +1,1 @@
+"""Vectorized expressions. `psdb_query.expressions.table.VECTORIZED` lists the kernels."""

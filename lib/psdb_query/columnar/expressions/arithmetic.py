@@ -1,0 +1,149 @@
+"""Kernels for arithmetic on ints, longs, doubles and dates; see `psdb_query.numeric`.
+
+Decimals, results near the limits of a long, and anything that is an error are left to row code.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial, reduce
+from typing import Any, Final
+
+from psdb_base.numpy_import import np
+from psdb_query.columnar.column import (
+    DATE,
+    DOUBLE,
+    INT,
+    INTEGERS,
+    LONG,
+    NULL,
+    NULLISH,
+    NUMBERS,
+    Column,
+    widened,
+)
+from psdb_query.columnar.expressions.core import Kernel, strict
+from psdb_query.columnar.fallback import require
+from psdb_query.columnar.ordering import EXACT_BITS
+from psdb_query.columnar.segments import Array, Floats, Ints
+
+_SAFE_BITS: Final = 61
+"""The sum or difference of two integers of this size fits in a long."""
+
+
+def _null_propagating(compute: Callable[..., Column]) -> Kernel:
+    """Build a kernel whose result is null where an operand is. `compute` sees the other rows."""
+
+    def apply(*operands: Column) -> Column:
+        if all(operand.kinds.isdisjoint(NULLISH) for operand in operands):
+            return compute(*operands)
+        size = len(operands[0])
+        rows = np.flatnonzero(~reduce(np.logical_or, [column.has(NULLISH) for column in operands]))
+        parts = [(np.arange(size), Column.filled(NULL, size))]
+        if len(rows):
+            parts.append((rows, compute(*[operand.take(rows) for operand in operands])))
+        return Column.scatter(parts, size)
+
+    return strict(apply)
+
+
+def _widest(*operands: Column) -> Array:
+    """Return the tag of each row's result. All operands must be numbers."""
+    require(operands and all(operand.kinds <= NUMBERS for operand in operands))
+    return reduce(np.maximum, [operand.tags for operand in operands])
+
+
+def _numbers(tags: Array, integers: Ints, doubles: Floats) -> Column:
+    """Choose between two results by tag. An int that overflowed becomes a long."""
+    data = np.where(tags == DOUBLE, doubles.view(np.int64), integers)
+    return Column(widened(tags, data), data)
+
+
+def _combine(operation: Callable[[Any, Any], Any], left: Column, right: Column) -> Column:
+    require(left.integers_within(_SAFE_BITS) and right.integers_within(_SAFE_BITS))
+    doubles = operation(left.doubles(), right.doubles())
+    return _numbers(_widest(left, right), operation(left.data, right.data), doubles)
+
+
+def _milliseconds(column: Column) -> Column:
+    """Return dates or integers as longs."""
+    require(column.kinds == {DATE} or column.kinds <= INTEGERS)
+    return Column.uniform(LONG, column.data)
+
+
+def _add(*operands: Column) -> Column:
+    require(operands)
+    zero = Column.uniform(INT, np.zeros(len(operands[0]), np.int64))
+    if sum(DATE in operand.kinds for operand in operands) == 1:
+        total = reduce(partial(_combine, np.add), map(_milliseconds, operands), zero)
+        return Column.uniform(DATE, total.data)
+    return reduce(partial(_combine, np.add), operands, zero)
+
+
+def _subtract(left: Column, right: Column) -> Column:
+    if left.kinds != {DATE}:
+        return _combine(np.subtract, left, right)
+    difference = _combine(np.subtract, _milliseconds(left), _milliseconds(right))
+    return difference if right.kinds == {DATE} else Column.uniform(DATE, difference.data)
+
+
+def _multiply(*operands: Column) -> Column:
+    tags = _widest(*operands)
+    integers, doubles = np.ones(len(tags), np.int64), np.ones(len(tags))
+    for operand in operands:
+        integers, doubles = integers * operand.data, doubles * operand.doubles()
+        require(((tags == DOUBLE) | (np.abs(doubles) < 2.0**_SAFE_BITS)).all())
+    return _numbers(tags, integers, doubles)
+
+
+def _divide(left: Column, right: Column) -> Column:
+    require(left.kinds <= NUMBERS and right.kinds <= NUMBERS and right.doubles().all())
+    return Column.uniform(DOUBLE, left.doubles() / right.doubles())
+
+
+def _modulo(left: Column, right: Column) -> Column:
+    tags = _widest(left, right)
+    require(right.doubles().all() and np.isfinite(left.doubles()).all())
+    require(left.integers_within(_SAFE_BITS))
+    integers = np.fmod(left.data, np.where(tags == DOUBLE, 1, right.data))
+    return _numbers(tags, integers, np.fmod(left.doubles(), right.doubles()))
+
+
+def _absolute(operand: Column) -> Column:
+    require(operand.integers_within(_SAFE_BITS))
+    return _numbers(_widest(operand), np.abs(operand.data), np.abs(operand.doubles()))
+
+
+def _to_integral(rounding: Callable[[Floats], Floats], operand: Column) -> Column:
+    return _numbers(_widest(operand), operand.data, rounding(operand.doubles()))
+
+
+def _square_root(operand: Column) -> Column:
+    require(operand.kinds <= NUMBERS and not (operand.doubles() < 0).any())
+    return Column.uniform(DOUBLE, np.sqrt(operand.doubles()))
+
+
+def _to_double(operand: Column) -> Column:
+    require(operand.kinds <= NUMBERS and operand.integers_within(EXACT_BITS))
+    return Column.uniform(DOUBLE, operand.doubles())
+
+
+def _to_integer(tag: int, bits: int, operand: Column) -> Column:
+    require(operand.kinds <= NUMBERS and (np.abs(operand.doubles()) < 2.0**bits).all())
+    return Column.uniform(tag, operand.doubles().astype(np.int64))
+
+
+KERNELS: Final[dict[str, Kernel]] = {
+    "$abs": _null_propagating(_absolute),
+    "$add": _null_propagating(_add),
+    "$ceil": _null_propagating(partial(_to_integral, np.ceil)),
+    "$divide": _null_propagating(_divide),
+    "$floor": _null_propagating(partial(_to_integral, np.floor)),
+    "$mod": _null_propagating(_modulo),
+    "$multiply": _null_propagating(_multiply),
+    "$sqrt": _null_propagating(_square_root),
+    "$subtract": _null_propagating(_subtract),
+    "$toDouble": _null_propagating(_to_double),
+    "$toInt": _null_propagating(partial(_to_integer, INT, 31)),
+    "$toLong": _null_propagating(partial(_to_integer, LONG, EXACT_BITS)),
+}

@@ -1,0 +1,147 @@
+"""Kernels for array operators. A loop evaluates its body once, on the elements of all arrays."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final
+
+from psdb_base.numpy_import import np
+from psdb_query.columnar.column import (
+    ARRAY,
+    BOOL,
+    DOUBLE,
+    IN_DICTIONARY,
+    IN_HEAP,
+    INT,
+    MISSING,
+    NULL,
+    NULLISH,
+    Column,
+)
+from psdb_query.columnar.expressions.core import (
+    Kernel,
+    Scope,
+    evaluate,
+    kept_elements,
+    nullish,
+    strict,
+    truth,
+)
+from psdb_query.columnar.fallback import require
+from psdb_query.columnar.nested import arrays, flattened
+from psdb_query.columnar.ordering import compare, extremes
+from psdb_query.columnar.segments import Ints, offsets_of, owners_of, ranges, segment_sums
+from psdb_query.columnar.summation import RangeSums, range_sums
+from psdb_query.expressions.core import Expr
+
+_MAPPED_VALUES_MAX: Final = 256
+"""The longest array of strings or nested values that `$map` builds without checking its size."""
+
+
+def _size(operand: Column) -> Column:
+    require(operand.kinds == {ARRAY})
+    return Column.uniform(INT, operand.spans()[1])
+
+
+def _element_at(operand: Column, positions: Ints | int) -> Column:
+    require(operand.kinds <= NULLISH | {ARRAY})
+    starts, lengths, elements = operand.spans()
+    positions = np.where(np.less(positions, 0), positions + lengths, positions)
+    rows = np.flatnonzero((positions >= 0) & (positions < lengths))
+    absent = Column.filled(MISSING, len(operand)).blank(nullish(operand), NULL)
+    found = elements.take(starts[rows] + positions[rows])
+    return Column.scatter([(np.arange(len(operand)), absent), (rows, found)], len(operand))
+
+
+def _array_elem_at(operand: Column, position: Column) -> Column:
+    require(position.kinds == {INT})
+    return _element_at(operand, position.data)
+
+
+def _contains(value: Column, operand: Column) -> Column:
+    require(operand.kinds == {ARRAY})
+    lengths, elements = operand.elements()
+    equal = compare(value.take(owners_of(lengths)), elements) == 0
+    return Column.uniform(BOOL, segment_sums(equal, lengths) > 0)
+
+
+def _in(expr: Expr, scope: Scope) -> Column:
+    require(not expr.operands[1].is_constant)  # row code looks a value up in a set
+    return strict(_contains)(expr, scope)
+
+
+# Loops
+
+
+def _loop(expr: Expr, scope: Scope) -> tuple[Column, Ints, Column, Column]:
+    """Return the input of `$map` or `$filter`, its lengths, its elements and the body's values."""
+    source = evaluate(expr.operands[0], scope)
+    element, index = expr.argument.get("as", "this"), expr.argument.get("arrayIndexAs", "IDX")
+    require(source.kinds <= NULLISH | {ARRAY} and "CURRENT" not in (element, index))
+    lengths, elements = source.elements()
+    positions = Column.uniform(INT, ranges(np.zeros_like(lengths), lengths))
+    inner = scope.take(owners_of(lengths)).binding({element: elements, index: positions})
+    return source, lengths, elements, evaluate(expr.operands[-1], inner)
+
+
+def _map(expr: Expr, scope: Scope) -> Column:
+    source, lengths, _, results = _loop(expr, scope)
+    if results.kinds & (IN_DICTIONARY | IN_HEAP):
+        require(lengths.max() <= _MAPPED_VALUES_MAX)
+    return arrays(lengths, results.null_if_missing()).blank(nullish(source), NULL)
+
+
+def _filter(expr: Expr, scope: Scope) -> Column:
+    require("limit" not in expr.argument)
+    source, lengths, elements, results = _loop(expr, scope)
+    return kept_elements(lengths, elements, truth(results)).blank(nullish(source), NULL)
+
+
+# Accumulators as expressions
+
+
+def _aggregated(*operands: Column) -> tuple[Column, Ints]:
+    """Return the values that each row aggregates, in row order, and the row of each."""
+    require(operands)
+    if len(operands) == 1:
+        return flattened(operands[0])
+    size, count = len(operands[0]), len(operands)
+    interleaved = np.arange(size * count).reshape(count, size).T.ravel()
+    return Column.concat(operands).take(interleaved), np.repeat(np.arange(size), count)
+
+
+def _sums(*operands: Column) -> RangeSums:
+    values, rows = _aggregated(*operands)
+    offsets = offsets_of(np.bincount(rows, minlength=len(operands[0])))
+    return range_sums(values, offsets[:-1], offsets[1:], joined=True)
+
+
+def _sum(*operands: Column) -> Column:
+    sums = _sums(*operands)
+    return sums.totals(sums.doubles)
+
+
+def _average(*operands: Column) -> Column:
+    sums = _sums(*operands)
+    return Column.uniform(DOUBLE, sums.doubles / sums.counts).blank(sums.counts == 0, NULL)
+
+
+def _extreme(*operands: Column, greatest: bool) -> Column:
+    values, rows = _aggregated(*operands)
+    return extremes(values, rows, len(operands[0]), greatest=greatest)
+
+
+KERNELS: Final[dict[str, Kernel]] = {
+    "$arrayElemAt": strict(_array_elem_at),
+    "$avg": strict(_average),
+    "$filter": _filter,
+    "$first": strict(partial(_element_at, positions=0)),
+    "$in": _in,
+    "$isArray": strict(lambda operand: Column.uniform(BOOL, operand.tags == ARRAY)),
+    "$last": strict(partial(_element_at, positions=-1)),
+    "$map": _map,
+    "$max": strict(partial(_extreme, greatest=True)),
+    "$min": strict(partial(_extreme, greatest=False)),
+    "$size": strict(_size),
+    "$sum": strict(_sum),
+}

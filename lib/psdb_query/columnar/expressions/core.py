@@ -1,0 +1,175 @@
+"""Evaluation of a compiled expression on a batch.
+
+An operator with a kernel works on the columns of its operands. For any other operator, and for
+operands that its kernel does not handle, the row implementation runs once for each distinct
+combination of inputs. `$toUpper` of a field with five values thus costs five calls per batch.
+"""
+
+from __future__ import annotations
+
+import importlib
+from collections.abc import Callable, Mapping, Sequence
+from functools import cache
+from typing import Any, Final, TypeAlias
+
+from msgspec import Struct
+
+from psdb_base.numpy_import import np
+from psdb_query.columnar.column import (
+    ARRAY,
+    BOOL,
+    DOUBLE,
+    IN_HEAP,
+    INTEGERS,
+    MISSING,
+    NULLISH,
+    OBJECT,
+    OTHER,
+    Column,
+)
+from psdb_query.columnar.fallback import UnsupportedError, require
+from psdb_query.columnar.nested import arrays, distinct_rows, objects, pruned
+from psdb_query.columnar.segments import Array, Ints, Mask, segment_sums
+from psdb_query.context import VOLATILE, Env
+from psdb_query.expressions import core as rows
+from psdb_query.expressions.core import Expr, truthy
+from psdb_query.expressions.table import VECTORIZED
+from psdb_query.sizes import repeats
+
+
+class Scope(Struct, frozen=True):
+    """The inputs of an expression.
+
+    Attributes:
+        documents: The batch.
+        env: The variables that are the same for all rows.
+        variables: The variables of enclosing `$let`, `$map` and `$filter` operators, row by row.
+    """
+
+    documents: Column
+    env: Env
+    variables: Mapping[str, Column] = {}
+
+    def __len__(self) -> int:
+        return len(self.documents)
+
+    def take(self, selected: Array) -> Scope:
+        variables = {name: column.take(selected) for name, column in self.variables.items()}
+        return Scope(self.documents.take(selected), self.env, variables)
+
+    def binding(self, variables: Mapping[str, Column]) -> Scope:
+        return Scope(self.documents, self.env, {**self.variables, **variables})
+
+
+Kernel: TypeAlias = Callable[[Expr, Scope], Column]
+"""The vectorized form of an operator. It may raise UnsupportedError."""
+
+
+def is_vectorizable(expr: Expr) -> bool:
+    """Return whether an expression is a pure function of the document and the variables."""
+    return VOLATILE not in expr.variables
+
+
+def evaluate(expr: Expr, scope: Scope) -> Column:
+    """Evaluate an expression for every row."""
+    if not len(scope):
+        return Column.filled(MISSING, 0)
+    kernel = _kernel_of(expr.operator)
+    if kernel is not None:
+        try:
+            return kernel(expr, scope)
+        except UnsupportedError:
+            pass
+    return by_rows(expr, scope)
+
+
+def operands_of(expr: Expr, scope: Scope) -> list[Column]:
+    return [evaluate(operand, scope) for operand in expr.operands]
+
+
+def strict(compute: Callable[..., Column]) -> Kernel:
+    """Build the kernel of an operator that always evaluates all of its operands."""
+    return lambda expr, scope: compute(*operands_of(expr, scope))
+
+
+@cache
+def _kernel_of(operator: str) -> Kernel | None:
+    if operator not in VECTORIZED:
+        return _SYNTAX.get(operator)
+    module = importlib.import_module(f"psdb_query.columnar.expressions.{VECTORIZED[operator]}")
+    kernel: Kernel = module.KERNELS[operator]
+    return kernel
+
+
+def by_rows(expr: Expr, scope: Scope) -> Column:
+    """Run the row implementation once for each distinct combination of inputs."""
+    documents, inputs = pruned(scope.documents, expr.paths)
+    bound = {name: column for name, column in scope.variables.items() if name in expr.variables}
+    groups, first = distinct_rows([*inputs, *bound.values()], len(scope))
+    envs = [scope.env] * len(first)
+    for name, column in bound.items():
+        values = column.take(first).values()
+        envs = [{**env, name: value} for env, value in zip(envs, values, strict=True)]
+    return Column.of(list(map(expr.evaluate, documents.take(first).values(), envs))).take(groups)
+
+
+def truth(column: Column) -> Mask:
+    """Coerce values to booleans; see `psdb_query.expressions.core.truthy`."""
+    if column.kinds <= INTEGERS | NULLISH | {BOOL}:
+        return column.data.astype(bool)
+    mask = np.where(column.has(INTEGERS | NULLISH | {BOOL, DOUBLE}), column.doubles() != 0, True)
+    if OTHER in column.kinds:
+        rare = column.tags == OTHER
+        mask[rare] = list(map(truthy, column.take(rare).values()))
+    return mask
+
+
+def nullish(column: Column) -> Mask:
+    """Return which rows are null or missing. `OTHER` is unsupported, as it includes undefined."""
+    require(OTHER not in column.kinds)
+    return column.has(NULLISH)
+
+
+def kept_elements(lengths: Ints, elements: Column, keep: Mask) -> Column:
+    """Return arrays of only the masked elements."""
+    return arrays(segment_sums(keep, lengths), elements.take(keep))
+
+
+# Constants, field paths, variables and object literals
+
+
+def read_path(column: Column, parts: Sequence[str]) -> Column:
+    """Follow a field path; see `psdb_query.expressions.core.walk_path`."""
+    if not parts:
+        return column
+    direct = read_path(column.field(parts[0]), parts[1:])
+    if ARRAY not in column.kinds:
+        return direct
+    at = np.flatnonzero(column.tags == ARRAY)
+    lengths, elements = column.take(at).elements()
+    found = read_path(elements.blank(elements.tags != OBJECT, MISSING), parts)
+    mapped = kept_elements(lengths, found, found.tags != MISSING)
+    if len(at) == len(column):
+        return mapped
+    return Column.scatter([(np.arange(len(column)), direct), (at, mapped)], len(column))
+
+
+def _variable(expr: Expr, scope: Scope) -> Column:
+    name, parts = expr.argument
+    require(name in scope.variables)
+    return read_path(scope.variables[name], parts)
+
+
+def _object(expr: Expr, scope: Scope) -> Column:
+    fields: dict[str, Any] = dict(zip(expr.argument, operands_of(expr, scope), strict=True))
+    if repeats(expr.argument):  # row code checks that nested values do not grow exponentially
+        require(all(column.kinds.isdisjoint(IN_HEAP) for column in fields.values()))
+    return objects(fields, len(scope))
+
+
+_SYNTAX: Final[dict[str, Kernel]] = {
+    rows.CONSTANT: lambda expr, scope: Column.constant(expr.value, len(scope)),
+    rows.FIELD_PATH: lambda expr, scope: read_path(scope.documents, expr.argument),
+    rows.OBJECT_LITERAL: _object,
+    rows.VARIABLE: _variable,
+}

@@ -1,0 +1,132 @@
+"""Kernels for date operators.
+
+Most results are the same throughout a calendar period, such as the month for `$month`. A kernel
+only finds each date's period, and row code computes the result for one date of each period. There
+is thus a single implementation of the calendar and of formats.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final, TypeAlias
+
+from psdb_base.numpy_import import np
+from psdb_query.columnar.column import DATE, NULLISH, Column
+from psdb_query.columnar.expressions.core import Kernel, Scope, by_rows, evaluate
+from psdb_query.columnar.fallback import require
+from psdb_query.columnar.segments import Ints, factorize
+from psdb_query.dates.calendar import MS_DAY, MS_HOUR, MS_MINUTE
+from psdb_query.dates.format import ISO_UTC, TO_STRING_LETTERS, parse_format
+from psdb_query.dates.timezones import Zone, zone_operand
+from psdb_query.expressions.core import Expr
+
+Period: TypeAlias = Callable[[Ints], Ints]
+"""Maps local times in milliseconds to numbers that are equal only if the results are."""
+
+_DATE_BITS: Final = 48
+"""Dates within about 9,000 years of 1970 are far from any overflow."""
+
+
+def _every(length: int, cycle: int | None = None) -> Period:
+    if cycle is None:
+        return lambda local: local // length
+    return lambda local: local // length % cycle
+
+
+def _month(local: Ints) -> Ints:
+    return (local // MS_DAY).view("datetime64[D]").astype("datetime64[M]").view(np.int64)
+
+
+_DAY: Final = _every(MS_DAY)
+_HOUR_OF_DAY: Final = _every(MS_HOUR, 24)
+_MINUTE_OF_HOUR: Final = _every(MS_MINUTE, 60)
+_SECOND_OF_MINUTE: Final = _every(1000, 60)
+_MILLISECOND_OF_SECOND: Final = _every(1, 1000)
+
+_OF_SPECIFIER: Final[dict[str, Period]] = {
+    **dict.fromkeys("BYbm", _month),
+    **dict.fromkeys("GUVZdjuwz", _DAY),
+    "H": _HOUR_OF_DAY,
+    "L": _MILLISECOND_OF_SECOND,
+    "M": _MINUTE_OF_HOUR,
+    "S": _SECOND_OF_MINUTE,
+}
+_OF_UNIT: Final[dict[str, Period]] = {
+    **dict.fromkeys(("month", "quarter", "year"), _month),
+    **dict.fromkeys(("day", "week"), _DAY),
+    "hour": _every(MS_HOUR),
+    "minute": _every(MS_MINUTE),
+    "second": _every(1000),
+}
+
+
+def _options(expr: Expr) -> dict[str, Any]:
+    """Return the named operands other than `date`, which must all be literals."""
+    spec = expr.argument
+    if type(spec) is not dict or "date" not in spec:
+        return {}
+    options = {name: value for name, value in spec.items() if name != "date"}
+    for value in options.values():
+        require(type(value) is int or (type(value) is str and not value.startswith("$")))
+    return options
+
+
+def _by_period(periods: list[Period], expr: Expr, scope: Scope) -> Column:
+    options = _options(expr)
+    varying = [operand for operand in expr.operands if not operand.is_constant]
+    require(len(varying) == 1)
+    dates = evaluate(varying[0], scope)
+    require(dates.kinds <= NULLISH | {DATE} and not (np.abs(dates.data) >> _DATE_BITS).any())
+    local, keys = dates.data, [dates.tags]
+    if "timezone" in options:
+        offsets = _offsets(zone_operand(options["timezone"]), dates.data)
+        local, keys = local + offsets, [*keys, offsets]
+    groups, first = factorize([*keys, *(period(local) for period in periods)], len(dates))
+    return by_rows(expr, scope.take(first)).take(groups)
+
+
+def _offsets(zone: Zone, instants: Ints) -> Ints:
+    """Return the UTC offset at each instant. Only a day with a transition needs one call each."""
+    days, rows = np.unique(instants // MS_DAY, return_inverse=True)
+    at_start = np.fromiter(map(zone.offset_ms, (days * MS_DAY).tolist()), np.int64)
+    at_end = np.fromiter(map(zone.offset_ms, ((days + 1) * MS_DAY).tolist()), np.int64)
+    offsets, changing = at_start[rows], (at_start != at_end)[rows]
+    offsets[changing] = list(map(zone.offset_ms, instants[changing].tolist()))
+    return offsets
+
+
+def _to_string(expr: Expr, scope: Scope) -> Column:
+    text = _options(expr).get("format", ISO_UTC)
+    require(type(text) is str)
+    letters = sorted({letter for letter, _ in parse_format(text, TO_STRING_LETTERS) if letter})
+    require(all(letter in _OF_SPECIFIER for letter in letters))
+    return _by_period(list(dict.fromkeys(map(_OF_SPECIFIER.__getitem__, letters))), expr, scope)
+
+
+def _truncate(expr: Expr, scope: Scope) -> Column:
+    options = _options(expr)
+    period = _OF_UNIT.get(options["unit"])
+    # In a time zone, bins shorter than a day are not aligned with the local clock.
+    require(period in (_DAY, _month) or (period is not None and "timezone" not in options))
+    assert period is not None
+    return _by_period([period], expr, scope)
+
+
+KERNELS: Final[dict[str, Kernel]] = {
+    "$dateToString": _to_string,
+    "$dateTrunc": _truncate,
+    "$dayOfMonth": partial(_by_period, [_DAY]),
+    "$dayOfWeek": partial(_by_period, [_every(MS_DAY, 7)]),
+    "$dayOfYear": partial(_by_period, [_DAY]),
+    "$hour": partial(_by_period, [_HOUR_OF_DAY]),
+    "$isoDayOfWeek": partial(_by_period, [_every(MS_DAY, 7)]),
+    "$isoWeek": partial(_by_period, [_DAY]),
+    "$isoWeekYear": partial(_by_period, [_DAY]),
+    "$millisecond": partial(_by_period, [_MILLISECOND_OF_SECOND]),
+    "$minute": partial(_by_period, [_MINUTE_OF_HOUR]),
+    "$month": partial(_by_period, [_month]),
+    "$second": partial(_by_period, [_SECOND_OF_MINUTE]),
+    "$week": partial(_by_period, [_DAY]),
+    "$year": partial(_by_period, [_month]),
+}

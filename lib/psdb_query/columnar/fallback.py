@@ -1,0 +1,44 @@
+"""The protocol by which vectorized code hands a batch back to the row implementation."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final, ParamSpec, TypeVar
+
+from psdb_base.errors import MongoError
+from psdb_base.numpy_import import np
+from psdb_query import steps
+from psdb_query.stages.model import is_deferrable
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+_LOOP_STEPS_MAX: Final = 100_000
+"""The budget for row code that loops over arrays within one batch, which blocks the event loop."""
+
+
+class UnsupportedError(Exception):
+    """A batch has types, sizes or values that a kernel does not handle. No client sees it."""
+
+
+def require(condition: object) -> None:
+    """Raise UnsupportedError unless a kernel's precondition holds."""
+    if not condition:
+        raise UnsupportedError
+
+
+def attempt(work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T | None:
+    """Run vectorized work that has no side effects. None means that row code must redo it.
+
+    A query error also yields None. Vectorized code may evaluate operands that row code skips, so
+    only row code can tell whether the error is real, and which document causes it.
+    """
+    try:
+        with np.errstate(all="ignore"), steps.limited(_LOOP_STEPS_MAX):
+            return work(*args, **kwargs)
+    except (UnsupportedError, steps.TooLongError, RecursionError):
+        return None
+    except MongoError as error:
+        if is_deferrable(error):
+            return None
+        raise

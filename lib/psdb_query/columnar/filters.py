@@ -1,0 +1,315 @@
+"""Vectorized filters: from a batch of documents to the mask of those that match.
+
+A predicate on values is a NumPy comparison where the types allow it. Otherwise the row predicate is
+called once for each distinct value, which also covers regular expressions and collations.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from itertools import takewhile
+from typing import Any, Final, TypeAlias
+
+from bson.datetime_ms import DatetimeMS
+
+from psdb_base.numpy_import import np
+from psdb_base.paths import array_index
+from psdb_query.columnar.column import (
+    ARRAY,
+    DATE,
+    INTEGERS,
+    MISSING,
+    NUMBERS,
+    OBJECT,
+    STRING,
+    Column,
+)
+from psdb_query.columnar.expressions.core import Scope, evaluate, is_vectorizable, truth
+from psdb_query.columnar.nested import distinct_values, flattened, pruned
+from psdb_query.columnar.ordering import EXACT_BITS
+from psdb_query.columnar.segments import Ints, Mask, owners_of
+from psdb_query.context import CompileContext, Env
+from psdb_query.filters import tree
+from psdb_query.filters.build import compile_test, is_leaf, looks_at_elements
+from psdb_query.filters.filter import Filter, conjuncts, walk
+from psdb_query.filters.predicates import PLAIN_NUMBERS, RELATIONS
+from psdb_query.filters.traverse import Test
+
+Match: TypeAlias = Callable[[Column, Env], Mask]
+"""A predicate on a batch of documents."""
+ColumnTest: TypeAlias = Callable[[Column], Mask]
+"""A predicate on the values of a column."""
+Kernel: TypeAlias = Callable[[Column], "Mask | None"]
+"""A predicate on values of one type, which returns None if it does not handle them."""
+
+
+class ColumnFilter:
+    """A filter, split into the conditions that run on columns and those that need documents.
+
+    Attributes:
+        is_selective: Whether there is any vectorized condition.
+        rest: The other conditions except the guard, or None.
+    """
+
+    def __init__(self, filter_: Filter) -> None:
+        context, parts = filter_.context, conjuncts(filter_.tree)
+        # An `$expr` can fail, so it must not overtake a condition that stays behind.
+        count = len(list(takewhile(partial(_is_supported, ctx=context), parts)))
+        self._matches = _all_of([_compile(part, context) for part in parts[:count]])
+        self.is_selective = count > 0
+        rest = tree.And(tuple(parts[count:]))
+        self.rest = Filter(filter_.spec, rest, context) if rest.children else None
+        self._guard = filter_.guard
+
+    def select(self, documents: Column, env: Env) -> Column:
+        """Return the documents that satisfy the vectorized conditions."""
+        return documents.take(self._matches(documents, env))
+
+    def visible(self, documents: Column) -> Column:
+        """Return the documents that pass the guard."""
+        if self._guard is None or not len(documents) or self._guard.passes_all():
+            return documents
+        keys = pruned(documents, self._guard.paths)[0].values()
+        passed = set(map(id, self._guard.select(keys)))
+        return documents.take(np.fromiter(map(passed.__contains__, map(id, keys)), bool))
+
+
+def _is_supported(root: tree.Node, ctx: CompileContext) -> bool:
+    for node in walk(root):
+        if isinstance(node, tree.ExprNode):
+            if ctx.collation is not None or not is_vectorizable(node.expression):
+                return False
+        elif is_leaf(node):
+            parts = node.path.split(".")  # type: ignore[union-attr]
+            has_position = any(array_index(part) is not None for part in parts[1:])
+            if has_position or isinstance(node, _GEOSPATIAL):
+                return False
+        elif not isinstance(node, (tree.Always, tree.And, tree.Nor, tree.Not, tree.Or)):
+            return False
+    return True
+
+
+_GEOSPATIAL: Final = (tree.GeoIntersects, tree.GeoWithin, tree.Near)
+
+
+# Predicates on documents
+
+
+def _compile(node: Any, ctx: CompileContext) -> Match:
+    match node:
+        case tree.Always():
+            return lambda documents, _env: np.full(len(documents), node.value)
+        case tree.And():
+            return _all_of([_compile(child, ctx) for child in node.children])
+        case tree.Nor():
+            return _all_of([_negated(_compile(child, ctx)) for child in node.children])
+        case tree.Or():
+            return _negated(_compile(tree.Nor(node.children), ctx))
+        case tree.Not():
+            return _negated(_compile(node.child, ctx))
+        case tree.ExprNode():
+            return lambda documents, env: truth(evaluate(node.expression, Scope(documents, env)))
+    return _on_path(node, ctx)
+
+
+def _negated(match: Match) -> Match:
+    return lambda documents, env: ~match(documents, env)
+
+
+def _all_of(matches: Sequence[Match]) -> Match:
+    """Evaluate each condition only on the documents that passed the earlier ones."""
+
+    def match_all(documents: Column, env: Env) -> Mask:
+        mask = np.ones(len(documents), bool)
+        for match in matches:
+            rows = np.flatnonzero(mask)
+            if len(rows) == len(mask):
+                mask = match(documents, env)
+            elif len(rows):
+                mask[rows] = match(documents.take(rows), env)
+        return mask
+
+    return match_all
+
+
+def _on_path(node: Any, ctx: CompileContext) -> Match:
+    parts, test = node.path.split("."), _compile_test(node, ctx)
+    expands = looks_at_elements(node)
+
+    def match_path(documents: Column, _env: Env) -> Mask:
+        values, owners = follow(documents, parts)
+        passed = test(values)
+        if expands and ARRAY in values.kinds:
+            passed |= _any_element(values, test)
+        return passed if owners is None else _marked(owners[passed], len(documents))
+
+    return match_path
+
+
+def follow(documents: Column, parts: Sequence[str]) -> tuple[Column, Ints | None]:
+    """Return the values at a path by the rules of `psdb_query.filters.traverse`.
+
+    The second result is the document of each value, or None if each has exactly one. The values are
+    in document order, and an array at the end of the path is not expanded.
+    """
+    values, owners = documents.field(parts[0]), None
+    for name in parts[1:]:
+        if ARRAY in values.kinds:
+            values, rows = flattened(values, only=OBJECT)
+            owners = rows if owners is None else owners[rows]
+        values = values.field(name)
+    return values, owners
+
+
+def _marked(rows: Ints, size: int) -> Mask:
+    mask = np.zeros(size, bool)
+    mask[rows] = True
+    return mask
+
+
+def _any_element(values: Column, test: ColumnTest) -> Mask:
+    lengths, elements = values.elements()
+    return _marked(owners_of(lengths)[test(elements)], len(values))
+
+
+# Predicates on values
+
+
+def _compile_test(node: Any, ctx: CompileContext) -> ColumnTest:
+    row_test = compile_test(node, ctx)
+    match node:
+        case tree.Not():
+            negated = _compile_test(node.child, ctx)
+            return lambda values: ~negated(values)
+        case tree.And():
+            return _conjunction(node.children, ctx)
+        case tree.Size():
+            return lambda values: (values.tags == ARRAY) & (values.spans()[1] == node.count)
+        case tree.ElemMatchValue():
+            each = _conjunction(node.children, ctx)
+            return lambda values: _any_element(values, each)
+        case tree.ElemMatchObject():
+            return _elem_match_object(_compile(node.child, ctx), row_test)
+    operands = node.values if isinstance(node, tree.In) else (getattr(node, "value", None),)
+    kernel = _KERNELS[type(node)](node) if type(node) in _KERNELS else None
+    return _by_type(row_test, kernel, frozenset(map(type, operands)))
+
+
+def _conjunction(nodes: Sequence[tree.Node], ctx: CompileContext) -> ColumnTest:
+    tests = [_compile_test(node, ctx) for node in nodes]
+
+    def test_all(values: Column) -> Mask:
+        mask = np.ones(len(values), bool)
+        for test in tests:
+            mask &= test(values)
+        return mask
+
+    return test_all
+
+
+def _elem_match_object(match: Match, row_test: Test) -> ColumnTest:
+    def test(values: Column) -> Mask:
+        lengths, elements = values.elements()
+        if ARRAY in elements.kinds:  # a nested array is matched like an object
+            return _each_distinct(values, row_test)
+        rows = np.flatnonzero(elements.tags == OBJECT)
+        return _marked(owners_of(lengths)[rows[match(elements.take(rows), {})]], len(values))
+
+    return test
+
+
+_EMPTY: Final[dict[int, Any]] = {ARRAY: [], OBJECT: {}}
+
+
+def _by_type(row_test: Test, kernel: Kernel | None, operand_types: frozenset[type]) -> ColumnTest:
+    """Test the values of each type in the cheapest way."""
+
+    def test_uniform(tag: int, values: Column) -> Mask:
+        if tag in _EMPTY and type(_EMPTY[tag]) not in operand_types:
+            return np.full(len(values), row_test(_EMPTY[tag]))  # only the type matters
+        mask = None if kernel is None else kernel(values)
+        return _each_distinct(values, row_test) if mask is None else mask
+
+    def test(values: Column) -> Mask:
+        if len(values.kinds) == 1:
+            return test_uniform(next(iter(values.kinds)), values)
+        mask = np.zeros(len(values), bool)
+        for tag in values.kinds:
+            rows = np.flatnonzero(values.tags == tag)
+            mask[rows] = test_uniform(tag, values.take(rows))
+        return mask
+
+    return test
+
+
+def _each_distinct(values: Column, row_test: Test) -> Mask:
+    groups, distinct = distinct_values(values)
+    return np.fromiter(map(row_test, distinct), bool)[groups]
+
+
+def _compare(node: tree.Compare) -> Kernel | None:
+    relation: Callable[[Any, Any], Any] = RELATIONS[node.op]
+    operand = node.value
+    if type(operand) is DatetimeMS:
+        return lambda dates: relation(dates.data, int(operand)) if dates.kinds == {DATE} else None
+    if type(operand) not in PLAIN_NUMBERS or operand != operand:
+        return None
+
+    def compare_numbers(values: Column) -> Any:
+        if values.kinds <= INTEGERS and type(operand) is not float:
+            return relation(values.data, int(operand))
+        if values.kinds <= NUMBERS and float(operand) == operand:
+            if values.integers_within(EXACT_BITS):
+                return relation(values.doubles(), float(operand))
+        return None
+
+    return compare_numbers
+
+
+def _membership(node: tree.In) -> Kernel | None:
+    if node.regexes or not all(type(value) in PLAIN_NUMBERS - {float} for value in node.values):
+        return None
+    wanted = np.array(node.values, np.int64)
+    return lambda values: np.isin(values.data, wanted) if values.kinds <= INTEGERS else None
+
+
+def _modulo(node: tree.Mod) -> Kernel | None:
+    if node.divisor <= 0:
+        return None
+
+    def test(values: Column) -> Any:
+        is_integral = values.kinds <= INTEGERS
+        return np.fmod(values.data, node.divisor) == node.remainder if is_integral else None
+
+    return test
+
+
+def _exists(_node: tree.Exists) -> Kernel:
+    return lambda values: values.tags != MISSING
+
+
+def _pattern(node: tree.Regex) -> Kernel:
+    from psdb_query.regex.engine import compile_regex, quick_search
+
+    compiled = compile_regex(node.pattern, node.options)
+    search, longest = quick_search(node.pattern, node.options)
+
+    def test(values: Column) -> Mask | None:
+        if values.kinds != {STRING}:
+            return None
+        groups, texts = distinct_values(values)
+        is_quick = max(map(len, texts)) <= longest and all(map(str.isascii, texts))
+        found = map(bool, map(search, texts)) if is_quick else map(compiled.test, texts)
+        return np.fromiter(found, bool)[groups]
+
+    return test
+
+
+_KERNELS: Final[dict[type, Callable[[Any], Kernel | None]]] = {
+    tree.Compare: _compare,
+    tree.Exists: _exists,
+    tree.In: _membership,
+    tree.Mod: _modulo,
+    tree.Regex: _pattern,
+}

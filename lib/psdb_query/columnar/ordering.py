@@ -1,0 +1,112 @@
+"""BSON order on columns: integer sort keys, comparison, extremes and a sort in bounded steps."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from psdb_base.numpy_import import np
+from psdb_query.columnar.column import DOUBLE, IN_DICTIONARY, IN_HEAP, INT, NULLISH, NUMBERS, Column
+from psdb_query.columnar.fallback import require
+from psdb_query.columnar.segments import Floats, Ints, first_rows
+from psdb_query.numeric import INT64_MAX, INT64_MIN
+
+EXACT_BITS: Final = 53
+"""A double represents every integer of up to this many bits."""
+
+_STRINGS_MAX: Final = 1 << 18
+"""The largest dictionary that is sorted, which cannot be done in steps."""
+_SORT_ROWS_MAX: Final = 1 << 14
+"""The most rows that one step sorts."""
+_PIVOT_SAMPLE: Final = 255
+
+
+def sort_keys(column: Column) -> list[Ints]:
+    """Return one or two integer arrays whose lexicographic order is the BSON order of the values.
+
+    A missing value sorts before null. Keys of different calls are not comparable. Objects, arrays
+    and rare types are unsupported.
+    """
+    kinds, keys = column.kinds, column.data
+    require(kinds.isdisjoint(IN_HEAP))
+    if DOUBLE in kinds:
+        require(column.integers_within(EXACT_BITS))
+        keys = np.where(column.has(NUMBERS), _ordered_bits(column.doubles()), keys)
+    if kinds & IN_DICTIONARY:
+        rows = np.flatnonzero(column.has(IN_DICTIONARY))
+        keys = keys.copy()
+        keys[rows] = _string_ranks(column.strings, keys[rows])
+    if len(kinds) == 1 or kinds <= NUMBERS:
+        return [keys]
+    return [np.where(column.has(NUMBERS), INT, column.tags.astype(np.int64)), keys]
+
+
+def _ordered_bits(doubles: Floats) -> Ints:
+    """Return integers that sort like doubles, with NaN first and both zeros equal."""
+    bits = (doubles + 0.0).view(np.int64)
+    return np.where(np.isnan(doubles), INT64_MIN, np.where(bits < 0, bits ^ INT64_MAX, bits))
+
+
+def _string_ranks(strings: Sequence[str], codes: Ints) -> Ints:
+    if len(strings) > len(codes):
+        used, codes = np.unique(codes, return_inverse=True)
+        strings = list(map(strings.__getitem__, used.tolist()))
+    require(len(strings) <= _STRINGS_MAX)
+    ranks = {text: rank for rank, text in enumerate(sorted(set(strings)))}
+    return np.fromiter(map(ranks.__getitem__, strings), np.int64)[codes]
+
+
+def compare(left: Column, right: Column) -> Ints:
+    """Return -1, 0 or 1 for each row, as `psdb_base.order.compare` does."""
+    size = len(left)
+    signs = np.zeros(size, np.int64)
+    for keys in reversed(sort_keys(Column.concat([left, right]))):
+        ours, theirs = keys[:size], keys[size:]
+        signs = np.where(ours == theirs, signs, (ours > theirs) * 2 - 1)
+    return signs
+
+
+def extremes(column: Column, groups: Ints, count: int, *, greatest: bool) -> Column:
+    """Return the least or greatest value of each group, or null. Nullish values are ignored.
+
+    The first of equal values wins.
+    """
+    rows = np.flatnonzero(~column.has(NULLISH))
+    present = np.ones(len(rows), bool)
+    column, groups = column.take(rows), groups[rows]
+    for keys in sort_keys(column):
+        keys = np.where(present, ~keys if greatest else keys, INT64_MAX)
+        least = np.full(count, INT64_MAX)
+        np.minimum.at(least, groups, keys)
+        present &= keys == least[groups]
+    winners = Column.concat([column.take(present), Column.constant(None, 1)])
+    return winners.take(first_rows(groups[present], count))
+
+
+def sorted_rows(keys: Sequence[Ints], size: int, limit: int | None = None) -> Iterator[Ints]:
+    """Sort row numbers stably by their keys, and yield the first `limit` in slices.
+
+    This is a quicksort with three-way partitions. It yields an empty slice after each partitioning
+    step, so that the caller can yield to the event loop, and never sorts rows beyond the limit.
+    """
+    remaining = size if limit is None else min(limit, size)
+    pending = [(np.arange(size), 0)]
+    while pending and remaining:
+        rows, level = pending.pop()
+        if level == len(keys):  # all keys are equal
+            result = rows[: min(remaining, _SORT_ROWS_MAX)]
+            if len(result) < len(rows):
+                pending.append((rows[len(result) :], level))
+        elif len(rows) <= min(_SORT_ROWS_MAX, 2 * remaining + _PIVOT_SAMPLE):
+            order = np.lexsort([key[rows] for key in reversed(keys[level:])])
+            result = rows[order[:remaining]]
+        else:
+            values = keys[level][rows]
+            sample = np.sort(values[:: max(1, len(values) // _PIVOT_SAMPLE)])
+            # With a small limit, a low pivot discards most rows in one step.
+            pivot = sample[min(len(sample) // 2, 2 + 2 * remaining * len(sample) // len(rows))]
+            parts = (values > pivot, level), (values == pivot, level + 1), (values < pivot, level)
+            pending += [(rows[mask], depth) for mask, depth in parts if mask.any()]
+            result = rows[:0]
+        remaining -= len(result)
+        yield result

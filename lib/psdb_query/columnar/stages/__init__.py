@@ -1,0 +1,1 @@
+"""Vectorized stages. `StageDefinition.vectorized` names the module of each."""

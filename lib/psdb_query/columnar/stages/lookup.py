@@ -1,0 +1,55 @@
+"""Vectorized `$lookup` by equality: the join runs once for each distinct local value."""
+
+from __future__ import annotations
+
+from itertools import chain
+from typing import Final
+
+from psdb_base.numpy_import import np
+from psdb_query.columnar.column import ELEMENTS_MAX, Column, batch_of
+from psdb_query.columnar.nested import arrays, distinct_rows, pruned, with_fields
+from psdb_query.columnar.stages.model import Batches, ColumnStage, materialized, stream_of
+from psdb_query.columnar.stages.unwind import Unwind
+from psdb_query.stages.lookup import LookupStage
+from psdb_query.stages.lookup_plans import Join, plan_join
+from psdb_query.stages.model import Run
+from psdb_query.stages.ports import Batch
+
+
+class Lookup(ColumnStage[LookupStage]):
+    @property
+    def is_supported(self) -> bool:
+        return self.stage.pipeline is None and "." not in self.stage.as_path
+
+    def run(self, source: Batches, run: Run) -> Batches:
+        joined = self._joined(source, run)
+        unwind = self.stage.unwind
+        return joined if unwind is None else Unwind(unwind, self.later).run(joined, run)
+
+    async def _joined(self, source: Batches, run: Run) -> Batches:
+        join = plan_join(self.stage, run)
+        async for batch in source:
+            keys, inputs = pruned(batch, self.stage.reads)
+            groups, first = distinct_rows(inputs, len(batch))
+            matches = await _matches(join, keys.take(first), run)
+            lengths = np.fromiter(map(len, matches), np.int64)
+            if lengths.sum() <= ELEMENTS_MAX:
+                found = arrays(lengths, batch_of(list(chain.from_iterable(matches))))
+            else:
+                found = Column.of(matches)
+            self.vectorized_rows += len(batch)
+            yield with_fields(batch, {self.stage.as_path: found.take(groups)})
+
+
+async def _matches(join: Join, keys: Column, run: Run) -> list[Batch]:
+    found: list[Batch] = []
+    pending: Batch = []
+    async for documents in materialized(stream_of([keys]), None, run):
+        pending += documents
+        if len(pending) >= join.block_documents or len(found) + len(pending) == len(keys):
+            found += await join.matches(pending, [run.env] * len(pending))
+            pending = []
+    return found
+
+
+STAGES: Final = {"$lookup": Lookup}

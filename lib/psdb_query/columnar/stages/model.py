@@ -1,0 +1,129 @@
+"""The base classes of vectorized stages."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Sequence
+from typing import ClassVar, Final, Generic, TypeAlias, TypeVar
+
+from psdb_base.limits import YIELD_DOCUMENTS
+from psdb_base.values import Document
+from psdb_query.columnar.column import Column, Names, batch_of
+from psdb_query.columnar.fallback import attempt
+from psdb_query.context import Env
+from psdb_query.stages.model import Run, Stage, close
+from psdb_query.stages.pipeline import needed_paths
+from psdb_query.stages.ports import Batch
+
+S = TypeVar("S", bound=Stage)
+
+Batches: TypeAlias = AsyncIterator[Column]
+"""A stream of batches. Each is a column of documents, and is never empty."""
+
+BATCH_ROWS_MAX: Final = 1 << 14
+"""The size of the batches of a stage that produces more rows than it reads."""
+DECODE_ROWS: Final = 1024
+"""The number of documents that are materialized in one step."""
+
+
+class ColumnStage(Generic[S]):
+    """One execution of a stage in vectorized form.
+
+    Args:
+        stage: The compiled stage, which is also the fallback.
+        later: The stages that follow it.
+
+    Attributes:
+        is_final: Whether it outputs Python documents, so that later stages run as row code.
+        vectorized_rows, fallback_rows: How many input documents each implementation processed.
+    """
+
+    is_final: ClassVar[bool] = False
+
+    def __init__(self, stage: S, later: Sequence[Stage]) -> None:
+        self.stage = stage
+        self.later = later
+        self.names = names_read_by([stage, *later])
+        self.vectorized_rows = 0
+        self.fallback_rows = 0
+
+    @property
+    def is_supported(self) -> bool:
+        """Whether the stage's specification allows vectorized execution."""
+        return True
+
+    def run(self, source: Batches, run: Run) -> Batches:
+        raise NotImplementedError
+
+    def explain(self, *, with_statistics: bool) -> Document:
+        document: Document = {"stage": self.stage.name}
+        if with_statistics:
+            document |= {"vectorizedDocs": self.vectorized_rows, "fallbackDocs": self.fallback_rows}
+        return document
+
+    async def fall_back(self, source: Batches, run: Run) -> Batches:
+        """Run the row implementation over these batches."""
+
+        async def counted() -> AsyncIterator[Batch]:
+            async for documents in materialized(source, self.names, run):
+                self.fallback_rows += len(documents)
+                yield documents
+
+        results = self.stage.run(counted(), run)
+        try:
+            async for documents in results:
+                yield batch_of(documents)
+        finally:
+            await close(results)
+
+
+class ColumnTransform(ColumnStage[S]):
+    """A stateless stage, so that each batch can fall back on its own."""
+
+    def transform(self, batch: Column, env: Env) -> Column:
+        raise NotImplementedError
+
+    def split(self, batch: Column) -> list[Column]:
+        """Divide a batch so that the output for each part is of bounded size."""
+        return [batch]
+
+    async def run(self, source: Batches, run: Run) -> Batches:
+        async for batch in source:
+            async for result in self.process(batch, run):
+                yield result
+
+    async def process(self, batch: Column, run: Run) -> Batches:
+        for part in attempt(self.split, batch) or [batch]:
+            await run.ports.checkpoint(len(part))
+            result = attempt(self.transform, part, run.env)
+            if result is None:
+                async for result in self.fall_back(stream_of([part]), run):
+                    yield result
+                continue
+            self.vectorized_rows += len(part)
+            if len(result):
+                yield result
+
+
+def names_read_by(stages: Sequence[Stage]) -> Names:
+    paths = needed_paths(stages)
+    return None if paths is None else frozenset(path.partition(".")[0] for path in paths)
+
+
+async def stream_of(batches: list[Column], then: Batches | None = None) -> Batches:
+    """Yield some batches, releasing each, and then those of another stream."""
+    batches.reverse()
+    while batches:
+        yield batches.pop()
+    if then is not None:
+        async for batch in then:
+            yield batch
+
+
+async def materialized(source: Batches, names: Names, run: Run) -> AsyncIterator[Batch]:
+    """Convert batches to the documents that row code reads."""
+    async for batch in source:
+        for start in range(0, len(batch), DECODE_ROWS):
+            documents = batch.take(slice(start, start + DECODE_ROWS)).values(names)
+            await run.ports.checkpoint(len(documents))
+            for at in range(0, len(documents), YIELD_DOCUMENTS):
+                yield documents[at : at + YIELD_DOCUMENTS]

@@ -1,0 +1,84 @@
+"""Vectorized projections. They compute the new fields, and leave the documents encoded."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from psdb_base.numpy_import import np
+from psdb_query.columnar.column import ARRAY, IN_HEAP, MISSING, OBJECT, Column
+from psdb_query.columnar.expressions.core import Scope, evaluate, is_vectorizable
+from psdb_query.columnar.fallback import require
+from psdb_query.columnar.nested import with_fields
+from psdb_query.columnar.stages.model import ColumnTransform
+from psdb_query.context import Env
+from psdb_query.projections import tree
+from psdb_query.projections.execute import has_computed
+from psdb_query.stages.projection import ProjectionStage, ReplaceRootStage, tree_leaves
+
+
+class Project(ColumnTransform[ProjectionStage]):
+    """Follows the steps of `psdb_query.projections.execute`. Paths must not cross arrays."""
+
+    @property
+    def is_supported(self) -> bool:
+        return all(
+            is_vectorizable(leaf.expression)
+            if isinstance(leaf, tree.Compute)
+            else isinstance(leaf, (tree.Drop, tree.Keep))
+            for _, leaf in tree_leaves(self.stage.projection.tree, "")
+        )
+
+    def transform(self, batch: Column, env: Env) -> Column:
+        return self._reshaped(batch, self.stage.projection.tree, Scope(batch, env))
+
+    def _reshaped(self, objects: Column, fields: tree.Fields, scope: Scope) -> Column:
+        kept, changed = set(), {}
+        for name, child in fields.children.items():
+            match child:
+                case tree.Keep():
+                    kept.add(name)
+                case tree.Drop():
+                    changed[name] = Column.filled(MISSING, len(objects))
+                case tree.Compute():
+                    changed[name] = evaluate(child.expression, scope)
+                    if self.stage.checks_expansion:  # only a nested value can grow exponentially
+                        require(changed[name].kinds.isdisjoint(IN_HEAP))
+                case tree.Fields():
+                    kept.add(name)
+                    changed[name] = self._nested(objects.field(name), child, scope)
+        return with_fields(objects, changed, frozenset(kept) if self._is_inclusion else None)
+
+    def _nested(self, values: Column, fields: tree.Fields, scope: Scope) -> Column:
+        require(ARRAY not in values.kinds)
+        reshaped = self._reshaped(values, fields, scope)
+        if values.kinds == {OBJECT} or has_computed(fields):
+            return reshaped
+        others = values.tags != OBJECT
+        if self._is_inclusion:
+            return reshaped.blank(others, MISSING)
+        parts = (np.arange(len(values)), reshaped), (np.flatnonzero(others), values.take(others))
+        return Column.scatter(parts, len(values))
+
+    @property
+    def _is_inclusion(self) -> bool:
+        return self.stage.projection.kind == "inclusion"
+
+
+class ReplaceRoot(ColumnTransform[ReplaceRootStage]):
+    @property
+    def is_supported(self) -> bool:
+        return is_vectorizable(self.stage.expression) and not self.stage.checks_expansion
+
+    def transform(self, batch: Column, env: Env) -> Column:
+        roots = evaluate(self.stage.expression, Scope(batch, env))
+        require(roots.kinds == {OBJECT})
+        return roots
+
+
+STAGES: Final = {
+    "$addFields": Project,
+    "$project": Project,
+    "$replaceRoot": ReplaceRoot,
+    "$set": Project,
+    "$unset": Project,
+}

@@ -1,0 +1,148 @@
+"""Vectorized `$setWindowFields`. Each step evaluates all the complete partitions of a batch."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from msgspec import Struct
+
+from psdb_base.numpy_import import np
+from psdb_base.values import MISSING, Document
+from psdb_query.columnar.column import ARRAY, Column
+from psdb_query.columnar.expressions.core import Scope, evaluate, is_vectorizable
+from psdb_query.columnar.fallback import attempt, require
+from psdb_query.columnar.nested import with_path
+from psdb_query.columnar.ordering import compare
+from psdb_query.columnar.segments import Mask
+from psdb_query.columnar.sorting import KEY_BYTES, key_values
+from psdb_query.columnar.stages.model import BATCH_ROWS_MAX, Batches, ColumnTransform, stream_of
+from psdb_query.columnar.windows import KERNELS, Windows, run_starts, shifted
+from psdb_query.context import Env
+from psdb_query.expressions.core import Expr, compile_expression, constant
+from psdb_query.numeric import as_int32
+from psdb_query.stages.model import Run, Stage
+from psdb_query.stages.set_window_fields import SetWindowFieldsStage
+from psdb_query.windows.bounds import WHOLE_PARTITION, Bounds, parse_bounds
+
+_PARTITION_ROWS_MAX: Final = 1 << 20
+"""The largest partition, which is evaluated in one step."""
+
+
+class _Output(Struct, frozen=True):
+    """One output field. `default` is that of `$shift`."""
+
+    parts: Sequence[str]
+    function: str
+    operand: Expr
+    bounds: Bounds
+    default: Expr | None = None
+
+
+def _parse_output(path: str, spec: Document, stage: SetWindowFieldsStage) -> _Output | None:
+    """Read a specification that the stage has validated. None means that it has no kernel."""
+    parts, context = path.split("."), stage.context
+    function = next(name for name in spec if name.startswith("$"))
+    argument = spec[function]
+    if function == "$shift":
+        operand, by = compile_expression(argument["output"], context), as_int32(argument["by"])
+        default = compile_expression(argument.get("default"), context)
+        if default.value is MISSING:
+            return None
+        output = _Output(parts, function, operand, Bounds(by, by), default)
+    elif function in KERNELS:
+        window = spec.get("window")
+        bounds = WHOLE_PARTITION if window is None else parse_bounds(window, stage.sorter, context)
+        output = _Output(parts, function, compile_expression(argument, context), bounds)
+    else:
+        return None
+    return output if is_vectorizable(output.operand) and not output.bounds.by_range else None
+
+
+class SetWindowFields(ColumnTransform[SetWindowFieldsStage]):
+    """Regroups its input so that no partition spans batches, which makes them independent."""
+
+    def __init__(self, stage: SetWindowFieldsStage, later: Sequence[Stage]) -> None:
+        super().__init__(stage, later)
+        specs = stage.spec["output"].items()
+        self._outputs = [_parse_output(path, spec, stage) for path, spec in specs]
+
+    @property
+    def is_supported(self) -> bool:
+        partition, sorter = self.stage.partition_by, self.stage.sorter
+        return (
+            None not in self._outputs
+            and (partition is None or is_vectorizable(partition))
+            and (sorter is None or not sorter.needs_meta)
+        )
+
+    async def run(self, source: Batches, run: Run) -> Batches:
+        unfinished: list[Column] = []
+        rows_max = min(_PARTITION_ROWS_MAX, run.memory_bytes // KEY_BYTES)
+        async for batch in source:
+            cut = attempt(self._last_partition_start, unfinished[-1:], batch, run.env)
+            if cut is None or sum(map(len, unfinished)) > rows_max:
+                async for result in self.fall_back(stream_of([*unfinished, batch], source), run):
+                    yield result
+                return
+            if cut >= 0:
+                async for result in self._finish([*unfinished, batch.take(slice(cut))], run):
+                    yield result
+                unfinished, batch = [], batch.take(slice(cut, None))
+            unfinished.append(batch)
+        async for result in self._finish(unfinished, run):
+            yield result
+
+    async def _finish(self, batches: list[Column], run: Run) -> Batches:
+        if any(map(len, batches)):
+            async for result in self.process(Column.concat(batches), run):
+                for start in range(0, len(result), BATCH_ROWS_MAX):
+                    yield result.take(slice(start, start + BATCH_ROWS_MAX))
+
+    def _last_partition_start(self, before: list[Column], batch: Column, env: Env) -> int:
+        """Return the row at which the batch's last partition starts, or -1 if that is earlier."""
+        previous = [documents.take(slice(-1, None)) for documents in before]
+        keys = [self._partition_keys(documents, env) for documents in (*previous, batch)]
+        return int(np.flatnonzero(_changes(Column.concat(keys)))[-1]) - len(previous)
+
+    def _partition_keys(self, batch: Column, env: Env) -> Column:
+        expr = self.stage.partition_by or constant(None)
+        return evaluate(expr, Scope(batch, env)).null_if_missing()
+
+    def transform(self, batch: Column, env: Env) -> Column:
+        is_first = _changes(self._partition_keys(batch, env))
+        rows, first = np.arange(len(batch)), run_starts(is_first)
+        end = np.append(np.flatnonzero(is_first)[1:], len(batch))[np.cumsum(is_first) - 1]
+        is_new_peer, sorter = is_first, self.stage.sorter
+        if sorter is not None and any(f.wants_sort_keys for f in self.stage.output.values()):
+            is_new_peer = is_first | _changes(key_values(sorter.parts[0], batch, env))
+        result, scope = batch, Scope(batch, env)
+        for output in filter(None, self._outputs):
+            lower, upper = output.bounds.offsets()
+            starts = first if lower is None else np.clip(rows + lower, first, end)
+            ends = end if upper is None else np.clip(rows + upper + 1, starts, end)
+            windows = Windows(starts, ends, first, is_new_peer, is_sliding=lower is not None)
+            values = evaluate(output.operand, scope)
+            if output.default is None:
+                values = KERNELS[output.function](values, windows)
+            else:
+                values = shifted(values, windows, evaluate(output.default, scope))
+            result = _assigned(result, output.parts, values)
+        return result
+
+
+def _changes(keys: Column) -> Mask:
+    """Return which rows differ from the previous one. The first row does."""
+    require(ARRAY not in keys.kinds)
+    return np.append(True, compare(keys.take(slice(-1)), keys.take(slice(1, None))) != 0)
+
+
+def _assigned(documents: Column, parts: Sequence[str], values: Column) -> Column:
+    parent = documents
+    for name in parts[:-1]:
+        parent = parent.field(name)
+        require(ARRAY not in parent.kinds)
+    return with_path(documents, parts, values)
+
+
+STAGES: Final = {"$setWindowFields": SetWindowFields}

@@ -1,0 +1,53 @@
+"""The process-wide memory limit of the column cache.
+
+Plain LRU would fail on scans: once the working set exceeds the limit, each column would be evicted
+just before it is needed again. A new column therefore displaces only columns that no recent scan
+has used. Otherwise it is not cached, and the cached part of the working set keeps its hits.
+"""
+
+from __future__ import annotations
+
+from typing import Final, Protocol
+from weakref import WeakSet
+
+_RECENT_SCANS: Final = 32
+"""A column that one of this many latest scans has used is not evicted."""
+
+
+class Tenant(Protocol):
+    """The cache of one collection."""
+
+    @property
+    def size_bytes(self) -> int: ...
+
+    def evict(self, used_before: int) -> None:
+        """Drop the columns that were last used before a scan."""
+        ...
+
+
+class Budget:
+    """Admission control for all column caches.
+
+    Attributes:
+        bytes_max: The limit.
+        scans: The number of scans started, which serves as the clock for eviction.
+    """
+
+    def __init__(self) -> None:
+        self.bytes_max = 0
+        self.scans = 0
+        self.tenants: WeakSet[Tenant] = WeakSet()
+
+    @property
+    def size_bytes(self) -> int:
+        return sum(tenant.size_bytes for tenant in self.tenants)
+
+    def admits(self, size_bytes: int) -> bool:
+        """Return whether this much more fits, after evicting unused columns if necessary."""
+        if self.size_bytes + size_bytes > self.bytes_max:
+            for tenant in self.tenants:
+                tenant.evict(self.scans - _RECENT_SCANS)
+        return self.size_bytes + size_bytes <= self.bytes_max
+
+
+COLUMN_BUDGET: Final = Budget()

@@ -1,0 +1,156 @@
+"""The column cache of one collection, which divides its record ids into segments."""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from operator import attrgetter
+from typing import TYPE_CHECKING, Final
+
+from psdb_store.columns.budget import COLUMN_BUDGET
+from psdb_store.columns.chunk import Chunk
+from psdb_store.columns.packing import Path
+from psdb_store.records.record import Record
+
+if TYPE_CHECKING:
+    from psdb_store.records.collection import Collection
+
+SEGMENT_RECORDS: Final = 8192
+SEGMENT_BYTES: Final = 4 * 1024 * 1024
+"""A segment is processed without yielding, so it stops growing at either limit."""
+_GROWTH_RECORDS: Final = 64
+_CHANGES_MIN: Final = 64
+_IDLE_PASSES_MAX: Final = 10
+_LAST: Final = attrgetter("last")
+
+
+class Segment:
+    """The record ids after `after` and up to `last`.
+
+    Attributes:
+        chunk: The latest versions of its records, except for those in `changed`.
+        changed: The ids that were written since `chunk` was made.
+        span: The number of ids, including those of deleted records.
+        data_bytes: An estimate of the records' size.
+        changes, changed_bytes: The number and the size of the changes that were applied to `chunk`.
+    """
+
+    def __init__(self, after: int) -> None:
+        self.after = self.last = after
+        self.chunk = Chunk.of([])
+        self.changed: set[int] = set()
+        self.span = self.data_bytes = self.changes = self.changed_bytes = 0
+        self._next_stamp = 1
+
+    @property
+    def is_full(self) -> bool:
+        return self.span >= SEGMENT_RECORDS or self.data_bytes >= SEGMENT_BYTES
+
+    @property
+    def is_worn(self) -> bool:
+        """Whether to rebuild it. This bounds its stamps, its size and the old versions it holds."""
+        changes = self.changes + len(self.changed)
+        return changes > max(self.span // 2, _CHANGES_MIN) or self.changed_bytes > SEGMENT_BYTES
+
+    def update(self, removed: list[int], added: list[Record]) -> None:
+        """Make the next version of the chunk; see `Chunk.revised`."""
+        self.chunk.is_latest = False
+        self.chunk = self.chunk.revised(removed, Chunk.of(added, self._next_stamp))
+        self.chunk.is_latest = True
+        self._next_stamp += len(added)
+
+
+class ColumnCache:
+    """The segments of a collection that scans have read, in order and possibly with gaps.
+
+    It holds no reference to the collection, so that dropping a collection frees both at once.
+    """
+
+    def __init__(self) -> None:
+        self._segments: list[Segment] = []
+        self._last_used: dict[Path, int] = {}
+        self._idle_passes = 0
+        COLUMN_BUDGET.tenants.add(self)
+
+    @property
+    def size_bytes(self) -> int:
+        return sum(segment.chunk.size_bytes for segment in self._segments)
+
+    def changed(self, rid: int) -> None:
+        """Note that a record was inserted, replaced or deleted."""
+        segments = self._segments
+        at = bisect_left(segments, rid, key=_LAST)
+        if at < len(segments) and rid > segments[at].after:
+            segments[at].changed.add(rid)
+            if segments[at].is_worn:
+                segments.pop(at).chunk.is_latest = False
+
+    def segment_after(self, collection: Collection, after: int) -> Segment | None:
+        """Return the up-to-date segment with the next record id, or None at the end."""
+        self._idle_passes = 0
+        following = next(collection.rid_slices(after, 1), None)
+        if following is None:
+            return None
+        segments, rid = self._segments, following[0]
+        at = bisect_left(segments, rid, key=_LAST)
+        if at < len(segments) and rid > segments[at].after:
+            if self._refresh(collection, segments[at]):
+                return segments[at]
+            segments.pop(at).chunk.is_latest = False
+        # Fill the gap from its start, in case the scan began before it used the cache.
+        start = segments[at - 1].last if at else 0
+        if at and not segments[at - 1].is_full and self._refresh(collection, segments[at - 1]):
+            at -= 1
+        else:
+            segments.insert(at, Segment(start if after - start < SEGMENT_RECORDS else after))
+        end = segments[at + 1].after if at + 1 < len(segments) else None
+        self._grow(collection, segments[at], end)
+        return segments[at] if rid <= segments[at].last else self.segment_after(collection, after)
+
+    @staticmethod
+    def _refresh(collection: Collection, segment: Segment) -> bool:
+        """Apply the pending changes. Return False if the segment must be rebuilt."""
+        if segment.changed:
+            rids = sorted(segment.changed)
+            records = list(filter(None, map(collection.get, rids)))
+            segment.changed_bytes += _bytes_of(collection, records)
+            segment.changes += len(rids)
+            segment.changed.clear()
+            segment.update(rids, records)
+        return not segment.is_worn
+
+    @staticmethod
+    def _grow(collection: Collection, segment: Segment, end: int | None) -> None:
+        """Extend a segment until it is full or reaches the id `end`."""
+        added: list[Record] = []
+        for rids in collection.rid_slices(segment.last, _GROWTH_RECORDS):
+            if end is not None:
+                rids = rids[: bisect_right(rids, end)]
+            if not rids or segment.is_full:
+                break
+            records = list(filter(None, map(collection.records.get, rids)))
+            added += records
+            segment.data_bytes += _bytes_of(collection, records)
+            segment.span += len(rids)
+            segment.last = rids[-1]
+        segment.update([], added)
+
+    def used(self, path: Path) -> None:
+        self._last_used[path] = COLUMN_BUDGET.scans
+
+    def evict(self, used_before: int) -> None:
+        """Drop the columns that were last used before a scan."""
+        for path in [path for path, scan in self._last_used.items() if scan < used_before]:
+            del self._last_used[path]
+            for segment in self._segments:
+                segment.chunk.columns.discard(path)
+
+    def has_expired(self) -> bool:
+        """Count a pass of the periodic cleanup; return whether no scan has come for a while."""
+        self._idle_passes += 1
+        return self._idle_passes > _IDLE_PASSES_MAX
+
+
+def _bytes_of(collection: Collection, records: list[Record]) -> int:
+    """Return the size of records, assuming the average for evicted ones."""
+    average = collection.data_size_bytes // max(collection.count, 1)
+    return sum([len(record.raw) if type(record) is Record else average for record in records])

@@ -1,0 +1,96 @@
+"""Chunks: immutable runs of records that share cached columns with their other versions.
+
+Every version of a record in a chunk has a stamp, and a cached column remembers the stamps of the
+rows that it was built from. A write therefore invalidates nothing. A reader of any version of the
+chunk reuses the rows whose stamps match, and extracts only the others.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from psdb_base.numpy_import import np
+from psdb_query.columnar.segments import Array, Ints
+from psdb_store.columns.budget import COLUMN_BUDGET
+from psdb_store.columns.packing import Packed, Path
+from psdb_store.records.record import Record
+
+_UNSTAMPED: Final = 0
+"""The stamp of a version that only one reader sees. It matches no cached row."""
+
+
+class CachedColumns:
+    """The columns of all versions of a chunk, each with the stamps of its documents."""
+
+    def __init__(self) -> None:
+        self._columns: dict[Path, tuple[Packed, Array]] = {}
+        self.size_bytes = 0
+
+    def get(self, path: Path) -> tuple[Packed, Array] | None:
+        return self._columns.get(path)
+
+    def put(self, path: Path, packed: Packed, stamps: Array) -> None:
+        """Cache a column if the budget allows it."""
+        self.discard(path)
+        size = packed.size_bytes + stamps.nbytes
+        if COLUMN_BUDGET.admits(size):
+            self._columns[path] = (packed, stamps)
+            self.size_bytes += size
+
+    def discard(self, path: Path) -> None:
+        if path in self._columns:
+            packed, stamps = self._columns.pop(path)
+            self.size_bytes -= packed.size_bytes + stamps.nbytes
+
+
+class Chunk:
+    """Records in natural order.
+
+    Attributes:
+        records: The records, as an array of objects.
+        rids, stamps: Their ids and their stamps.
+        columns: The cached columns.
+        is_latest: Whether this is the version that the cache holds, and may cache columns for.
+    """
+
+    __slots__ = ("columns", "is_latest", "records", "rids", "stamps")
+
+    def __init__(self, records: Array, rids: Ints, stamps: Array, columns: CachedColumns) -> None:
+        self.records = records
+        self.rids = rids
+        self.stamps = stamps
+        self.columns = columns
+        self.is_latest = False
+
+    @staticmethod
+    def of(records: list[Record], first_stamp: int | None = None) -> Chunk:
+        """Return a chunk without columns. Its records are stamped if `first_stamp` is given."""
+        if first_stamp is None:
+            stamps = np.full(len(records), _UNSTAMPED, np.uint16)
+        else:
+            stamps = np.arange(first_stamp, first_stamp + len(records), dtype=np.uint16)
+        rids = np.array([record.rid for record in records], np.int64)
+        return Chunk(np.fromiter(records, object, len(records)), rids, stamps, CachedColumns())
+
+    def __len__(self) -> int:
+        return len(self.records)
+
+    @property
+    def size_bytes(self) -> int:
+        return self.records.nbytes + self.rids.nbytes + self.stamps.nbytes + self.columns.size_bytes
+
+    def revised(self, removed: list[int], added: Chunk) -> Chunk:
+        """Return a version without the records that have the ids `removed`, and with `added`."""
+        kept = np.flatnonzero(~np.isin(self.rids, removed))
+        rids = np.concatenate((self.rids, added.rids))
+        rows = np.concatenate((kept, np.arange(len(self), len(rids))))
+        rows = rows[np.argsort(rids[rows], kind="stable")]
+        records = np.concatenate((self.records, added.records))[rows]
+        stamps = np.concatenate((self.stamps, added.stamps))[rows]
+        return Chunk(records, rids[rows], stamps, self.columns)
+
+    def rows_in(self, stamps: Array) -> Ints:
+        """Return each record's row in the version with these stamps, or -1 if it has none."""
+        rows = np.full(max(stamps.max(initial=0), self.stamps.max(initial=0)) + 1, -1)
+        rows[stamps] = np.arange(len(stamps))
+        return rows[self.stamps]

@@ -1,0 +1,206 @@
+"""Presents stored records as batches of columns, which are loaded when an operator needs them."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from msgspec import Struct
+
+from psdb_base.bson_codec import decode_plain, encode
+from psdb_base.numpy_import import np
+from psdb_base.values import Document
+from psdb_query.columnar.bson_projection import project
+from psdb_query.columnar.bson_reader import BsonValues
+from psdb_query.columnar.column import OBJECT, Column, Heap, Names, batch_of
+from psdb_query.columnar.fallback import UnsupportedError, attempt
+from psdb_query.columnar.segments import Array, Ints, offsets_of
+from psdb_store.columns.budget import COLUMN_BUDGET
+from psdb_store.columns.cache import ColumnCache, Segment
+from psdb_store.columns.chunk import Chunk
+from psdb_store.columns.packing import Into, Packed, Path
+from psdb_store.records.collection import Collection
+from psdb_store.records.record import DOCUMENT_CACHE, NOT_PLAIN, Record, documents_of
+from psdb_store.records.states import State, sees_latest
+
+_ENCODED_ROWS_MIN: Final = 64
+"""For fewer records, decoding is faster than working on their bytes."""
+_UNCACHED_ROWS: Final = 1024
+
+
+class Slice(Struct, frozen=True):
+    """Consecutive records of a scan.
+
+    Attributes:
+        documents: The records, as a batch.
+        last: The record id after which the scan continues.
+    """
+
+    documents: Column
+    last: int
+
+
+class ColumnReader:
+    """Reads one state of a collection for one scan."""
+
+    def __init__(self, state: State) -> None:
+        self._state = state
+        self._collection = state.collection
+        self._opened: tuple[Chunk, BsonValues | Column] | None = None
+        COLUMN_BUDGET.scans += 1
+
+    def slice_after(self, after: int, limit: int | None = None) -> Slice | None:
+        """Return the next records up to the end of their segment, or None at the end."""
+        collection = self._collection
+        if collection.column_cache is None:
+            collection.column_cache = ColumnCache()
+        segment = collection.column_cache.segment_after(collection, after)
+        if segment is None:  # a transaction's own inserts follow the stored records
+            records = self._state.scan(after, limit or _UNCACHED_ROWS)
+            return Slice(self.batch_of(records), records[-1].rid) if records else None
+        chunk = segment.chunk if sees_latest(self._state) else self._visible(segment)
+        start = int(np.searchsorted(chunk.rids, after, side="right"))
+        documents = Column.over(OBJECT, RecordHeap(self, chunk, len(chunk)))
+        if limit is None or start + limit >= len(chunk):
+            return Slice(documents.take(slice(start, None)), segment.last)
+        return Slice(
+            documents.take(slice(start, start + limit)), int(chunk.rids[start + limit - 1])
+        )
+
+    def _visible(self, segment: Segment) -> Chunk:
+        """Return the version of a segment's chunk that a snapshot or a transaction sees."""
+        rids = self._collection.rids_between(segment.after, segment.last)
+        visible, latest = self._state.get, self._collection.records.get
+        differing = [rid for rid in rids if visible(rid) is not latest(rid)]
+        if not differing:
+            return segment.chunk
+        return segment.chunk.revised(
+            differing, Chunk.of(list(filter(None, map(visible, differing))))
+        )
+
+    def batch_of(self, records: list[Record]) -> Column:
+        """Return any records as a batch, whose columns are not cached."""
+        return Column.over(OBJECT, RecordHeap(self, Chunk.of(records), len(records)))
+
+    def column(self, chunk: Chunk, path: Path) -> Packed:
+        """Return a column of a chunk, using and updating the cache."""
+        if self._collection.column_cache is not None:
+            self._collection.column_cache.used(path)
+        cached = chunk.columns.get(path)
+        if cached is None:
+            packed = self._extract(chunk, path)
+        else:
+            packed, stamps = cached
+            if stamps is chunk.stamps:
+                return packed
+            rows = chunk.rows_in(stamps)
+            stale = np.flatnonzero(rows < 0)
+            rows[stale] = np.arange(len(stamps), len(stamps) + len(stale))
+            packed = packed.spliced(self._extract(Chunk.of(list(chunk.records[stale])), path), rows)
+        if chunk.is_latest:
+            chunk.columns.put(path, packed, chunk.stamps)
+        return packed
+
+    def _extract(self, chunk: Chunk, path: Path) -> Packed:
+        """Read a column from the records. Their bytes are kept for the chunk's next column."""
+        if len(chunk) < _ENCODED_ROWS_MIN:
+            return Packed.extract(batch_of(self.documents(chunk.records, None)), path)
+        if self._opened is None or self._opened[0] is not chunk:
+            self._opened = chunk, BsonValues.of_documents(self._raws(chunk.records.tolist()))
+        try:
+            return Packed.extract(self._opened[1], path)
+        except UnsupportedError:
+            self._opened = chunk, batch_of(self.documents(chunk.records, None))
+            return Packed.extract(self._opened[1], path)
+
+    def _raws(self, records: list[Record]) -> list[bytes]:
+        """Return the records' BSON. Reencoding an unusual one removes duplicate field names."""
+        raws = self._collection.peek_raws(records)
+        for at in [at for at, record in enumerate(records) if record.doc is NOT_PLAIN]:
+            raws[at] = encode(records[at].peek())
+        return raws
+
+    def documents(self, selected: Array, names: Names) -> list[Document]:
+        """Decode records, or at least the fields `names`."""
+        records: list[Record] = selected.tolist()
+        is_small = _is_small(self._collection)
+        if names is not None and not is_small and len(records) >= _ENCODED_ROWS_MIN:
+            raws = attempt(project, self._collection.peek_raws(records), dict.fromkeys(names))
+            if raws is not None:
+                pairs = zip(records, raws, strict=True)
+                return [r.peek() if r.doc is NOT_PLAIN else decode_plain(raw) for r, raw in pairs]
+        self._collection.warm(records)
+        return documents_of(records) if is_small else [record.peek() for record in records]
+
+
+def _is_small(collection: Collection) -> bool:
+    """Return whether all decoded documents fit in their cache, so that a scan may fill it."""
+    return collection.data_size_bytes <= DOCUMENT_CACHE.bytes_max
+
+
+class RecordHeap(Heap):
+    """The values at one path in the records of a chunk.
+
+    Args:
+        path: The path, which is empty for the documents themselves.
+        offsets: For each `Into.ELEMENTS` in the path, where the elements of each array start.
+    """
+
+    is_stored = True
+
+    def __init__(
+        self,
+        reader: ColumnReader,
+        chunk: Chunk,
+        size: int,
+        path: Path = (),
+        offsets: tuple[Ints, ...] = (),
+    ) -> None:
+        self.size = size
+        self.chunk = chunk
+        self._reader = reader
+        self._path = path
+        self._offsets = offsets
+        self._children: dict[str | Into, Column] = {}
+
+    def field(self, name: str) -> Column:
+        return self._child(name, self._offsets)
+
+    def elements(self) -> tuple[Ints, Column]:
+        lengths = self._child(Into.LENGTHS, ()).data
+        return lengths, self._child(Into.ELEMENTS, (*self._offsets, offsets_of(lengths)))
+
+    def _child(self, step: str | Into, offsets: tuple[Ints, ...]) -> Column:
+        if step not in self._children:
+            path = (*self._path, step)
+            packed = self._reader.column(self.chunk, path)
+            heap = RecordHeap(self._reader, self.chunk, packed.size, path, offsets)
+            self._children[step] = packed.unpack(heap)
+        return self._children[step]
+
+    def values(self, slots: Ints, names: Names = None) -> list[Any]:
+        """Decode the records that own the slots, and follow the path in each."""
+        if self._path:
+            names = frozenset([str(self._path[0])])
+        elif names is not None and not names:
+            return [{}] * len(slots)
+        positions = []
+        for offsets in reversed(self._offsets):
+            owners = np.searchsorted(offsets, slots, side="right") - 1
+            positions.append((slots - offsets[owners]).tolist())
+            slots = owners
+        rows, repeats = np.unique(slots, return_inverse=True)
+        documents = self._reader.documents(self.chunk.records[rows], names)
+        found: list[Any] = list(map(documents.__getitem__, repeats.tolist()))
+        for step in self._path:
+            if step is Into.ELEMENTS:
+                found = [array[at] for array, at in zip(found, positions.pop(), strict=True)]
+            else:
+                found = [value[step] for value in found]
+        return found
+
+
+def records_of(documents: Column) -> Array:
+    """Return the records of a batch that a `ColumnReader` produced, as an array of objects."""
+    assert isinstance(documents.heap, RecordHeap)
+    records: Array = documents.heap.chunk.records[documents.data]
+    return records

@@ -1,0 +1,96 @@
+"""Feeds the results of a query plan to vectorized code. NumPy is imported on first use."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable
+from typing import TYPE_CHECKING, Final
+
+from psdb_base.limits import YIELD_DOCUMENTS
+from psdb_query.stages.pipeline import Pipeline, gains_from_columns
+from psdb_server.dispatch.operations import Operation
+from psdb_shardsvr.pipelines.source_planning import PlannedSource
+from psdb_shardsvr.planning import Query, next_records
+from psdb_shardsvr.planning.execution import Execution
+from psdb_shardsvr.planning.javascript import AnyExecution
+from psdb_shardsvr.planning.stages.column_scan import ColumnScan, may_vectorize
+from psdb_store.records.record import Record
+
+if TYPE_CHECKING:
+    from psdb_query.columnar.column import Column
+
+_ROWS_MIN: Final = 512
+"""A plan that returns fewer records is faster as rows."""
+_BATCH_ROWS: Final = 4096
+_BATCH_BYTES: Final = 4 * 1024 * 1024
+
+
+class ColumnSource:
+    """The results of a plan, as columns if there are enough of them.
+
+    A collection scan passes on the cached columns. The records of any other plan are gathered into
+    batches whose columns are read from their bytes.
+
+    Attributes:
+        read_ahead: The records that `is_large` has taken from the plan.
+    """
+
+    def __init__(self, query: Query, execution: AnyExecution) -> None:
+        self._query = query
+        self._execution = execution
+        self.read_ahead: list[Record] = []
+
+    @property
+    def is_cached(self) -> bool:
+        """Whether the plan is a scan of cached columns that has not started yet."""
+        execution = self._execution
+        if not isinstance(execution, Execution) or not isinstance(execution.root, ColumnScan):
+            return False
+        return execution.root.offers_batches
+
+    async def is_large(self, op: Operation) -> bool:
+        """Return whether to call `batches`. If not, `read_ahead` precedes the plan's other rows."""
+        if not may_vectorize(self._query):
+            return False
+        if self.is_cached:
+            return True
+        await self._gather(op, _ROWS_MIN)
+        return not self._execution.done
+
+    async def _gather(self, op: Operation, count: int) -> None:
+        execution, size = self._execution, 0
+        while len(self.read_ahead) < count and size < _BATCH_BYTES:
+            records = await next_records(execution, op, YIELD_DOCUMENTS)
+            self.read_ahead += records
+            if execution.done:
+                return
+            size += len(records[0].raw) * len(records) if records else 0
+            await op.checkpoint(YIELD_DOCUMENTS)
+
+    async def batches(self, current_op: Callable[[], Operation]) -> AsyncIterator[Column]:
+        """Yield the results. Each `getMore` has its own operation, to which the work is charged."""
+        from psdb_store.columns.reader import ColumnReader
+
+        execution = self._execution
+        if self.is_cached:
+            assert isinstance(execution, Execution)
+            while not execution.done:
+                if len(batch := execution.next_columns()):
+                    yield batch
+                await current_op().checkpoint(YIELD_DOCUMENTS)
+            return
+        reader = ColumnReader(self._query.state)
+        while not execution.done:
+            await self._gather(current_op(), _BATCH_ROWS)
+            records, self.read_ahead = self.read_ahead, []
+            if records:
+                yield reader.batch_of(records)
+
+
+def may_use_columns(pipeline: Pipeline, found: PlannedSource) -> bool:
+    """Return whether a pipeline is a candidate for vectorized execution, without loading NumPy."""
+    if found.near is not None or found.wanted or not may_vectorize(found.plan.query):
+        return False
+    leading, stages = pipeline.leading(), pipeline.stages[found.done :]
+    if leading.limit is not None and (leading.sort is None or found.plan.sorted_by_index):
+        return False  # only the first documents are needed
+    return gains_from_columns(stages)

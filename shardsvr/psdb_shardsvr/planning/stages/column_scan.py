@@ -1,0 +1,138 @@
+"""The vectorized collection scan. NumPy is imported only when a scan first reads columns."""
+
+from __future__ import annotations
+
+from functools import cached_property
+from typing import TYPE_CHECKING, Final
+
+from psdb_base.values import Document
+from psdb_shardsvr.planning.query import Query
+from psdb_shardsvr.planning.stages.scanning import CollectionScan, Selector, check_collection
+from psdb_store.records.record import Record
+
+if TYPE_CHECKING:
+    from psdb_query.columnar.column import Column
+    from psdb_query.columnar.filters import ColumnFilter
+    from psdb_store.columns.reader import ColumnReader
+
+_DOCUMENTS_MIN: Final = 1000
+_LARGE_DOCUMENTS_MIN: Final = 256
+_LARGE_DOCUMENTS_BYTES: Final = 256 * 1024
+"""Columns serve collections of `_DOCUMENTS_MIN` documents, or of fewer that total this size."""
+_PULL_MIN: Final = 256
+"""A smaller pull belongs to a query that may need only the first few documents."""
+_PULL_MAX: Final = 1024
+"""The work after which the executor yields. A whole segment counts as this much."""
+
+
+def may_vectorize(query: Query) -> bool:
+    """Return whether a query's collection is large enough to repay the fixed costs of columns."""
+    collection = query.collection
+    is_large = collection.count >= _DOCUMENTS_MIN or (
+        collection.count >= _LARGE_DOCUMENTS_MIN
+        and collection.data_size_bytes >= _LARGE_DOCUMENTS_BYTES
+    )
+    return is_large and query.filter.context.vectorized and not collection.virtual
+
+
+def may_scan_columns(query: Query) -> bool:
+    """Return whether a forward collection scan can use the column cache."""
+    return may_vectorize(query) and not query.collection.is_capped and not query.filter.is_costly
+
+
+class ColumnScan(CollectionScan):
+    """A forward scan that filters a segment of the column cache at a time.
+
+    It can also hand its matches on as batches of columns, so that they need not be decoded.
+
+    Attributes:
+        vectorized: The number of documents that were examined as columns.
+    """
+
+    def __init__(self, query: Query, selector: Selector | None) -> None:
+        super().__init__(query.state, selector)
+        self._query = query
+        self._rows_until = 0
+        self._debt = 0
+        self.vectorized = 0
+
+    @cached_property
+    def reader(self) -> ColumnReader:
+        from psdb_store.columns.reader import ColumnReader
+
+        return ColumnReader(self._collection)
+
+    @cached_property
+    def _column_filter(self) -> ColumnFilter:
+        from psdb_query.columnar.filters import ColumnFilter
+
+        return ColumnFilter(self._query.filter)
+
+    @property
+    def offers_batches(self) -> bool:
+        """Whether `pull_batch` may be used: it applies the whole filter, and nothing was read."""
+        return self._after is None and self._column_filter.rest is None
+
+    def pull(self, want: int) -> list[Record]:
+        if want < _PULL_MIN or self._filter is None or not self._column_filter.is_selective:
+            return super().pull(want)
+        from psdb_store.columns.reader import records_of
+
+        query, rest = self._query, self._column_filter.rest
+        # Read no further than requested while the caller may stop soon or row code has to follow.
+        may_stop = (query.limit is not None and query.sort is None) or self.works < _PULL_MAX
+        limit = want if may_stop or rest is not None else None
+        if limit is None and self.is_resting(want):
+            return []
+        batch = self._pull_columns(limit)
+        if batch is None:
+            return super().pull(want)
+        records: list[Record] = records_of(batch).tolist()
+        self._collection.warm(records)
+        if rest is not None:
+            records = Selector(rest, self._query.env).select(records)
+        self.advanced += len(records)
+        return records
+
+    def is_resting(self, want: int) -> bool:
+        """Use up a pull after one that read a whole segment, which makes the executor yield."""
+        self._debt -= want
+        if self._debt > 0:
+            return True
+        self._debt = _PULL_MAX
+        return False
+
+    def pull_batch(self) -> Column:
+        """Return the matches among the next documents, possibly none."""
+        batch = self._pull_columns(None)
+        if batch is None:
+            return self.reader.batch_of(super().pull(_PULL_MAX))
+        self.advanced += len(batch)
+        return batch
+
+    def _pull_columns(self, limit: int | None) -> Column | None:
+        """Filter the next documents. None means that row code must read them."""
+        from psdb_query.columnar.fallback import attempt
+
+        check_collection(self._collection)
+        after = self._after or 0
+        if after < self._rows_until:
+            return None
+        found = self.reader.slice_after(after, limit)
+        if found is None:
+            self.done = True
+            return self.reader.batch_of([])
+        matches = attempt(self._column_filter.select, found.documents, self._query.env)
+        if matches is None:
+            self._rows_until = found.last
+            return None
+        self._after = found.last
+        examined = len(found.documents)
+        self.works += examined
+        self.docs_examined += examined
+        self.vectorized += examined
+        return self._column_filter.visible(matches)
+
+    def counters(self) -> Document:
+        extra = {"vectorizedDocs": self.vectorized} if self.vectorized else {}
+        return super().counters() | extra

@@ -1,0 +1,75 @@
+"""Vectorized execution on a server: `explain`, errors and limits."""
+
+from __future__ import annotations
+
+import pytest
+
+from support.errors import code_of
+from support.vectorized_kit import row_execution
+
+COUNT = 1100
+
+
+@pytest.fixture
+def numbers(member_db):
+    member_db.c.insert_many([{"_id": n, "a": n % 7, "s": f"s{n}"} for n in range(COUNT)])
+    return member_db.c
+
+
+def explain(collection, pipeline, verbosity="executionStats"):
+    command = {"aggregate": collection.name, "pipeline": pipeline, "cursor": {}}
+    return collection.database.command("explain", command, verbosity=verbosity)
+
+
+def test_explain_shows_which_implementation_ran(numbers):
+    pipeline = [
+        {"$match": {"a": {"$lt": 7}}},
+        {"$set": {"b": {"$add": ["$a", 1]}}},
+        {"$sort": {"b": 1}},
+        {"$group": {"_id": "$b"}},
+        {"$sort": {"_id": 1}},
+    ]
+    planned = explain(numbers, pipeline, "queryPlanner")["vectorizedStages"]
+    assert planned == [{"stage": name} for name in ("$set", "$sort", "$group")]
+    report = explain(numbers, pipeline)
+    counts = [(one["vectorizedDocs"], one["fallbackDocs"]) for one in report["vectorizedStages"]]
+    assert counts == [(COUNT, 0)] * 3
+    statistics = report["stages"][0]["$cursor"]["executionStats"]
+    scan = statistics["executionStages"]["inputStage"]
+    assert (statistics["nReturned"], scan["vectorizedDocs"]) == (COUNT, COUNT)
+
+    numbers.insert_one({"s": ["an array"]})
+    (sort, _) = explain(numbers, [{"$sort": {"s": 1}}, {"$count": "n"}])["vectorizedStages"]
+    assert sort == {"stage": "$sort", "vectorizedDocs": 0, "fallbackDocs": COUNT + 1}
+    top = numbers.find().sort("a").limit(3).explain()["executionStats"]["executionStages"]
+    assert (top["stage"], top["vectorizedDocs"]) == ("SORT", COUNT + 1)
+    with row_execution(numbers.database.client):
+        assert "vectorized" not in repr(explain(numbers, pipeline))
+    numbers.delete_many({"a": {"$gt": 3}})
+    assert "vectorized" not in repr(explain(numbers, pipeline))
+
+
+def test_an_error_beyond_a_limit_is_not_raised(numbers):
+    fails_at_900 = {"$set": {"r": {"$divide": [1, {"$subtract": ["$_id", 900]}]}}}
+    pipeline = [fails_at_900, {"$match": {"r": {"$lt": 0}}}]
+    assert len(list(numbers.aggregate([*pipeline, {"$limit": 900}]))) == 900
+    assert code_of(lambda: list(numbers.aggregate([*pipeline, {"$limit": 901}]))) == 2
+
+
+@pytest.mark.parametrize("count", [2, COUNT])
+def test_an_expr_does_not_fail_on_documents_that_a_later_condition_rejects(member_db, count):
+    member_db.c.insert_many([{"a": n, "k": n} for n in range(count)])
+    spec = {"$expr": {"$divide": [1, "$a"]}, "k": {"$ne": 0}}
+    assert len(list(member_db.c.find(spec))) == member_db.c.count_documents(spec) == count - 1
+
+
+@pytest.mark.parametrize("stage", [{"$sort": {"s": -1}}, {"$group": {"_id": "$s"}}])
+def test_the_memory_limit_applies(numbers, stage):
+    admin, name = numbers.database.client.admin, "internalQueryMaxBlockingSortMemoryUsageBytes"
+    expected = sorted(map(repr, numbers.aggregate([stage])))
+    before = admin.command("setParameter", 1, **{name: 20_000})["was"]
+    try:
+        assert code_of(lambda: list(numbers.aggregate([stage], allowDiskUse=False))) == 292
+        assert sorted(map(repr, numbers.aggregate([stage]))) == expected
+    finally:
+        admin.command("setParameter", 1, **{name: before})

@@ -1,0 +1,181 @@
+"""The column cache: its columns match the visible documents and stay within the size limit."""
+
+from __future__ import annotations
+
+import random
+from weakref import WeakSet
+
+import pytest
+
+from psdb_base.bson_codec import encode
+from psdb_query.columnar.column import batch_of
+from psdb_store.columns import cache, reader
+from psdb_store.columns.budget import COLUMN_BUDGET
+from psdb_store.columns.reader import ColumnReader, records_of
+from psdb_store.records.collection import Collection
+from psdb_store.records.record import NOT_PLAIN, Record
+from psdb_store.transactions.snapshot import Snapshot
+from support.analytic_queries import comparable
+from support.filter_kit import stored_batch
+from support.simdisk import SimDisk
+from support.store_kit import open_engine, put, run
+
+VALUES = [1, "x", None, [1, 2], {"b": 1}, [{"b": 2}, {"b": [3]}], [], float("inf"), "y\0", 2**40]
+
+
+@pytest.fixture(autouse=True)
+def small_segments(monkeypatch):
+    monkeypatch.setattr(cache, "SEGMENT_RECORDS", 192)
+    monkeypatch.setattr(COLUMN_BUDGET, "tenants", WeakSet())
+    monkeypatch.setattr(COLUMN_BUDGET, "bytes_max", COLUMN_BUDGET.bytes_max)
+
+
+@pytest.fixture
+def extracted(monkeypatch):
+    """The number of records that each column extraction has read."""
+    sizes, extract = [], ColumnReader._extract
+
+    def counting(self, chunk, path):
+        sizes.append(len(chunk))
+        return extract(self, chunk, path)
+
+    monkeypatch.setattr(ColumnReader, "_extract", counting)
+    return sizes
+
+
+def batches_of(state, after=0, limit=None):
+    columns, found = ColumnReader(state), []
+    while more := columns.slice_after(after, limit):
+        found.append(more.documents)
+        after = more.last
+    return found
+
+
+def read(state, name):
+    return [value for batch in batches_of(state) for value in batch.field(name).values()]
+
+
+def shown(batch, depth=3):
+    a = batch.field("a")
+    lengths, elements = a.elements()
+    columns = [a, a.field("b"), elements, elements.field("b").elements()[1]][: depth + 1]
+    return lengths.tolist(), [comparable(column.values()) for column in columns]
+
+
+def check(state, after=0, limit=None, depth=3):
+    batches = batches_of(state, after, limit)
+    assert [one for batch in batches for one in records_of(batch)] == state.scan(after, 10_000)
+    for batch in batches:
+        documents = [record.peek() for record in records_of(batch)]
+        assert shown(batch, depth) == shown(batch_of(documents), depth)
+
+
+@pytest.mark.slow
+def test_columns_follow_writes_their_undoing_and_snapshots():
+    async def scenario(world):
+        engine, rng = await open_engine(world), random.Random(1)
+        c = await engine.create_collection("db", "c", {})
+        await put(engine, c, *({"_id": n, "a": {"b": n}} for n in range(400)))
+        for turn in range(24):
+            view = engine.versions.open_view(engine.versions.committed_at)
+            with engine.unit() as unit:
+                for _ in range(rng.choice([1, 3, 150])):
+                    values = VALUES if turn > 10 else VALUES[:5]
+                    unit.put(c, {"_id": rng.randrange(401 + 5 * turn), "a": rng.choice(values)})
+                for _ in range(rng.choice([0, 1, 40])):
+                    unit.remove(c, rng.randrange(400))
+                check(c, after=rng.randrange(300), limit=rng.choice([None, 100]), depth=0)
+                if turn % 3:
+                    unit.commit()
+            check(rng.choice([c, Snapshot(c, view)]))
+            view.close()
+
+    run(scenario, SimDisk(1))
+
+
+def test_a_write_makes_a_scan_read_only_the_changed_records(extracted):
+    async def scenario(world):
+        engine = await open_engine(world)
+        c = await engine.create_collection("db", "c", {})
+        await put(engine, c, *({"_id": n, "a": n} for n in range(500)))
+        assert read(c, "a") == read(c, "a") == list(range(500))
+        assert sum(extracted) == 500
+        with engine.unit() as unit:
+            unit.put(c, {"_id": 7, "a": "seven"})
+            unit.remove(c, 200)
+            unit.put(c, {"_id": 500, "a": 500})
+            unit.commit()
+        assert read(c, "a") == ["seven" if n == 7 else n for n in range(501) if n != 200]
+        assert sum(extracted) == 502
+
+    run(scenario, SimDisk(1))
+
+
+def test_a_full_cache_keeps_the_columns_in_use_and_evicts_the_others(extracted):
+    async def scenario(world):
+        engine = await open_engine(world)
+        c = await engine.create_collection("db", "c", {})
+        await put(engine, c, *({"_id": n, **dict.fromkeys("abc", n / 3)} for n in range(384)))
+        read(c, "a")
+        read(c, "b")
+        COLUMN_BUDGET.bytes_max = COLUMN_BUDGET.size_bytes
+
+        def cost(names):
+            extracted.clear()
+            for name in names:
+                assert read(c, name) == [n / 3 for n in range(384)]
+                assert COLUMN_BUDGET.size_bytes <= COLUMN_BUDGET.bytes_max
+            return sum(extracted) // 384
+
+        assert cost("abc" * 3) == 3  # only `c` is read each time
+        cost("bc" * 17)
+        assert (cost("bc"), cost("a")) == (0, 1)
+
+    run(scenario, SimDisk(1))
+
+
+def test_large_documents_make_short_segments(monkeypatch):
+    async def scenario(world):
+        engine = await open_engine(world)
+        c = await engine.create_collection("db", "c", {})
+        await put(engine, c, *({"_id": n, "a": "x" * 1000} for n in range(192)))
+        assert list(map(len, batches_of(c))) == [64, 64, 64]
+
+    monkeypatch.setattr(cache, "SEGMENT_BYTES", 50_000)
+    run(scenario, SimDisk(1))
+
+
+def test_a_scan_of_evicted_records_evicts_no_others():
+    async def scenario(world):
+        engine = await open_engine(world, cache_bytes=30_000)
+        c = await engine.create_collection("db", "c", {})
+        await put(engine, c, *({"_id": n, "a": n, "pad": "x" * 100} for n in range(400)))
+        await engine.checkpoint()
+        evicted = c.data.cached_file.evicted_count
+        resident = [record for record in c.records.values() if type(record) is Record]
+        assert evicted
+        assert read(c, "a") == list(range(400))
+        assert all(type(record) is Record for record in resident)
+
+    run(scenario, SimDisk(1))
+
+
+def test_the_last_of_duplicate_fields_counts(monkeypatch):
+    monkeypatch.setattr(reader, "_ENCODED_ROWS_MIN", 0)
+    raw = encode({"a": 1, "b": 2}).replace(b"b\0", b"a\0")
+    columns = ColumnReader(Collection("db", "c", bytes(16), {}))
+    assert columns.batch_of([Record(1, raw, 0, doc=NOT_PLAIN)]).field("a").values() == [2]
+
+
+@pytest.mark.parametrize(
+    "odd",
+    [
+        {"a": list(range(2000))},
+        {**{f"f{n}": n for n in range(2000)}, "a": [1]},
+        {"n" * 1000: 1, "a": [{"b": ["x" * 100]}]},
+    ],
+    ids=["long array", "many fields", "long name"],
+)
+def test_irregular_documents_are_read(odd):
+    documents = [{"a": [n]} for n in range(70)] + [odd]
+    assert shown(stored_batch(documents)) == shown(batch_of(documents))

@@ -1,0 +1,71 @@
+"""Vectorized and row execution agree on generated pipelines over mixed-type data."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+
+import pytest
+
+from psdb_base.errors import MongoError
+from psdb_query.columnar.column import batch_of
+from psdb_query.columnar.pipeline import ColumnPipeline
+from psdb_query.columnar.stages.model import stream_of
+from psdb_query.context import CompileContext, make_env
+from psdb_query.pipeline_compiler import compile_pipeline
+from psdb_query.stages.model import Run
+from psdb_store.columns import reader
+from support.agg_world import NOW, World, batches
+from support.analytic_queries import Generator, comparable, difference
+from support.filter_kit import stored_batch
+from support.slices import seeds
+
+DOCUMENTS = 90
+
+
+async def outcome(stream):
+    try:
+        return comparable([document async for batch in stream for document in batch])
+    except MongoError as error:
+        # This message quotes the document, from which unused fields may have been pruned.
+        return f"{error.code}: {error.message.partition('Input document')[0]}"
+
+
+async def compare(generator, documents, spec, counts):
+    world = World()
+    world.collections["db", "other"] = documents[:6]
+    try:
+        pipeline = compile_pipeline(spec, CompileContext(), database="db", collection="c")
+    except MongoError:
+        return
+    run, size = Run(world, make_env(NOW)), generator.choice([DOCUMENTS, 37])
+    make = generator.choice([stored_batch, stored_batch, batch_of])
+    parts = [make(documents[at : at + size]) for at in range(0, DOCUMENTS, size)]
+    columns = ColumnPipeline(pipeline)
+    expected = await outcome(pipeline.run(batches(documents, size), run))
+    found = await outcome(columns.run(stream_of(parts), run))
+    if type(expected) is str and type(found) is str and (size < DOCUMENTS or "$facet" in spec[-1]):
+        return  # among different errors, batch sizes and scheduling decide which comes first
+    if found != expected:
+        pytest.fail(f"{difference(found, expected)} in {spec}")
+    for stage in columns.stages:
+        counts["vectorized"] += stage.vectorized_rows
+        counts["fallback"] += stage.fallback_rows
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds("PSDB_COLUMN_SEEDS", 2, 24))
+def test_generated_pipelines_agree(seed, monkeypatch):
+    monkeypatch.setattr(reader, "_ENCODED_ROWS_MIN", 2)
+    monkeypatch.setattr(reader, "_is_small", lambda _collection: bool(seed % 2))
+    counts = Counter()
+
+    async def scenario():
+        for data_set in range(5):
+            generator = Generator(seed * 5 + data_set)
+            documents = generator.documents(DOCUMENTS)
+            for _ in range(16):
+                await compare(generator, documents, generator.pipeline(), counts)
+
+    asyncio.run(scenario())
+    assert counts["vectorized"] > 2 * counts["fallback"]
