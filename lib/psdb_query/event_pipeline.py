@@ -107,13 +107,8 @@ def check_size(raw: bytes, limit: int = DOCUMENT_INTERNAL_BYTES_MAX) -> None:
 
 
 def with_full_document(event: Document, document: Document | None) -> Document:
-    """Return the event with `fullDocument` inserted before `ns`, as in MongoDB."""
-    result: Document = {}
-    for name, value in event.items():
-        if name == "ns":
-            result["fullDocument"] = document
-        result[name] = value
-    return result
+    """Return the event with `fullDocument` as its last field, as in MongoDB."""
+    return {**event, "fullDocument": document}
 
 
 async def _once(events: Batch) -> AsyncIterator[Batch]:

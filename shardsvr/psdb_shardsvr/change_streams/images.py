@@ -16,17 +16,16 @@ def added(event: Document, change: Change, wanted: ChangeStreamOptions, since_ms
     required image is not available.
     """
     before, after = change.images() if change.wall_ms >= since_ms else (None, None)
-    if change.kind == "update" and wanted.full_document in ("required", "whenAvailable"):
-        if after is None and wanted.full_document == "required":
-            raise _missing(change, "post-image for all update events", "post-image")
-        event = with_full_document(event, after)
+    shows_after = change.kind == "update" and wanted.full_document in ("required", "whenAvailable")
+    if shows_after and after is None and wanted.full_document == "required":
+        raise _missing(change, "post-image for all update events", "post-image")
     if wanted.before_change != "off":
         if before is None and wanted.before_change == "required":
             raise _missing(
                 change, "pre-image for all update, delete and replace events", "pre-image"
             )
         event["fullDocumentBeforeChange"] = before
-    return event
+    return with_full_document(event, after) if shows_after else event
 
 
 def _missing(change: Change, what: str, kind: str) -> MongoError:

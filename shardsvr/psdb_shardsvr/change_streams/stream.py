@@ -302,10 +302,10 @@ class ChangeStreamSource:
     def _shown(self, change: Change, current: Record | None) -> Document:
         """Return an event with the full documents and images that the stream requests."""
         event = change.document(expanded=self._wanted.expanded)
-        if self._looks_up(change):
-            event = with_full_document(event, None if current is None else current.document())
         if self._wanted.needs_images and change.key is not None and change.kind != "insert":
             event = images.added(event, change, self._wanted, self._images_since())
+        if self._looks_up(change):
+            event = with_full_document(event, None if current is None else current.document())
         return event
 
     def _images_since(self) -> int:
