@@ -12,7 +12,7 @@ PYTEST = $(BIN)/python -m pytest $(PYTEST_FLAGS)
 # The tests start hundreds of processes. Without cached bytecode, each would recompile its modules.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: help install run quick test test-slice test-all coverage replay soak compat parity tools lint \
+.PHONY: help install run quick test test-slice test-all test-windows coverage replay soak compat parity tools lint \
   format docs bench bench-scale lock clean
 
 help:
@@ -21,6 +21,7 @@ help:
 	@echo "make test         run the tests, with a sample of the long repetitions"
 	@echo "make test-slice   run a quarter of the long tests, selected by SEED=N"
 	@echo "make test-all     run all tests with all seeds, examples and recorded cases"
+	@echo "make test-windows run the tests of Windows support under Wine"
 	@echo "make coverage     run make test and report branch coverage, including servers"
 	@echo "make replay       rerun a simulation, e.g. ARGS=\"sharded --seed 25 --log\""
 	@echo "make soak         run the randomized tests for hours"
@@ -67,6 +68,9 @@ test-slice: install
 
 test-all: install tools
 	PSDB_WHOLE=1 $(PYTEST) --directory-times $(ARGS)
+
+test-windows: install
+	tests/windows/wine.sh -q $(ARGS)
 
 # Tracing slows the servers, so a test with a time limit can fail. The report is written anyway.
 coverage: install

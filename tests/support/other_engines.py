@@ -32,7 +32,7 @@ class MongoReplicaSet:
     def __init__(self, directory, members=1, *, auth=False, name="other", role=None):
         program, self._auth = find_program("mongod"), auth
         self.members = [f"127.0.0.1:{port}" for port in free_ports(members)]
-        self._name = name
+        self.name = name
         self.host = f"{name}/{','.join(self.members)}"
         login = "root:pw@" if auth else ""
         self.uri = f"mongodb://{login}{','.join(self.members)}/?replicaSet={name}"
@@ -60,9 +60,9 @@ class MongoReplicaSet:
             with MongoClient(self.members[0], directConnection=True) as client:
                 members = [{"_id": n, "host": host} for n, host in enumerate(self.members)]
                 settings = {"electionTimeoutMillis": 3000}
-                config = {"_id": self._name, "members": members, "settings": settings}
+                config = {"_id": self.name, "members": members, "settings": settings}
                 client.admin.command("replSetInitiate", config)
-            with MongoClient(self.members, replicaSet=self._name) as client:
+            with MongoClient(self.members, replicaSet=self.name) as client:
                 wait_until(lambda: client.admin.command("hello")["isWritablePrimary"])
                 if self._auth:
                     client.admin.command("createUser", "root", pwd="pw", roles=["root"])
@@ -74,6 +74,13 @@ class MongoReplicaSet:
     def __exit__(self, *_):
         for member in self._processes:
             self._kill(member)
+
+    @contextmanager
+    def step_down(self):
+        """Hand the primary's role to another member."""
+        with MongoClient(self.uri) as client:
+            wait_until(lambda: client.admin.command("replSetStepDown", 11))
+        yield
 
     @contextmanager
     def kill_primary(self):
@@ -93,13 +100,13 @@ class MongoReplicaSet:
 
 
 @contextmanager
-def mongo_cluster(directory):
-    """Run a MongoDB cluster with two shards, and yield its connection string."""
+def mongo_cluster(directory, members=1):
+    """Run a MongoDB cluster with two shards. Yield its URI and the shard with `members` members."""
     program = find_program("mongos")
     with ExitStack() as stack:
         config, *shards = (
-            stack.enter_context(MongoReplicaSet(directory, name=name, role=role))
-            for name, role in (("cfg", "configsvr"), ("s0", "shardsvr"), ("s1", "shardsvr"))
+            stack.enter_context(MongoReplicaSet(directory, size, name=name, role=role))
+            for name, role, size in (("cfg", "configsvr", 1), ("s0", "shardsvr", members), ("s1", "shardsvr", 1))
         )
         (port,) = free_ports(1)
         command = [program, f"--configdb={config.host}", f"--port={port}", "--nounixsocket"]
@@ -109,7 +116,7 @@ def mongo_cluster(directory):
         with MongoClient(uri) as client:
             for shard in shards:
                 client.admin.command("addShard", shard.host)
-        yield uri
+        yield uri, shards[0]
 
 
 @contextmanager
