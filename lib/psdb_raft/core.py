@@ -6,7 +6,7 @@ The core has no clock, randomness, storage or network. Its inputs are method cal
 tick, a storage report, or an entry that the leader appended. Its outputs accumulate until the
 *driver*, the code that does the I/O, collects them as one `Ready`.
 
-The core holds no entries. It tracks the term of each log index and tells the driver which ranges to
+The core holds no entries. It tracks the term of each log index and gives the driver the ranges to
 store, truncate and send. The leader encodes each entry once and the other members store it
 verbatim. A hash chain through the entries verifies the Log Matching property: equal (index, term)
 implies equal history.

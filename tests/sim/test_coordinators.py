@@ -217,12 +217,14 @@ def test_a_change_resumes_after_a_crash(
         with monkeypatch.context() as patch:
             handlers = "shard_collection" if module is shard_collection else "ddl"
             patch.setattr(f"psdb_configsvr.commands.{handlers}.{name}", stuck)
-            asked = asyncio.create_task(cluster.client(seconds=5.0).command("admin", command))
+            pending_request = asyncio.create_task(
+                cluster.client(seconds=5.0).command("admin", command)
+            )
             await there.wait()
             cluster.config.cut_power()
         await cluster.config.start()
         with pytest.raises((ConnectionLost, MongoError)):
-            await asked
+            await pending_request
         before = cluster.loop.time()
         await until(cluster, lambda: nothing_under_way(cluster))
         row = next(
@@ -373,7 +375,7 @@ def test_current_op_shows_changes_in_progress() -> None:
     async def script(cluster: SimCluster) -> None:
         await prepare(cluster)
         cluster.shard.hang_disk("journal", 5.0)
-        asked = asyncio.create_task(
+        pending_request = asyncio.create_task(
             cluster.client("asker").command(
                 "admin", {"shardCollection": f"{DB}.c", "key": {"_id": 1}}
             )
@@ -400,6 +402,6 @@ def test_current_op_shows_changes_in_progress() -> None:
         assert {name: shown[name] for name in wanted} == wanted
         assert shown["command"]["key"] == {"_id": 1}
         assert rows["ShardsvrParticipantBlock"]["currentPhase"] == "catalogue"
-        await asked
+        await pending_request
 
     play(script)

@@ -52,6 +52,6 @@ def start(dbpath):
 def psdb_command():
     def run(*arguments, stdin=b""):
         command = [*PSDB, *map(str, arguments)]
-        return subprocess.run(command, input=stdin, capture_output=True, timeout=300, check=False)
+        return subprocess.run(command, input=stdin, capture_output=True, timeout=60, check=False)
 
     return run

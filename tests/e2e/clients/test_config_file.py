@@ -106,7 +106,7 @@ def test_a_server_runs_on_a_file(tmp_path: Path) -> None:
 PACKAGED = """
 # Where and how to store data.
 storage:
-  dbPath: {folder}/data
+  dbPath: {directory}/data
 #  engine:
 #  wiredTiger:
 
@@ -114,7 +114,7 @@ storage:
 systemLog:
   destination: file
   logAppend: true
-  path: {folder}/mongod.log
+  path: {directory}/mongod.log
 
 # network interfaces
 net:
@@ -133,7 +133,7 @@ security:
 
 
 def test_the_file_of_mongodbs_packages(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    options = parse(["shardsvr", "-f", written(tmp_path, PACKAGED.format(folder=tmp_path))])
+    options = parse(["shardsvr", "-f", written(tmp_path, PACKAGED.format(directory=tmp_path))])
     assert (options.port, options.dbpath) == (27017, f"{tmp_path}/data")
     (warning,) = capsys.readouterr().err.splitlines()
     assert "'processManagement.timeZoneInfo' has no effect" in warning

@@ -254,9 +254,9 @@ def test_users_are_restored_from_a_dump_and_from_a_backup(tmp_path):
         tool("mongodump", uri(old, "ada"), "--out", str(tmp_path / "dump"))
         subprocess.run([*psdb, "backup", "--uri", uri(old, "ada"), backup], check=True)
     subprocess.run([*psdb, "restore", backup, "--dbpath", tmp_path / "restored"], check=True)
-    for folder in ("restored", "new"):
-        with Server.up(tmp_path / folder, "--auth") as server:
-            if folder == "new":
+    for directory in ("restored", "new"):
+        with Server.up(tmp_path / directory, "--auth") as server:
+            if directory == "new":
                 first_user(server, "bob")
                 shutil.rmtree(
                     tmp_path / "dump/config"

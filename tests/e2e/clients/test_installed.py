@@ -38,10 +38,10 @@ def environment(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPat
 @pytest.fixture(params=sample(APPLICATIONS))
 def application(request: pytest.FixtureRequest, environment: Path, tmp_path: Path) -> Path:
     """Write an application with one test, and provide its environment."""
-    folder = tmp_path / "application"
+    directory = tmp_path / "application"
     tests = ""
     for name in APPLICATIONS[request.param]:
-        path = folder / name
+        path = directory / name
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(f"NAME = {name!r}", encoding="utf-8")
         module = name.removesuffix(".py").removesuffix("/__init__").replace("/", ".")
@@ -50,9 +50,9 @@ def test_{module.replace(".", "_")}():
     from {module} import NAME
     assert NAME == {name!r}
 """
-    (folder / "test_own.py").write_text(tests, encoding="utf-8")
-    (folder / ".venv").symlink_to(environment)
-    return folder
+    (directory / "test_own.py").write_text(tests, encoding="utf-8")
+    (directory / ".venv").symlink_to(environment)
+    return directory
 
 
 def test_an_application_keeps_its_names(
@@ -62,8 +62,8 @@ def test_an_application_keeps_its_names(
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
     programs = application / ".venv/bin"
     with Server.up(tmp_path / "data", tree=application) as server:  # python -m psdb
-        told = run(programs / "psdb", "ping", f"127.0.0.1:{server.port}", cwd=application)
-        assert told.endswith("answers\n")
+        output = run(programs / "psdb", "ping", f"127.0.0.1:{server.port}", cwd=application)
+        assert output.endswith("answers\n")
         assert "2 passed" in run(programs / "python", "-m", "pytest", "-q", cwd=application)
 
 

@@ -20,13 +20,13 @@ from support.slices import long
 MIB = 2**20
 
 
-def start(stack: ExitStack, kind: str, folder: Path) -> tuple[str, list[ProbedServer]]:
+def start(stack: ExitStack, kind: str, directory: Path) -> tuple[str, list[ProbedServer]]:
     """Start a deployment. Return the clients' address and the addresses of the probed servers."""
     if kind == "up":
-        path = folder / "up"
+        path = directory / "up"
         up = stack.enter_context(ProbedServer(["up", "--dbpath", str(path)], path))
         return up.uri, [up]
-    path = folder / "member"
+    path = directory / "member"
     member = ProbedServer(["shardsvr", "--dbpath", str(path)], path)
     if kind == "replica set":
         member.arguments += ["--replSet", "rs0"]
@@ -41,10 +41,10 @@ def start(stack: ExitStack, kind: str, folder: Path) -> tuple[str, list[ProbedSe
             )
         return f"{member.uri}?replicaSet=rs0", [member]
     config = stack.enter_context(
-        Server(["configsvr", "--dbpath", str(folder / "config")], folder / "config")
+        Server(["configsvr", "--dbpath", str(directory / "config")], directory / "config")
     )
     router = stack.enter_context(
-        ProbedServer(["router", "--configdb", f"127.0.0.1:{config.port}"], folder / "router")
+        ProbedServer(["router", "--configdb", f"127.0.0.1:{config.port}"], directory / "router")
     )
     with MongoClient(router.uri) as client:
         client.admin.command("addShard", address)
@@ -73,10 +73,10 @@ def test_commands_leave_no_cyclic_garbage(kind: str, size: int, tmp_path: Path) 
             visitors.round(size)
         for server in servers:
             found = server.garbage()
-            told = json.dumps(found, indent=1)
-            assert found["text_bytes"] == 0, told
-            assert not found["errors"], told
-            assert found["objects"] < 100, told
+            report = json.dumps(found, indent=1)
+            assert found["text_bytes"] == 0, report
+            assert not found["errors"], report
+            assert found["objects"] < 100, report
 
 
 BOUNDED = {

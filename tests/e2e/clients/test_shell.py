@@ -84,9 +84,9 @@ def test_values_in_lambdas() -> None:
     ("lambda d: " + "not " * 5000 + "d", "nested"),
 ])  # fmt: skip
 def test_unsupported_constructs_are_rejected(text: str, why: str) -> None:
-    with pytest.raises(LambdaError) as told:
+    with pytest.raises(LambdaError) as failure:
         compile_filter(text)
-    assert why in str(told.value)
+    assert why in str(failure.value)
 
 
 def typed(server: Server, *lines: str) -> subprocess.CompletedProcess[str]:
@@ -130,10 +130,10 @@ def test_errors_do_not_end_the_shell(server: Server) -> None:
     done = typed(server, "read 1", "nonsense", "use a", "read 1", "insert 5", "query {", "use b.c")
     assert done.returncode == 1
     assert done.stdout.splitlines() == ["using test.a", "using b.c"]
-    told = done.stderr.splitlines()
-    assert len(told) == 5
-    assert "choose a collection first" in told[0]
-    assert "unknown command nonsense" in told[1]
+    failure = done.stderr.splitlines()
+    assert len(failure) == 5
+    assert "choose a collection first" in failure[0]
+    assert "unknown command nonsense" in failure[1]
 
 
 def test_use_switches_to_an_existing_database(server: Server) -> None:

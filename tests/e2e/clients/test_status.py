@@ -41,10 +41,10 @@ def test_a_connection_string_is_accepted(server: Server) -> None:
     uri = f"mongodb://127.0.0.1:1,127.0.0.1:{server.port}/shop?replicaSet=rs0"
     done = psdb_status(uri, "--json")
     assert json.loads(done.stdout)["address"] == f"127.0.0.1:{server.port}"
-    asked = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-m", "psdb", "ping", uri], capture_output=True, text=True, check=True
     )
-    assert asked.stdout == f"127.0.0.1:{server.port} answers\n"
+    assert result.stdout == f"127.0.0.1:{server.port} answers\n"
 
 
 @pytest.mark.parametrize(

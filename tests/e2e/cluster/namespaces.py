@@ -63,8 +63,8 @@ class Service:
         self.spec = spec
         self.address = f"{network.prefix}.{number + 10}"
         self.namespace = f"{network.name}-{name}"
-        self.log = network.folder / f"{name}.log"
-        self.data = network.folder / name
+        self.log = network.directory / f"{name}.log"
+        self.data = network.directory / name
         self.process: subprocess.Popen[bytes] | None = None
         self._plug = f"p{network.number:02x}x{number}"
 
@@ -203,8 +203,8 @@ class Service:
 class Network:
     """The Compose network and its services, as a context manager that cleans up on exit."""
 
-    def __init__(self, folder: Path, services: dict[str, dict[str, Any]]) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path, services: dict[str, dict[str, Any]]) -> None:
+        self.directory = directory
         self.number = os.getpid() % 250
         self.prefix = f"10.213.{self.number}"
         self.name = f"psdb{os.getpid()}"
@@ -240,9 +240,9 @@ class Network:
         lines = ["127.0.0.1 localhost"]
         lines += [f"{service.address} {service.name}" for service in self.services.values()]
         for service in self.services.values():
-            folder = ETC_NETNS / service.namespace
-            folder.mkdir(parents=True, exist_ok=True)
-            (folder / "hosts").write_text("\n".join(lines) + "\n")
+            directory = ETC_NETNS / service.namespace
+            directory.mkdir(parents=True, exist_ok=True)
+            (directory / "hosts").write_text("\n".join(lines) + "\n")
 
     def __exit__(self, *_: object) -> None:
         for service in self.services.values():

@@ -23,16 +23,16 @@ LOADED = 3000
 class Members:
     """A replica set of unsupervised processes."""
 
-    def __init__(self, folder: Path, count: int) -> None:
-        self.servers = [self.server(folder, number) for number in range(count)]
+    def __init__(self, directory: Path, count: int) -> None:
+        self.servers = [self.server(directory, number) for number in range(count)]
         self.stack = contextlib.ExitStack()
         for server in self.servers:
             self.stack.enter_context(server)
         self.uri = f"mongodb://{','.join(map(self.address, self.servers))}/?replicaSet=rs0"
 
     @staticmethod
-    def server(folder: Path, number: int) -> Server:
-        path = folder / f"member{number}"
+    def server(directory: Path, number: int) -> Server:
+        path = directory / f"member{number}"
         return Server(["shardsvr", "--replSet", "rs0", "--dbpath", str(path)], path)
 
     @staticmethod

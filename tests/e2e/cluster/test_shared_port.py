@@ -26,8 +26,8 @@ HELLO = {"hello": 1, "loadBalanced": True, "$db": "admin"}
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     routers = ["auto"] if len(os.sched_getaffinity(0)) == 2 else ["2", "--sharedPort", "0"]
-    folder = tmp_path_factory.mktemp("shared") / "data"
-    with Cluster(folder, "--shards", "2", "--routers", *routers) as made:
+    directory = tmp_path_factory.mktemp("shared") / "data"
+    with Cluster(directory, "--shards", "2", "--routers", *routers) as made:
         made.shared = made.read_shared_uri()
         (made.address,) = parse_uri(made.shared)["nodelist"]
         made.routers = parse_uri(made.uri)["nodelist"]
@@ -126,7 +126,9 @@ def test_incompatible_flags_are_rejected(cluster, tmp_path, flags, said):
 def test_undecoded_forwarding_gives_the_same_results(cluster):
     with MongoClient(*cluster.routers[0]) as client:
         before = express_count(client)
-        assert history(client, {}, 200) == history(client, {"comment": "the road"}, 200)
+        assert history(client, {}, 200) == history(
+            client, {"comment": "forces the general path"}, 200
+        )
         assert express_count(client) > before + 25
 
 
@@ -152,8 +154,8 @@ def test_the_fast_path_rejects_internal_fields(cluster):
     for _ in range(10):
         assert raw.command({"insert": "c", "documents": [{}], "$db": "hide"})["n"] == 1
     hidden = {"insert": "c", "documents": [{}], "databaseVersion": {}, "$db": "hide"}
-    on_the_road = answer(cluster.routers[0], hidden)
-    assert raw.command(hidden)["errmsg"] == on_the_road["errmsg"]
+    on_general_path = answer(cluster.routers[0], hidden)
+    assert raw.command(hidden)["errmsg"] == on_general_path["errmsg"]
     raw.close()
 
 

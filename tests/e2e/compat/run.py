@@ -64,8 +64,8 @@ def record_of(topology: str, name: str) -> Path:
 def run_all(topology: str, files: list[str], *, resume: bool) -> list[suite.FileRun]:
     """Run the files sequentially, checking before each that the server responds."""
     runs: list[suite.FileRun] = []
-    with tempfile.TemporaryDirectory(prefix="psdb-compat-") as folder:
-        with _start(topology, Path(folder) / "data") as port:
+    with tempfile.TemporaryDirectory(prefix="psdb-compat-") as directory:
+        with _start(topology, Path(directory) / "data") as port:
             for name in files:
                 record = record_of(topology, name)
                 if resume and record.with_suffix(".done").exists():
@@ -78,7 +78,7 @@ def run_all(topology: str, files: list[str], *, resume: bool) -> list[suite.File
                 _show(done[0])
         logs = suite.CACHE / "logs" / topology
         logs.mkdir(parents=True, exist_ok=True)
-        for log in Path(folder).rglob("*.log"):
+        for log in Path(directory).rglob("*.log"):
             shutil.copy(log, logs / log.name)
     return runs
 
@@ -88,12 +88,12 @@ def _start(topology: str, dbpath: Path) -> Iterator[Callable[[], int]]:
     """Start a topology, and provide its port after checking that it is still running."""
     flags = TOPOLOGIES[topology][1]
     if topology == "secured":  # the suite detects this and creates its own user
-        folder = suite.fetch() / "test" / "certificates"
+        directory = suite.fetch() / "test" / "certificates"
         flags += (
             "--tlsCertificateKeyFile",
-            str(folder / "server.pem"),
+            str(directory / "server.pem"),
             "--tlsCAFile",
-            str(folder / "ca.pem"),
+            str(directory / "ca.pem"),
             "--tlsAllowConnectionsWithoutCertificates",
         )
     if flags:

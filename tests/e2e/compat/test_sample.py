@@ -37,9 +37,9 @@ def runs(tmp_path_factory: pytest.TempPathFactory) -> dict[str, FileRun]:
         suite.fetch()
     except suite.SuiteUnavailableError as error:
         pytest.skip(f"PyMongo's source distribution cannot be fetched: {error}")
-    folder = tmp_path_factory.mktemp("compat")
-    with Server.up(folder / "data") as server:
-        done = suite.run_files(SAMPLE, server.port, folder / "sample.jsonl", SECONDS_MAX)
+    directory = tmp_path_factory.mktemp("compat")
+    with Server.up(directory / "data") as server:
+        done = suite.run_files(SAMPLE, server.port, directory / "sample.jsonl", SECONDS_MAX)
     return {run.file: run for run in done}
 
 

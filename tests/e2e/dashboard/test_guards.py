@@ -30,8 +30,8 @@ def dashboard(server: Server) -> Iterator[Dashboard]:
 def test_unknown_host_names_are_rejected(dashboard: Dashboard, host: str, status: int) -> None:
     name = host.format(port=dashboard.port)
     assert dashboard.send("GET", "/", Host=name)[0] == status
-    asked = dashboard.send("POST", "/api/databases", b"{}", Host=name, Origin=f"http://{name}")
-    assert asked[0] == status
+    response = dashboard.send("POST", "/api/databases", b"{}", Host=name, Origin=f"http://{name}")
+    assert response[0] == status
 
 
 @pytest.mark.parametrize("origin", [

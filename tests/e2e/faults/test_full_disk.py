@@ -128,8 +128,8 @@ def test_a_replica_set_survives_a_full_disk_on_its_primary(
     """No client sees an error, and the member rejoins when it has free space again."""
     folders = [small_disk / "db", tmp_path / "m1", tmp_path / "m2"]
     members = [
-        Server(["shardsvr", "--replSet", "rs0", "--dbpath", str(folder)], folder)
-        for folder in folders
+        Server(["shardsvr", "--replSet", "rs0", "--dbpath", str(directory)], directory)
+        for directory in folders
     ]
     for number, member in enumerate(members):
         member.log_path = tmp_path / f"m{number}.log"

@@ -111,11 +111,11 @@ def arguments_of(command: str, parser: argparse.ArgumentParser) -> dict[str, Any
     return {"needs": needs, "arguments": rows}
 
 
-def accepts_file(role: str, name: str, value: Any, folder: str) -> bool:
+def accepts_file(role: str, name: str, value: Any, directory: str) -> bool:
     """Return whether a role accepts a configuration file with one option."""
     for part in reversed(name.split(".")):
         value = {part: value}
-    file = Path(folder) / "config"
+    file = Path(directory) / "config"
     file.write_text(json.dumps(value), encoding="utf-8")  # JSON is YAML
     needs = ["--configdb", ADDRESSES[0]] if role == "router" and "configDB" not in name else []
     return accepts([role, "--config", str(file), *needs])
@@ -125,12 +125,12 @@ def files() -> Iterator[list[Any]]:
     """Yield the role, option and value of each valid configuration file setting."""
     from psdb.cli.config_file import OPTIONS
 
-    with tempfile.TemporaryDirectory() as folder:
+    with tempfile.TemporaryDirectory() as directory:
         for name in OPTIONS:
-            settings = ("text",) if accepts_file("up", name, "text", folder) else SETTINGS
+            settings = ("text",) if accepts_file("up", name, "text", directory) else SETTINGS
             for value in settings:
                 for role in ROLES:
-                    if accepts_file(role, name, value, folder):
+                    if accepts_file(role, name, value, directory):
                         yield [role, name, value]
                         break
 

@@ -173,14 +173,14 @@ def describe(server: Running, retried: list[Document], *, sharded: bool = False)
     return {"at_ms": int(time.time() * 1000), "contents": found, "retried": retried}
 
 
-def keep(target: Path, folder: Path, described: Document) -> None:
+def keep(target: Path, directory: Path, described: Document) -> None:
     """Write the archive and the description of a data directory."""
     data = io.BytesIO()
     with tarfile.open(fileobj=data, mode="w", format=tarfile.PAX_FORMAT) as archive:
-        for path in sorted(folder.rglob("*")):
+        for path in sorted(directory.rglob("*")):
             if path.name == "psdb.lock":
                 continue
-            info = archive.gettarinfo(path, path.relative_to(folder).as_posix())
+            info = archive.gettarinfo(path, path.relative_to(directory).as_posix())
             info.uid = info.gid = 0
             info.uname = info.gname = ""
             info.mtime = 0
@@ -190,8 +190,8 @@ def keep(target: Path, folder: Path, described: Document) -> None:
             else:
                 archive.addfile(info)
     target.mkdir(parents=True, exist_ok=True)
-    (target / f"{folder.name}.tar.xz").write_bytes(lzma.compress(data.getvalue(), preset=9))
-    (target / f"{folder.name}.json").write_text(laid_out(described) + "\n", encoding="utf-8")
+    (target / f"{directory.name}.tar.xz").write_bytes(lzma.compress(data.getvalue(), preset=9))
+    (target / f"{directory.name}.json").write_text(laid_out(described) + "\n", encoding="utf-8")
 
 
 def laid_out(value: Any, depth: int = 0) -> str:
@@ -215,8 +215,8 @@ def laid_out(value: Any, depth: int = 0) -> str:
 
 def one_process(release: Release, scratch: Path, target: Path) -> None:
     """`psdb up`, a backup while it runs, and a clean shutdown."""
-    folder, backup = scratch / "one-process", scratch / "backup"
-    with release.running(folder, "up", "--dbpath", str(folder)) as server:
+    directory, backup = scratch / "one-process", scratch / "backup"
+    with release.running(directory, "up", "--dbpath", str(directory)) as server:
         retried = fill(server)
         described = describe(server, retried)
         uri = f"mongodb://127.0.0.1:{server.address[1]}/"
@@ -224,16 +224,16 @@ def one_process(release: Release, scratch: Path, target: Path) -> None:
         keep(target, backup, described)
         server.send("shop", {"insert": "after the backup", "documents": [{"_id": 1}]})
         described = describe(server, retried)
-    keep(target, folder, described)
+    keep(target, directory, described)
 
 
 def killed(release: Release, scratch: Path, target: Path) -> None:
     """`psdb up` with a long log, killed while a checkpoint has written files but no manifest."""
-    folder = scratch / "killed"
-    flags = ("up", "--dbpath", str(folder), "--oplogSize", "10")
+    directory = scratch / "killed"
+    flags = ("up", "--dbpath", str(directory), "--oplogSize", "10")
     for attempt in range(1, 20):
-        with release.running(folder, *flags) as server:
-            if not (folder / "shard0/manifest.json").exists() or not _is_filled(server):
+        with release.running(directory, *flags) as server:
+            if not (directory / "shard0/manifest.json").exists() or not _is_filled(server):
                 retried = fill(server)
                 _write_much(server)
             server.send(
@@ -246,21 +246,21 @@ def killed(release: Release, scratch: Path, target: Path) -> None:
             retried += write_retryably(server, f"retried {attempt}", 10 * attempt)
             seed_data.change_documents(server.send)
             described = describe(server, retried)
-            before = _data_files(folder)
+            before = _data_files(directory)
             server.client.send({"fsync": 1, "$db": "admin"})
             wait_until(
-                lambda before=before: _data_files(folder) != before,
+                lambda before=before: _data_files(directory) != before,
                 seconds=WAIT_SECONDS_MAX,
                 strict=True,
             )
             server.kill()
-        if _left_over(folder / "shard0"):
+        if _left_over(directory / "shard0"):
             break
     else:
         raise AssertionError("no checkpoint could be interrupted")
-    segments = [path.stat().st_size for path in (folder / "shard0/journal").iterdir()]
+    segments = [path.stat().st_size for path in (directory / "shard0/journal").iterdir()]
     assert len(segments) > 2, segments
-    keep(target, folder, described)
+    keep(target, directory, described)
 
 
 def _is_filled(server: Running) -> bool:
@@ -287,8 +287,8 @@ def _write_much(server: Running) -> None:
         server.send("admin", {"fsync": 1})
 
 
-def _data_files(folder: Path) -> list[str]:
-    return sorted(str(path) for path in (folder / "shard0/data").rglob("*.jsonl"))
+def _data_files(directory: Path) -> list[str]:
+    return sorted(str(path) for path in (directory / "shard0/data").rglob("*.jsonl"))
 
 
 def _left_over(member: Path) -> list[str]:
@@ -300,14 +300,14 @@ def _left_over(member: Path) -> list[str]:
 
 def replica_set(release: Release, scratch: Path, target: Path) -> None:
     """Three members: writes, a leadership transfer, a killed and restarted primary, more writes."""
-    folder = scratch / "replica-set"
+    directory = scratch / "replica-set"
 
     def member(host: str) -> Any:
-        path = folder / host
+        path = directory / host
         arguments = ("shardsvr", "--dbpath", str(path), "--replSet", "rs0")
         return release.running(path, *arguments, host=host, port=PORT)
 
-    folder.mkdir()
+    directory.mkdir()
     with ExitStack() as stack:
         servers = {host: stack.enter_context(member(host)) for host in HOSTS}
         servers[HOSTS[0]].send(
@@ -350,9 +350,9 @@ def replica_set(release: Release, scratch: Path, target: Path) -> None:
         described = describe(servers[third], retried)
         for server in servers.values():
             server.kill()
-    for log in folder.glob("*.log"):
+    for log in directory.glob("*.log"):
         log.unlink()
-    keep(target, folder, described)
+    keep(target, directory, described)
 
 
 def _primary(servers: dict[str, Running]) -> str:
@@ -361,16 +361,16 @@ def _primary(servers: dict[str, Running]) -> str:
 
 def sharded(release: Release, scratch: Path, target: Path) -> None:
     """Two shards with chunks on both, zones, and a range that waits to be deleted."""
-    folder = scratch / "sharded"
-    folder.mkdir()
+    directory = scratch / "sharded"
+    directory.mkdir()
     sets = {"config": CONFIG_HOST, "shard0": HOSTS[0], "shard1": HOSTS[1]}
     with ExitStack() as stack:
         members = {}
         for name, host in sets.items():
             role = "configsvr" if name == "config" else "shardsvr"
-            arguments = (role, "--dbpath", str(folder / name), "--replSet", name)
+            arguments = (role, "--dbpath", str(directory / name), "--replSet", name)
             members[name] = server = stack.enter_context(
-                release.running(folder / name, *arguments, host=host, port=PORT)
+                release.running(directory / name, *arguments, host=host, port=PORT)
             )
             config: Document = {"_id": name, "members": [{"_id": 0, "host": f"{host}:{PORT}"}]}
             if name == "config":
@@ -395,9 +395,9 @@ def sharded(release: Release, scratch: Path, target: Path) -> None:
         assert ranges, "no range waits to be deleted"
         for server in [router, *members.values()]:
             server.kill()
-    for log in folder.glob("*.log"):
+    for log in directory.glob("*.log"):
         log.unlink()
-    keep(target, folder, described)
+    keep(target, directory, described)
 
 
 def _spread(router: Running) -> list[Document]:
@@ -448,21 +448,21 @@ def _spread(router: Running) -> list[Document]:
 
 def processes(release: Release, scratch: Path, target: Path) -> None:
     """`psdb up` with one process per member, whose addresses are in `cluster.json`."""
-    folder = scratch / "processes"
-    command = [release.python, "-m", "psdb", "up", "--dbpath", str(folder), *PROCESSES]
+    directory = scratch / "processes"
+    command = [release.python, "-m", "psdb", "up", "--dbpath", str(directory), *PROCESSES]
     process = subprocess.Popen(command, cwd=release.tree, stdout=subprocess.PIPE, text=True)
     assert process.stdout is not None
     assert process.stdout.readline().startswith("PSDB is ready")
-    rows = json.loads((folder / "cluster.json").read_text())["processes"]
+    rows = json.loads((directory / "cluster.json").read_text())["processes"]
     servers = {row["name"]: Running(process, ("127.0.0.1", row["port"])) for row in rows}
     primary = servers[wait_until(lambda: _primary(servers), seconds=WAIT_SECONDS_MAX, strict=True)]
     seed_data.make_catalog(primary.send)
     described = describe(primary, write_retryably(primary, "retried"))
     process.terminate()
     assert process.wait(60) == 0
-    for log in folder.glob("*.log"):
+    for log in directory.glob("*.log"):
         log.unlink()
-    keep(target, folder, described)
+    keep(target, directory, described)
 
 
 def command_line(release: Release, scratch: Path, target: Path) -> None:

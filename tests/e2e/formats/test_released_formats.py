@@ -62,11 +62,11 @@ class Stored:
         text = (HERE / release / f"{name}.json").read_text(encoding="utf-8")
         self.described: Document = json.loads(text)
 
-    def unpack(self, folder: Path) -> Path:
+    def unpack(self, directory: Path) -> Path:
         """Extract the files into a directory."""
         with tarfile.open(self._archive) as archive:
-            archive.extractall(folder, filter="data")
-        return folder
+            archive.extractall(directory, filter="data")
+        return directory
 
     def files(self, below: str, root: str) -> dict[str, bytes]:
         """Return the files under a directory in the form that a simulated disk uses."""
@@ -337,8 +337,8 @@ async def check_and_use(
 @pytest.mark.parametrize("release", RELEASES)
 def test_a_backup(release: str, tmp_path: Path) -> None:
     stored = Stored(release, "backup")
-    folder = stored.unpack(tmp_path / "backup")
-    assert main(["restore", str(folder), "--dbpath", str(tmp_path / "data")]) == 0
+    directory = stored.unpack(tmp_path / "backup")
+    assert main(["restore", str(directory), "--dbpath", str(tmp_path / "data")]) == 0
     server = Server.up(tmp_path / "data")
     with server:
         address = ("127.0.0.1", server.port)
@@ -351,12 +351,12 @@ def test_a_backup(release: str, tmp_path: Path) -> None:
 def test_a_cluster_of_processes(release: str, tmp_path: Path) -> None:
     """`psdb up` finds the members of `cluster.json` again, each at its port."""
     stored = Stored(release, "processes")
-    folder = stored.unpack(tmp_path / "data")
-    text = (folder / "cluster.json").read_text(encoding="utf-8")
+    directory = stored.unpack(tmp_path / "data")
+    text = (directory / "cluster.json").read_text(encoding="utf-8")
     ports = [row["port"] for row in json.loads(text)["processes"]]
     if taken := [port for port in ports if not is_free(port)]:
         pytest.skip(f"the members' ports are taken on this machine: {taken}")
-    with Cluster(folder, "--replset", "rs0", "--replicas", str(len(ports))) as cluster:
+    with Cluster(directory, "--replset", "rs0", "--replicas", str(len(ports))) as cluster:
         hosts = [f"127.0.0.1:{port}" for port in ports]
         assert cluster.addresses("rs0") == hosts
         primary = wait_until(lambda: cluster.primary(hosts), "a primary")

@@ -16,8 +16,8 @@ T = TypeVar("T", ReplicaSet, ShardedCluster, Standalone)
 
 def watched(deployment: T) -> T:
     """Check the deployment's logs for internal errors after each test."""
-    folder = Path(deployment._running["folder"])
-    LOGS.watch(folder / "*.log", folder.exists)
+    directory = Path(deployment._running["folder"])
+    LOGS.watch(directory / "*.log", directory.exists)
     return deployment
 
 

@@ -16,12 +16,12 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture(scope="module")
 def projects(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    folder = tmp_path_factory.mktemp("example")
-    wheel = build_wheel(ROOT, folder / "wheel")
+    directory = tmp_path_factory.mktemp("example")
+    wheel = build_wheel(ROOT, directory / "wheel")
     for name in ("frameworks", "shop"):
-        shutil.copytree(ROOT / "examples" / name, folder / name)
-    make_environment(folder / ".venv", wheel)
-    return folder
+        shutil.copytree(ROOT / "examples" / name, directory / name)
+    make_environment(directory / ".venv", wheel)
+    return directory
 
 
 @pytest.mark.parametrize(
@@ -38,5 +38,5 @@ def test_the_example_projects_pass_their_tests(
 ) -> None:
     for variable in ("PYTHONPATH", "PYTEST_XDIST_WORKER", "PYTEST_XDIST_WORKER_COUNT"):
         monkeypatch.delenv(variable, raising=False)
-    told = run(projects / ".venv/bin/python", "-m", "pytest", "-q", *flags, cwd=projects / name)
-    assert f"{passed} passed" in told
+    output = run(projects / ".venv/bin/python", "-m", "pytest", "-q", *flags, cwd=projects / name)
+    assert f"{passed} passed" in output

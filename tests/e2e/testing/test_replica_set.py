@@ -137,9 +137,9 @@ def test_a_command_fails_the_requested_number_of_times(
 def test_a_paused_member_is_silent_and_keeps_its_sockets(replica_set: ReplicaSet) -> None:
     with direct(replica_set.secondaries[0]) as one:
         one.admin.command("ping")
-        with replica_set.pause(replica_set.secondaries[0]), pytest.raises(PyMongoError) as told:
+        with replica_set.pause(replica_set.secondaries[0]), pytest.raises(PyMongoError) as outcome:
             one.admin.command("ping")
-        assert "timed out" in str(told.value)
+        assert "timed out" in str(outcome.value)
 
 
 def test_a_member_is_named_as_pymongo_names_it(replica_set: ReplicaSet, client: Client) -> None:
@@ -166,8 +166,8 @@ def test_faults_work_from_async_code() -> None:
     async def run() -> None:
         async with ReplicaSet(1, durability="none", parameters={"ttlMonitorEnabled": False}) as one:
             client = one.async_client()
-            told = await client.admin.command("getParameter", ttlMonitorEnabled=1)
-            assert told["ttlMonitorEnabled"] is False
+            outcome = await client.admin.command("getParameter", ttlMonitorEnabled=1)
+            assert outcome["ttlMonitorEnabled"] is False
             await client.shop.items.insert_one({"_id": 1})
             async with one.kill_primary():
                 pass

@@ -52,21 +52,25 @@ FIELDS = {
 
 
 @pytest.fixture
-def nobody(guarded: Server) -> RawClient:
+def unauthenticated(guarded: Server) -> RawClient:
     return RawClient(("127.0.0.1", guarded.port))
 
 
-def test_commands_allowed_before_authentication(nobody: RawClient) -> None:
-    nobody.command({"usersInfo": 1, "$db": "admin"})  # the server checks whether any user exists
+def test_commands_allowed_before_authentication(unauthenticated: RawClient) -> None:
+    unauthenticated.command(
+        {"usersInfo": 1, "$db": "admin"}
+    )  # the server checks whether any user exists
     for name in ALLOWED:
-        assert nobody.command({name: 1, "$db": "admin"}).get("code") != Code.UNAUTHORIZED, name
+        assert (
+            unauthenticated.command({name: 1, "$db": "admin"}).get("code") != Code.UNAUTHORIZED
+        ), name
     for name in REFUSED:
-        reply = nobody.command({name: 1, "$db": "admin"})
+        reply = unauthenticated.command({name: 1, "$db": "admin"})
         assert reply["code"] == Code.UNAUTHORIZED, name
         assert reply["errmsg"] == f"Command {name} requires authentication"
 
 
-def test_malformed_authentication_gets_an_error(nobody: RawClient) -> None:
+def test_malformed_authentication_gets_an_error(unauthenticated: RawClient) -> None:
     begin = {"saslStart": 1, "mechanism": "SCRAM-SHA-256", "payload": b"n,,n=root,r=abc"}
     whole = {
         "saslStart": begin,
@@ -78,12 +82,12 @@ def test_malformed_authentication_gets_an_error(nobody: RawClient) -> None:
             for value in NOT_A_LOGIN:
                 sent = whole[name] | {field: value}
                 if name == "saslContinue":
-                    nobody.command(begin | {"$db": "admin"})
-                reply = nobody.command(sent | {"$db": "admin"})
+                    unauthenticated.command(begin | {"$db": "admin"})
+                reply = unauthenticated.command(sent | {"$db": "admin"})
                 assert reply.get("code") != Code.INTERNAL_ERROR, sent
                 hello = {"hello": 1, "speculativeAuthenticate": sent, "$db": "admin"}
-                assert nobody.command(hello)["ok"] == 1, sent
-    info = nobody.command({"connectionStatus": 1, "$db": "admin"})["authInfo"]
+                assert unauthenticated.command(hello)["ok"] == 1, sent
+    info = unauthenticated.command({"connectionStatus": 1, "$db": "admin"})["authInfo"]
     assert info["authenticatedUsers"] == []
 
 
@@ -109,9 +113,9 @@ def nested(depth: int) -> bytes:
 
 @pytest.mark.parametrize("depth", [150, 1900])
 def test_nesting_depth_is_limited(guarded: Server, depth: int) -> None:
-    somebody = RawClient(("127.0.0.1", guarded.port))
+    anonymous = RawClient(("127.0.0.1", guarded.port))
     body = nested(depth)
-    reply = somebody.exchange(struct.pack("<iiiiIB", 21 + len(body), 1, 0, 2013, 0, 0) + body)
+    reply = anonymous.exchange(struct.pack("<iiiiIB", 21 + len(body), 1, 0, 2013, 0, 0) + body)
     assert (reply["ok"] == 1) == (depth < 200)
     assert reply.get("code") != Code.INTERNAL_ERROR
     assert RawClient(("127.0.0.1", guarded.port)).command({"ping": 1, "$db": "admin"})["ok"] == 1
@@ -119,12 +123,12 @@ def test_nesting_depth_is_limited(guarded: Server, depth: int) -> None:
 
 @pytest.mark.parametrize("said", [0, 5, 2**20, 2**31 - 1, -1])
 def test_a_wrong_length_in_a_compressed_message(guarded: Server, said: int) -> None:
-    somebody = RawClient(("127.0.0.1", guarded.port))
-    somebody.command({"hello": 1, "compression": ["zlib"], "$db": "admin"})
+    anonymous = RawClient(("127.0.0.1", guarded.port))
+    anonymous.command({"hello": 1, "compression": ["zlib"], "$db": "admin"})
     body = struct.pack("<IB", 0, 0) + bson.encode({"ping": 1, "$db": "admin"})
     packed = zlib.compress(body)
     head = struct.pack("<iiiiiiB", 25 + len(packed), 2, 0, 2012, 2013, said, 2)
-    reply = somebody.exchange(head + packed)
+    reply = anonymous.exchange(head + packed)
     assert reply["ok"] == 0
     assert len(str(reply)) < 400  # no server memory is disclosed
     assert RawClient(("127.0.0.1", guarded.port)).command({"ping": 1, "$db": "admin"})["ok"] == 1

@@ -81,10 +81,10 @@ def test_a_gossiped_cluster_time_needs_a_valid_signature(guarded: Server) -> Non
     def ping(gossip: dict[str, Any]) -> dict[str, Any]:
         return client.command(SON([("ping", 1), ("$clusterTime", gossip), ("$db", "admin")]))
 
-    told = client.command({"ping": 1, "$db": "admin"})["$clusterTime"]
-    assert ping(told)["ok"] == 1
-    ahead = Timestamp(told["clusterTime"].time + 10_000, 1)
-    assert ping(told | {"clusterTime": ahead})["code"] == Code.TIME_PROOF_MISMATCH
+    cluster_time = client.command({"ping": 1, "$db": "admin"})["$clusterTime"]
+    assert ping(cluster_time)["ok"] == 1
+    ahead = Timestamp(cluster_time["clusterTime"].time + 10_000, 1)
+    assert ping(cluster_time | {"clusterTime": ahead})["code"] == Code.TIME_PROOF_MISMATCH
     nobodys = {"hash": Binary(bytes(20)), "keyId": Int64(0)}
     for gossip in ({"clusterTime": ahead}, {"clusterTime": ahead, "signature": nobodys}):
         assert ping(gossip)["$clusterTime"]["clusterTime"] < ahead

@@ -124,11 +124,11 @@ def test_invalid_x509_authentication_is_rejected(
     arguments: dict[str, Any],
     code: int,
 ) -> None:
-    with client(secure, authority, shown) as somebody:
+    with client(secure, authority, shown) as anonymous:
         with pytest.raises(OperationFailure) as refused:
-            somebody[db].command("authenticate", **{"mechanism": "MONGODB-X509"} | arguments)
+            anonymous[db].command("authenticate", **{"mechanism": "MONGODB-X509"} | arguments)
         assert refused.value.code == code
-        assert somebody.admin.command("connectionStatus")["authInfo"]["authenticatedUsers"] == []
+        assert anonymous.admin.command("connectionStatus")["authInfo"]["authenticatedUsers"] == []
 
 
 def test_a_subject_with_unusual_attributes(secure: Server, authority: Authority) -> None:

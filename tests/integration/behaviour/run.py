@@ -20,10 +20,10 @@ def main() -> int:
     parser.add_argument("--router", action="store_true", help="send the sample to a router")
     parser.add_argument("--later", action="store_true", help="with features that may be missing")
     parser.add_argument(
-        "--write-known", action="store_true", help="write the known differences of these cases anew"
+        "--write-known", action="store_true", help="rewrite the known differences of these cases"
     )
     options = parser.parse_args()
-    cases = suite.folder()
+    cases = suite.directory()
     if cases is None:
         sys.exit("the recorded cases are not here")
     target = "@router " if options.router else ""

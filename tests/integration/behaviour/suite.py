@@ -27,7 +27,7 @@ Results = dict[str, str]
 """The difference found in each case, or ''."""
 
 
-def folder() -> Path | None:
+def directory() -> Path | None:
     """Return the directory of the cases, or None if it does not exist."""
     named = os.environ.get("PSDB_BEHAVIOUR")
     found = Path(named) if named else _beside() / "shared" / "behaviour"

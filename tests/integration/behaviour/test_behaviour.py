@@ -7,14 +7,14 @@ import pytest
 from integration.behaviour import known, suite
 from support.slices import size
 
-CASES = suite.folder()
+CASES = suite.directory()
 SECONDS_MAX = 600
 
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.skipif(
         CASES is None,
-        reason="MongoDB's recorded answers are not here: PSDB_BEHAVIOUR names their folder",
+        reason="MongoDB's recorded answers are not here: PSDB_BEHAVIOUR names their directory",
     ),
 ]
 

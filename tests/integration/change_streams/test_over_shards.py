@@ -26,8 +26,8 @@ KEYS = 60
 @pytest.fixture(scope="module")
 def client(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MongoClient[dict[str, Any]]]:
     """Give a client of a cluster with two shards."""
-    folder: Path = tmp_path_factory.mktemp("shards")
-    with Cluster(folder / "data", "--shards", "2") as cluster, MongoClient(cluster.uri) as made:
+    directory: Path = tmp_path_factory.mktemp("shards")
+    with Cluster(directory / "data", "--shards", "2") as cluster, MongoClient(cluster.uri) as made:
         made.admin.command("balancerStop")
         yield made
 
@@ -180,14 +180,14 @@ def test_events_include_the_shard_key(client: MongoClient[dict[str, Any]]) -> No
         db.things.create_index({"a": 1, "b": 1})
         admin.command("refineCollectionShardKey", "keys.things", key={"a": 1, "b": 1})
         events = [stream.next() for _ in range(4)]
-    told = {event["operationType"]: event["operationDescription"] for event in events}
-    assert told["shardCollection"] == {
+    descriptions = {event["operationType"]: event["operationDescription"] for event in events}
+    assert descriptions["shardCollection"] == {
         "shardKey": {"a": 1},
         "unique": False,
         "presplitHashedZones": False,
         "capped": False,
     }
-    assert told["refineCollectionShardKey"] == {
+    assert descriptions["refineCollectionShardKey"] == {
         "shardKey": {"a": 1, "b": 1},
         "oldShardKey": {"a": 1},
     }

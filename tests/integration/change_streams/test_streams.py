@@ -369,18 +369,18 @@ ASKED: list[tuple[dict[str, Any], dict[str, Any]]] = [
 ]
 
 
-@pytest.mark.parametrize(("change", "told"), ASKED)
+@pytest.mark.parametrize(("change", "description"), ASKED)
 def test_an_update_event_reflects_the_request(
-    db: Db, change: dict[str, Any], told: dict[str, Any]
+    db: Db, change: dict[str, Any], description: dict[str, Any]
 ) -> None:
     db.things.create_index("x", name="x", expireAfterSeconds=9)
     with db.things.watch(show_expanded_events=True) as stream:
         db.command({"collMod": "things", **change})
         (event,) = take(stream, 1)
     assert event["operationType"] == "modify"
-    assert event["operationDescription"] == told
+    assert event["operationDescription"] == description
     before = event["stateBeforeChange"].get("indexOptions")
-    assert before == ({"expireAfterSeconds": 9} if "index" in told else None)
+    assert before == ({"expireAfterSeconds": 9} if "index" in description else None)
 
 
 def test_a_large_event_is_split_and_resumed_within(db: Db) -> None:

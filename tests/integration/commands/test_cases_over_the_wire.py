@@ -30,10 +30,10 @@ _VOLATILE = ("$$NOW", "$$CLUSTER_TIME", "$$USER_ROLES", "$rand", "$sample", "$cu
 
 
 def sample(kind: str) -> Iterator[Any]:
-    folder = "aggregation" if kind == "pipeline" else "query"
+    directory = "aggregation" if kind == "pipeline" else "query"
     chosen = (
         row
-        for module in modules(folder)
+        for module in modules(directory)
         for _test, given in rows(module)
         if (row := row_of(kind, module, given)) is not None and sendable(row)
     )

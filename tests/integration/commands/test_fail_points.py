@@ -268,15 +268,15 @@ def test_app_name_matches_the_failing_hello(client: Client) -> None:
 
 
 @pytest.mark.parametrize(
-    ("code", "told"), [(10107, True), (189, True), (91, False), (11600, False)]
+    ("code", "reported"), [(10107, True), (189, True), (91, False), (11600, False)]
 )
 def test_state_change_errors_have_a_topology_version_except_at_shutdown(
-    client: Client, code: int, told: bool
+    client: Client, code: int, reported: bool
 ) -> None:
     """A driver that knows this topology version ignores a state change error but not a shutdown."""
     fail(client, failCommands=["ping"], errorCode=code)
-    told = told and not client.is_mongos
-    assert ("topologyVersion" in raw_of(client).command({"ping": 1, "$db": "admin"})) == told
+    reported = reported and not client.is_mongos
+    assert ("topologyVersion" in raw_of(client).command({"ping": 1, "$db": "admin"})) == reported
 
 
 def test_failing_get_more_loses_the_cursor(client: Client) -> None:

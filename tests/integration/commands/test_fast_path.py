@@ -105,14 +105,14 @@ def history(client, extra, count=900):
 
 def test_same_replies_and_effects_as_the_general_path(client):
     before = express_count(client)
-    on_the_road = history(client, {"comment": "no precedent has one"})
+    on_general_path = history(client, {"comment": "forces the general path"})
     assert express_count(client) == before
-    assert history(client, {}) == on_the_road
+    assert history(client, {}) == on_general_path
     assert express_count(client) > before + 100
 
 
 def test_middleware_conditions_apply_immediately(client):
-    db, admin = client.asked, client.admin
+    db, admin = client.pending_request, client.admin
 
     def warm():
         before = express_count(client)
@@ -134,7 +134,7 @@ def test_middleware_conditions_apply_immediately(client):
         wait_until(
             lambda: other.admin.command("currentOp", waitingForLock=True)["inprog"], strict=True
         )
-        assert other.asked.c.count_documents({}) == 10
+        assert other.pending_request.c.count_documents({}) == 10
         other.admin.command("fsyncUnlock")
         writing.result()
 

@@ -104,11 +104,11 @@ def test_metadata_in_a_pipeline(db: Any) -> None:
     db.c.insert_many([{"_id": n, "item": ("apples", "plums")[n % 2]} for n in range(4)])
     db.c.create_index("item")
     match = {"$match": {"item": "apples"}}
-    told = {"$project": {"key": {"$meta": "indexKey"}, "at": {"$meta": "recordId"}}}
-    rows = list(db.c.aggregate([match, told]))
+    meta_projection = {"$project": {"key": {"$meta": "indexKey"}, "at": {"$meta": "recordId"}}}
+    rows = list(db.c.aggregate([match, meta_projection]))
     assert [row["key"] for row in rows] == [{"item": "apples"}] * 2
     assert [row["at"] for row in rows] == [1, 3]
-    scanned = list(db.c.aggregate([{"$match": {"none": None}}, told]))
+    scanned = list(db.c.aggregate([{"$match": {"none": None}}, meta_projection]))
     assert [set(row) for row in scanned] == [{"_id", "at"}] * 4
     with pytest.raises(OperationFailure) as caught:
         db.c.aggregate([match, {"$project": {"s": {"$meta": "textScore"}}}])

@@ -110,13 +110,17 @@ def test_geo_near_index_selection(db: Db) -> None:
 
 def test_distances_and_points_in_a_projection(places: Any) -> None:
     near = {"location": {"$near": {"$geometry": HERE}}}
-    told = {"d": {"$meta": "geoNearDistance"}, "at": {"$meta": "geoNearPoint"}, "location": 1}
-    rows = list(places.find(near, told))
+    meta_projection = {
+        "d": {"$meta": "geoNearDistance"},
+        "at": {"$meta": "geoNearPoint"},
+        "location": 1,
+    }
+    rows = list(places.find(near, meta_projection))
     assert [row["_id"] for row in rows] == [1, 3, 2]
     assert [row["d"] for row in rows] == sorted(row["d"] for row in rows)
     assert rows[0]["d"] > 100
     assert all(row["at"] == row["location"] for row in rows)
-    assert code_of(lambda: list(places.find({}, told))) == 40218
+    assert code_of(lambda: list(places.find({}, meta_projection))) == 40218
 
 
 def test_writes_with_geospatial_filters(places: Any) -> None:

@@ -48,9 +48,9 @@ def internal(table: dict[str, Any]) -> list[dict[str, Any]]:
     return found
 
 
-def key_file(folder: Path, key: str) -> list[str]:
+def key_file(directory: Path, key: str) -> list[str]:
     """Return the flag for a file with this key."""
-    path = folder / f"{key}.key"
+    path = directory / f"{key}.key"
     path.write_text(key, encoding="utf-8")
     path.chmod(0o600)
     return ["--keyFile", str(path)]
@@ -58,9 +58,9 @@ def key_file(folder: Path, key: str) -> list[str]:
 
 @pytest.fixture(scope="module")
 def keyed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
-    folder = tmp_path_factory.mktemp("keyed")
-    path = folder / "data"
-    flag = key_file(folder, "ServersKey")
+    directory = tmp_path_factory.mktemp("keyed")
+    path = directory / "data"
+    flag = key_file(directory, "ServersKey")
     with Server(["configsvr", "--dbpath", str(path), *flag], path) as running:
         yield running
 

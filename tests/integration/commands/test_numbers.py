@@ -141,8 +141,8 @@ def requests(command: Command, db: str) -> list[Doc]:
 def test_no_number_is_an_internal_error(
     table: CommandTable, server: Server, member_server: Server
 ) -> None:
-    asked = server if table is ROUTER_COMMANDS else member_server
-    client = RawClient(("127.0.0.1", asked.port))
+    tested_server = server if table is ROUTER_COMMANDS else member_server
+    client = RawClient(("127.0.0.1", tested_server.port))
     for name, command in table.items():
         if command.run is None or name in _NOT_ALONE or name.startswith(("_", "replSet")):
             continue

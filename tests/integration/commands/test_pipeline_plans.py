@@ -140,8 +140,8 @@ def test_a_router_shows_a_pipeline_on_one_shard_as_the_shard_does(db: Db) -> Non
     db.things.insert_one({"a": 1})
     for stage, shown in (({"$limit": 1}, "queryPlanner"), ({"$count": "n"}, "stages")):
         command = {"aggregate": "things", "pipeline": [stage], "cursor": {}}
-        asked = db.command("explain", command, verbosity="queryPlanner")
-        told = db.command("aggregate", "things", pipeline=[stage], explain=True)
-        assert shown in asked
-        assert shown in told
-        assert asked.get("queryPlanner") == told.get("queryPlanner")
+        explanation = db.command("explain", command, verbosity="queryPlanner")
+        explained_inline = db.command("aggregate", "things", pipeline=[stage], explain=True)
+        assert shown in explanation
+        assert shown in explained_inline
+        assert explanation.get("queryPlanner") == explained_inline.get("queryPlanner")

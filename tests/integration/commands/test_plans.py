@@ -235,15 +235,15 @@ def test_explain_leaves_the_plan_cache_alone(member_db: Any) -> None:
         return len(list(c.aggregate([{"$planCacheStats": {}}])))
 
     for _ in range(2):
-        told = member_db.command("explain", query, verbosity="allPlansExecution")
-        assert len(told["executionStats"]["allPlansExecution"]) == 2
-        assert told["queryPlanner"]["winningPlan"]["isCached"] is False
+        explanation = member_db.command("explain", query, verbosity="allPlansExecution")
+        assert len(explanation["executionStats"]["allPlansExecution"]) == 2
+        assert explanation["queryPlanner"]["winningPlan"]["isCached"] is False
         assert cached() == 0
     for _ in range(2):
         assert len(list(c.find(query["filter"]))) == 10
     assert cached() == 1
-    told = member_db.command("explain", query, verbosity="allPlansExecution")
-    assert len(told["executionStats"]["allPlansExecution"]) == 2
+    explanation = member_db.command("explain", query, verbosity="allPlansExecution")
+    assert len(explanation["executionStats"]["allPlansExecution"]) == 2
     assert cached() == 1
 
 
@@ -267,9 +267,9 @@ def test_a_count_returns_no_rows(
         ({"x": None}, "COUNT"),
     ):
         command = {"count": "c", "query": query, **options}
-        told = member_db.command("explain", command, verbosity="executionStats")
-        ran = told["executionStats"]
-        assert told["queryPlanner"]["winningPlan"]["stage"] == stage
+        explanation = member_db.command("explain", command, verbosity="executionStats")
+        ran = explanation["executionStats"]
+        assert explanation["queryPlanner"]["winningPlan"]["stage"] == stage
         stages = ran["executionStages"]
         assert (ran["nReturned"], stages["nReturned"], stages["advanced"]) == (0, 0, 0)
         assert (stages["nCounted"], stages["nSkipped"]) == (counted, skipped)

@@ -135,8 +135,8 @@ def test_the_compatibility_version(own: Any) -> None:
     refused(own, {"setFeatureCompatibilityVersion": "8.0"}, 7369100)
     for version in ("8.0", "8.3", "8.2"):
         own.admin.command("setFeatureCompatibilityVersion", version, confirm=True)
-        told = own.admin.command("getParameter", featureCompatibilityVersion=1)
-        assert told["featureCompatibilityVersion"] == {"version": version}
+        parameters = own.admin.command("getParameter", featureCompatibilityVersion=1)
+        assert parameters["featureCompatibilityVersion"] == {"version": version}
     refused(own, {"setFeatureCompatibilityVersion": "8.0", "confirm": True}, 5147403)
     own.admin.command("setFeatureCompatibilityVersion", "8.3", confirm=True)
     refused(own, {"setFeatureCompatibilityVersion": "4.4", "confirm": True}, 4926900)

@@ -31,7 +31,7 @@ PRODUCT: list[dict[str, Any]] = [
 class Node:
     """An in-process member, with clients that send one command at a time."""
 
-    def __init__(self, folder: Path, port: int) -> None:
+    def __init__(self, directory: Path, port: int) -> None:
         self.host = f"127.0.0.1:{port}"
         self.port = port
         options: dict[str, Any] = {
@@ -39,7 +39,7 @@ class Node:
             "net": {"bindIp": "127.0.0.1"},
             "setParameter": {"enableTestCommands": "1"},
         }
-        self.member = Member(real_world(), MEMBER_COMMANDS, options, str(folder))
+        self.member = Member(real_world(), MEMBER_COMMANDS, options, str(directory))
 
     async def start(self) -> None:
         await self.member.start()
@@ -132,7 +132,7 @@ class Running:
         return reply
 
     @staticmethod
-    def told(details: dict[str, Any]) -> tuple[int, str, tuple[str, ...], bool]:
+    def observed(details: dict[str, Any]) -> tuple[int, str, tuple[str, ...], bool]:
         """Return the code, name and labels, and whether the reply has a `topologyVersion`."""
         labels = tuple(details.get("errorLabels", ()))
         return details["code"], details["codeName"], labels, "topologyVersion" in details
@@ -161,9 +161,9 @@ def test_step_down_interrupts_only_operations_awaiting_a_commit(tmp_path: Path) 
         hello = await running.tasks["hello"]
         assert hello["isWritablePrimary"] is False
         assert hello["secondary"] is True
-        insert = running.told(await running.failure("insert"))
+        insert = running.observed(await running.failure("insert"))
         assert insert == (*STEPPED_DOWN, RETRY, True)
-        read = running.told(await running.failure("linearizable"))
+        read = running.observed(await running.failure("linearizable"))
         assert read == (*STEPPED_DOWN, (), True)
         for name in ("getMore", "aggregate"):
             assert not running.tasks[name].done(), "reads outlive the leadership"
@@ -183,16 +183,16 @@ def test_shutdown_interrupts_all_operations(tmp_path: Path) -> None:
         await running.begin()
         await primary.member.stop()
         hello = await running.failure("hello")
-        assert running.told(hello) == (*STOPPING, (), True)
+        assert running.observed(hello) == (*STOPPING, (), True)
         assert hello["remainingQuiesceTimeMillis"] == 0
         assert hello["errmsg"] == "The server is in quiesce mode and will shut down"
         # It steps down before it stops.
-        assert running.told(await running.failure("insert")) == (*STEPPED_DOWN, RETRY, True)
-        assert running.told(await running.failure("linearizable")) == (*STEPPED_DOWN, (), True)
+        assert running.observed(await running.failure("insert")) == (*STEPPED_DOWN, RETRY, True)
+        assert running.observed(await running.failure("linearizable")) == (*STEPPED_DOWN, (), True)
         for name in ("getMore", "aggregate"):
-            told = await running.failure(name)
-            assert running.told(told) == (*STOPPED, (), True)
-            assert told["errmsg"] == "interrupted at shutdown"
+            observed = await running.failure(name)
+            assert running.observed(observed) == (*STOPPED, (), True)
+            assert observed["errmsg"] == "interrupted at shutdown"
         await other.member.stop()
 
     asyncio.run(main())

@@ -28,9 +28,9 @@ TOOLS = os.environ.get("PSDB_MONGO_TOOLS", "")
 """The directory of `mongodump` and `mongorestore`, if they are not on the PATH."""
 
 
-def deployment(folder: Path) -> Iterator[Client]:
+def deployment(directory: Path) -> Iterator[Client]:
     flags = ("--replset", "rs0", "--replicas", "1", "--durability", "none")
-    with Cluster(folder / "data", *flags) as running, MongoClient(running.uri) as made:
+    with Cluster(directory / "data", *flags) as running, MongoClient(running.uri) as made:
         yield made
 
 
@@ -245,12 +245,14 @@ def test_a_dump_with_oplog_is_restored_as_of_its_end(
     writers = [threading.Thread(target=change, args=(db, seed, 150)) for seed in (1, 2)]
     for writer in writers:
         writer.start()
-    folder = str(tmp_path / "dump")
-    subprocess.run([dump, "--uri", uri(source), "--oplog", "--out", folder], check=True)
+    directory = str(tmp_path / "dump")
+    subprocess.run([dump, "--uri", uri(source), "--oplog", "--out", directory], check=True)
     for writer in writers:
         writer.join()
-    end = newest_in(Path(folder) / "oplog.bson")
-    subprocess.run([restore, "--uri", uri(target), "--oplogReplay", "--drop", folder], check=True)
+    end = newest_in(Path(directory) / "oplog.bson")
+    subprocess.run(
+        [restore, "--uri", uri(target), "--oplogReplay", "--drop", directory], check=True
+    )
     for entry in oplog(source).find({"ts": {"$gt": end}}):  # written after the dump
         apply(entry, target)
     assert contents(target.dumped) == contents(db)

@@ -58,8 +58,8 @@ def test_a_lagging_peer_receives_each_configuration_in_old_entries() -> None:
             last_index=engine.log_end,
             commit=engine.log_end,
         )
-        told = with_configs(message, lines).configs
-        assert [(index, len(fields["members"])) for index, fields in told] == [
+        sent_configs = with_configs(message, lines).configs
+        assert [(index, len(fields["members"])) for index, fields in sent_configs] == [
             (first, 1),
             (second, 2),
         ]

@@ -89,10 +89,10 @@ def test_seed_182_a_snapshot_does_not_outlive_its_term(
 
     async def main() -> None:
         core = SimpleNamespace(is_leader=True, term=4)
-        asked: list[str] = []
+        commands_sent: list[str] = []
 
         async def request(_host: str, command: dict[str, Any], _seconds: float) -> None:
-            asked.append(next(iter(command)))
+            commands_sent.append(next(iter(command)))
             core.term, core.is_leader = 5, again
 
         pinned = SimpleNamespace(
@@ -122,6 +122,6 @@ def test_seed_182_a_snapshot_does_not_outlive_its_term(
         with pytest.raises(MongoError) as caught:
             await sender._transfer("b", "there:1")
         assert caught.value.code == Code.NOT_WRITABLE_PRIMARY
-        assert asked == ["_replSetSnapshot"]
+        assert commands_sent == ["_replSetSnapshot"]
 
     asyncio.run(main())

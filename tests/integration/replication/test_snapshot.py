@@ -38,8 +38,8 @@ WAIT_SECONDS_MAX = 30.0
 class Node:
     """An in-process member that listens on a real socket."""
 
-    def __init__(self, folder: Path, port: int) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path, port: int) -> None:
+        self.directory = directory
         self.port = port
         self.host = f"127.0.0.1:{port}"
         self.member: Member
@@ -48,7 +48,7 @@ class Node:
     async def start(self) -> None:
         world = real_world()
         options = {"replication": {"replSetName": "rs0"}, "net": {"bindIp": "127.0.0.1"}}
-        self.member = Member(world, MEMBER_COMMANDS, options, str(self.folder))
+        self.member = Member(world, MEMBER_COMMANDS, options, str(self.directory))
         self.member.storage.options = OPTIONS
         await self.member.start()
         server = Server(world, self.member.handle)
@@ -122,7 +122,7 @@ def test_a_member_without_its_log_catches_up_by_files_under_writes(tmp_path: Pat
         assert nodes[2].member.engine.journal.first_index > 100
 
         await nodes[2].stop()
-        shutil.rmtree(nodes[2].folder)
+        shutil.rmtree(nodes[2].directory)
         await nodes[2].start()
         await _until(lambda: _reached(nodes[2], 900))
         await _until(lambda: _voters(nodes[0], 3))
@@ -175,12 +175,12 @@ class _Turns:
             self._add(len(body))
             return send(host, body)
 
-        async def asked(host: str, command: Document, seconds: float | None) -> Document:
+        async def pending_request(host: str, command: Document, seconds: float | None) -> Document:
             self._add(len(command.get("data", b"")))
             return await request(host, command, seconds)
 
         monkeypatch.setattr(peers, "send", sent)
-        monkeypatch.setattr(peers, "request", asked)
+        monkeypatch.setattr(peers, "request", pending_request)
 
     def _count(self) -> None:
         self._turn += 1

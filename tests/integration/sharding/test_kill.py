@@ -23,16 +23,18 @@ WRITERS = 2
 class Cluster:
     """A config server, two shards and two routers as processes."""
 
-    def __init__(self, folder: Path) -> None:
-        self.config = Server(["configsvr", "--dbpath", str(folder / "config")], folder / "config")
+    def __init__(self, directory: Path) -> None:
+        self.config = Server(
+            ["configsvr", "--dbpath", str(directory / "config")], directory / "config"
+        )
         self.config.start()
         self.shards = {
-            name: Server(["shardsvr", "--dbpath", str(folder / name)], folder / name)
+            name: Server(["shardsvr", "--dbpath", str(directory / name)], directory / name)
             for name in ("a", "b")
         }
         configdb = f"127.0.0.1:{self.config.port}"
         self.routers = [
-            Server(["router", "--configdb", configdb], folder / f"router{n}") for n in range(2)
+            Server(["router", "--configdb", configdb], directory / f"router{n}") for n in range(2)
         ]
         for server in (*self.shards.values(), *self.routers):
             server.start()

@@ -18,7 +18,7 @@ from bson.binary import UuidRepresentation
 ROOT: Final = Path(__file__).resolve().parents[3]
 HOW_TO_GET_THEM: Final = (
     "no specification tests: `git clone https://github.com/mongodb/specifications` and set "
-    "PSDB_SPEC_TESTS to its folder `source`"
+    "PSDB_SPEC_TESTS to its `source` directory"
 )
 SCHEMA_MAJOR: Final = 1
 SCHEMA_MINOR_MAX: Final = 27
@@ -46,13 +46,13 @@ class Case:
     """One test of one file.
 
     Attributes:
-        folder: The specification, such as `crud`.
+        directory: The specification, such as `crud`.
         file: The file name without its extension.
         source: The whole content of the file.
         test: The entry of its `tests`.
     """
 
-    folder: str
+    directory: str
     file: str
     source: Json
     test: Json
@@ -60,7 +60,7 @@ class Case:
     @property
     def name(self) -> str:
         """The name of the case in the list of known differences."""
-        return f"{self.folder}/{self.file}: {self.test['description']}"
+        return f"{self.directory}/{self.file}: {self.test['description']}"
 
     @property
     def requirements(self) -> list[list[Json]]:
@@ -72,8 +72,8 @@ class Case:
 def tests_folder() -> Path | None:
     """Return the directory of the specifications, or None if it does not exist."""
     named = os.environ.get("PSDB_SPEC_TESTS")
-    folder = Path(named) if named else ROOT.parent / "shared" / "spec-tests"
-    return folder if folder.is_dir() else None
+    directory = Path(named) if named else ROOT.parent / "shared" / "spec-tests"
+    return directory if directory.is_dir() else None
 
 
 def parse(text: str) -> Json:
@@ -92,15 +92,15 @@ def check_schema(source: Json) -> None:
         raise ValueError(f"unknown keys: {unknown}")
 
 
-def cases(folder: str) -> Iterator[Case]:
+def cases(directory: str) -> Iterator[Case]:
     """Yield the cases of a specification's unified tests, in the order of their names."""
     root = tests_folder()
     if root is None:
         return
-    for path in sorted((root / folder).rglob("*.json")):
+    for path in sorted((root / directory).rglob("*.json")):
         source = parse(path.read_text(encoding="utf-8"))
         if "schemaVersion" not in source:
             continue  # a driver's unit test, such as the parsing of connection strings
         check_schema(source)
         for test in source["tests"]:
-            yield Case(folder, path.stem, source, test)
+            yield Case(directory, path.stem, source, test)

@@ -21,11 +21,11 @@ def deployments(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Deployment
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     """Print the results per specification."""
-    for folder, results in sorted(REPORT.by_folder().items()):
+    for directory, results in sorted(REPORT.by_folder().items()):
         counts = Counter(results)
         skipped = sum(n for kind, n in counts.items() if kind.startswith("skipped: "))
         terminalreporter.write_line(
-            f"specification {folder}: {counts['passed']} passed, {counts['failed']} failed, "
+            f"specification {directory}: {counts['passed']} passed, {counts['failed']} failed, "
             f"{counts['known']} known differences, {skipped} skipped"
         )
         for kind, count in sorted(counts.items()):

@@ -79,16 +79,16 @@ class Deployments:
     """Starts each kind of deployment once, and stops all of them at the end.
 
     Args:
-        folder: The directory for their data.
+        directory: The directory for their data.
 
     Attributes:
         kinds: The kinds that a case may run on, in order of preference.
     """
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, directory: Path) -> None:
         named = os.environ.get("PSDB_SPEC_KINDS")
         self.kinds = tuple(named.split(",")) if named else KINDS
-        self._folder = folder
+        self._folder = directory
         self._stack = contextlib.ExitStack()
         self._running: dict[str, Deployment] = {}
 

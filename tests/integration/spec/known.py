@@ -17,7 +17,7 @@ def read(text: str) -> dict[str, str]:
             continue
         name, dash, reason = line.rpartition(_DASH)
         if not dash or not reason.strip() or ": " not in name:
-            raise ValueError(f"not `folder/file: description{_DASH}reason`: {line}")
+            raise ValueError(f"not `directory/file: description{_DASH}reason`: {line}")
         if name in known:
             raise ValueError(f"listed twice: {name}")
         known[name] = reason.strip()

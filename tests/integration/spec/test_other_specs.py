@@ -25,7 +25,7 @@ FOLDERS = (
     "transactions",
     "transactions-convenient-api",
 )
-CASES = [case for folder in FOLDERS for case in spec_cases.cases(folder)]
+CASES = [case for directory in FOLDERS for case in spec_cases.cases(directory)]
 # These try one operation with every error, which tests the driver more than the server.
 ALIKE = [case.name for case in CASES if "-serverErrors:" in case.name]
 LONG = set(ALIKE) - set(ALIKE[::7])

@@ -42,7 +42,9 @@ def may_be_sharded(case: Case) -> bool:
     )
 
 
-CASES = [case for folder in FOLDERS for case in spec_cases.cases(folder) if may_be_sharded(case)]
+CASES = [
+    case for directory in FOLDERS for case in spec_cases.cases(directory) if may_be_sharded(case)
+]
 
 
 @pytest.fixture(scope="module")

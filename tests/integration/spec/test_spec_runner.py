@@ -100,7 +100,7 @@ def test_names_and_versions() -> None:
 
 @pytest.mark.parametrize("line", ["a/b: c", "a/b — reason", "a/b: c — "])
 def test_malformed_lists_of_differences(line: str) -> None:
-    with pytest.raises(ValueError, match="not `folder"):
+    with pytest.raises(ValueError, match="not `directory"):
         read(line)
     with pytest.raises(ValueError, match="twice"):
         read("a/b: c — d\na/b: c — e")

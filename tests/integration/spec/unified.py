@@ -187,7 +187,7 @@ def choose(case: Case, deployments: Deployments) -> Deployment:
         raise SkipError(case.test["skipReason"])
     reasons = []
     # Stable: the preferred kind first, the others in their order.
-    preferred = "replica set" if case.folder in ON_REPLICA_SETS else "sharded"
+    preferred = "replica set" if case.directory in ON_REPLICA_SETS else "sharded"
     for kind in sorted(deployments.kinds, key=lambda kind: kind != preferred):
         if kind == "single" and not _names_topology(case, "single"):
             continue

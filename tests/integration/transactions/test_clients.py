@@ -88,7 +88,7 @@ def test_transactions_appear_in_diagnostics(replica_set: Replicas) -> None:
     with replica_set.client() as client, client.start_session() as session:
         before = client.admin.command("serverStatus")["transactions"]
         session.start_transaction()
-        client.shop.told.insert_one({}, session=session)
+        client.shop.reported.insert_one({}, session=session)
         number = session._server_session.transaction_id
         rows = client.admin.command("currentOp", **{"transaction.parameters.txnNumber": number})
         (row,) = [one for one in rows["inprog"] if one["lsid"]["id"] == session.session_id["id"]]

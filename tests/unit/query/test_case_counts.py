@@ -7,8 +7,8 @@ import pytest
 from support.case_tables import is_case, modules, rows
 
 
-def count(folder: str) -> int:
-    return sum(is_case(row) for module in modules(folder) for _name, row in rows(module))
+def count(directory: str) -> int:
+    return sum(is_case(row) for module in modules(directory) for _name, row in rows(module))
 
 
 @pytest.mark.slow

@@ -244,11 +244,11 @@ def test_a_failover_is_waited_for() -> None:
         await group.forward(INSERT)
         await group.members[0].stop()
         group.elect(None)
-        asked = asyncio.ensure_future(group.forward(RETRYABLE))
+        pending_request = asyncio.ensure_future(group.forward(RETRYABLE))
         await asyncio.sleep(0.3)
-        assert not asked.done()
+        assert not pending_request.done()
         group.elect(1)
-        assert (await asked)["from"] == group.members[1].address
+        assert (await pending_request)["from"] == group.members[1].address
 
     play(script)
 
@@ -276,7 +276,7 @@ def test_a_primary_that_hangs_loses_its_requests_when_it_is_replaced() -> None:
         await group.forward(INSERT)
         old = group.members[0]
         old.faults = ["hang"]
-        asked = asyncio.ensure_future(group.forward(RETRYABLE))
+        pending_request = asyncio.ensure_future(group.forward(RETRYABLE))
         while old.faults != []:
             await asyncio.sleep(0.01)
         old.hello = lambda: {"ok": 0.0}  # type: ignore[method-assign]
@@ -286,7 +286,7 @@ def test_a_primary_that_hangs_loses_its_requests_when_it_is_replaced() -> None:
             connection._handler = _never
         group.elect(1)
         async with asyncio.timeout(6):
-            assert (await asked)["from"] == group.members[1].address
+            assert (await pending_request)["from"] == group.members[1].address
 
     play(script)
 

@@ -343,10 +343,10 @@ def test_at_most_three_times_the_best_plan_is_examined(seed: int) -> None:
             for name, top in rng.sample([("a", 8), ("b", 50), ("c", 500)], rng.randint(1, 3))
         }  # fmt: skip
         filter_ = compile_filter(query, DEFAULT_CONTEXT)
-        asked = Query(kit.collection, filter_, ENV)
+        parsed_query = Query(kit.collection, filter_, ENV)
         costs = [
-            _cost(Execution(asked, _finish(asked, candidate)))
-            for candidate in _candidates(asked, Predicates(filter_.tree, ENV))[0]
+            _cost(Execution(parsed_query, _finish(parsed_query, candidate)))
+            for candidate in _candidates(parsed_query, Predicates(filter_.tree, ENV))[0]
         ]
         remembered = _cost(plan_query(Query(kit.collection, filter_, ENV)).open())
         assert remembered <= 3 * min(costs) + SLACK, query

@@ -176,15 +176,15 @@ SAME_OR_NOT: list[tuple[Document, Document, Any]] = [
 ]  # fmt: skip
 
 
-@pytest.mark.parametrize(("existing", "asked", "expected"), SAME_OR_NOT)
-def test_same_or_conflict(existing: Document, asked: Document, expected: Any) -> None:
+@pytest.mark.parametrize(("existing", "requested", "expected"), SAME_OR_NOT)
+def test_same_or_conflict(existing: Document, requested: Document, expected: Any) -> None:
     if type(expected) is tuple:
         with pytest.raises(MongoError) as conflict:
-            same_or_conflict([existing], asked)
+            same_or_conflict([existing], requested)
         assert conflict.value.code == expected[0]
         assert expected[1] in conflict.value.message
     else:
-        assert same_or_conflict([existing], asked) == expected
+        assert same_or_conflict([existing], requested) == expected
 
 
 def test_sixty_four_indexes() -> None:

@@ -50,9 +50,9 @@ def test_values(text: str, value: object) -> None:
     ("db.dropDatabase()", "db is not a value"), ("ObjectId.constructor", "expected ( after"),
 ])  # fmt: skip
 def test_errors_include_their_position(text: str, why: str) -> None:
-    with pytest.raises(NotationError) as told:
+    with pytest.raises(NotationError) as failure:
         parse(text)
-    assert why in str(told.value)
+    assert why in str(failure.value)
 
 
 @given(st.recursive(

@@ -260,9 +260,9 @@ def test_priorities_when_connections_are_scarce(world):
     """Long polls get at most half of the connections, and unblocking commands get through."""
 
     async def test(node, pool, server):
-        def ask(lane, command):
+        def ask(level, command):
             message = build_op_msg(1, 0, encode({command: 1, "$db": "db"}))
-            return asyncio.create_task(pool.request(message, priority=lane))
+            return asyncio.create_task(pool.request(message, priority=level))
 
         tasks = [ask(Priority.LONG_POLL, "wait") for _ in range(4)]
         await until(lambda: node.running == 2)

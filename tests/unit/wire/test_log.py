@@ -268,12 +268,12 @@ def test_lines_are_dropped_and_counted_when_the_reader_stalls(monkeypatch):
     log.flush()
     text = b""
 
-    def told():
+    def is_loss_reported():
         nonlocal text
         text += os.read(reader, 1 << 20)
         return b'"id":7100009' in text
 
-    wait_until(told, seconds=20, interval=0.002)
+    wait_until(is_loss_reported, seconds=20, interval=0.002)
     lines = [json.loads(line) for line in text.splitlines()]
     kept = len(lines) - 1
     assert 0 < kept < 3000

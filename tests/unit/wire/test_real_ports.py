@@ -73,31 +73,31 @@ def test_modes(disk, tmp_path, umask):
         disk.lock(str(tmp_path / "a" / "lock"))()
     finally:
         os.umask(old)
-    for folder in ("a", "a/b", "a/b/c"):
-        assert stat.S_IMODE((tmp_path / folder).stat().st_mode) == 0o700
+    for directory in ("a", "a/b", "a/b/c"):
+        assert stat.S_IMODE((tmp_path / directory).stat().st_mode) == 0o700
     for file in ("a/b/f", "a/lock"):
         assert stat.S_IMODE((tmp_path / file).stat().st_mode) == 0o600
 
 
 def test_directories(disk, tmp_path):
-    folder = str(tmp_path / "a")
-    assert disk.list(folder) == []
-    disk.make_dirs(folder)
-    disk.make_dirs(folder)
+    directory = str(tmp_path / "a")
+    assert disk.list(directory) == []
+    disk.make_dirs(directory)
+    disk.make_dirs(directory)
     for name in ("c", "a", "b"):
-        disk.open(f"{folder}/{name}").close()
-    assert disk.list(folder) == ["a", "b", "c"]
-    disk.rename(f"{folder}/a", f"{folder}/c")
-    disk.fsync_dir(folder)
-    assert disk.list(folder) == ["b", "c"]
-    assert disk.exists(f"{folder}/b")
-    disk.remove(f"{folder}/b")
-    assert not disk.exists(f"{folder}/b")
-    disk.remove(f"{folder}/c")
-    disk.remove_dir(folder)
-    assert not disk.exists(folder)
+        disk.open(f"{directory}/{name}").close()
+    assert disk.list(directory) == ["a", "b", "c"]
+    disk.rename(f"{directory}/a", f"{directory}/c")
+    disk.fsync_dir(directory)
+    assert disk.list(directory) == ["b", "c"]
+    assert disk.exists(f"{directory}/b")
+    disk.remove(f"{directory}/b")
+    assert not disk.exists(f"{directory}/b")
+    disk.remove(f"{directory}/c")
+    disk.remove_dir(directory)
+    assert not disk.exists(directory)
     with pytest.raises(FileNotFoundError):
-        disk.read(folder)
+        disk.read(directory)
 
 
 def test_a_file_in_place_of_a_directory(disk, tmp_path):
@@ -135,10 +135,10 @@ def test_files_and_directories_are_fully_synced_on_macos(
     disk, tmp_path, monkeypatch, number, falls_back
 ):
     """By F_FULLFSYNC, or by `fsync` where the file system does not know that."""
-    asked, synced = [], []
+    controls, synced = [], []
 
     def control(descriptor, command):
-        asked.append(command)
+        controls.append(command)
         if number:
             raise OSError(number, "injected")
 
@@ -151,7 +151,7 @@ def test_files_and_directories_are_fully_synced_on_macos(
             disk.fsync_dir(str(tmp_path))
     else:
         disk.fsync_dir(str(tmp_path))
-    assert asked == [51]
+    assert controls == [51]
     assert len(synced) == falls_back
 
 
