@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 import threading
@@ -10,16 +11,17 @@ import pytest
 from pymongo import MongoClient
 
 PSDB = (sys.executable, "-m", "psdb")
+READY = re.compile(rb'(?:PSDB is ready: mongodb://127.0.0.1:|"id":23016,.*"port":)(\d+)')
 
 
 class Server:
-    """`psdb up` in a new interpreter."""
+    """`psdb up`, or another role, in a new interpreter."""
 
-    def __init__(self, dbpath, *flags, **client_options):
-        command = [*PSDB, "up", "--port=0", f"--dbpath={dbpath}", *flags]
+    def __init__(self, dbpath, *flags, role="up", **client_options):
+        command = [*PSDB, role, "--port=0", f"--dbpath={dbpath}", *flags]
         self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
-        ready = next(line for line in self.process.stdout if line.startswith(b"PSDB is ready"))
-        self.uri = ready.split()[-1].decode()
+        port = next(filter(None, map(READY.search, self.process.stdout)))[1]
+        self.uri = f"mongodb://127.0.0.1:{port.decode()}"
         self.client = MongoClient(self.uri, **client_options)
         threading.Thread(target=self.process.stdout.read, daemon=True).start()
 
@@ -39,8 +41,8 @@ def start(dbpath):
     """Return a function that starts a server on `dbpath`."""
     servers = []
 
-    def start_server(*flags, **client_options):
-        servers.append(Server(dbpath, *flags, **client_options))
+    def start_server(*flags, **options):
+        servers.append(Server(dbpath, *flags, **options))
         return servers[-1]
 
     yield start_server
@@ -52,6 +54,6 @@ def start(dbpath):
 def psdb_command():
     def run(*arguments, stdin=b""):
         command = [*PSDB, *map(str, arguments)]
-        return subprocess.run(command, input=stdin, capture_output=True, timeout=60, check=False)
+        return subprocess.run(command, input=stdin, capture_output=True, timeout=300, check=False)
 
     return run

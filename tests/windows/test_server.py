@@ -49,5 +49,5 @@ def test_clients_connect_with_tls(start, tmp_path):
     authority.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(pem)
     authority.cert_pem.write_to_path(ca)
     flags = ("--tlsMode=requireTLS", f"--tlsCertificateKeyFile={pem}", f"--tlsCAFile={ca}")
-    server = start(*flags, "--tlsAllowConnectionsWithoutCertificates", tlsCAFile=ca)
+    server = start(*flags, "--tlsAllowConnectionsWithoutCertificates", tls=True, tlsCAFile=ca)
     assert server.client.app.notes.insert_one({"_id": 1}).inserted_id == 1

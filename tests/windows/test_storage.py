@@ -49,7 +49,9 @@ def test_names_that_windows_reserves_or_confuses_stay_distinct(start):
 
 
 def test_open_files_can_be_compacted_and_dropped(start, dbpath):
-    server = start("--cacheSizeMB=1")  # evicted records are read from open data files
+    server = start(
+        "--cacheSizeMB=1", role="shardsvr"
+    )  # evicted records are read from open data files
     client = server.client
     for _ in range(2):
         client.drop_database("app")
@@ -61,8 +63,8 @@ def test_open_files_can_be_compacted_and_dropped(start, dbpath):
         client.app.command("compact", "notes", force=True)
         assert len(list(cursor)) == len(DOCUMENTS) - 1
     checkpoint_and_kill(server)
-    assert start().client.app.notes.count_documents({"seen": True}) == len(DOCUMENTS)
-    assert len(list(dbpath.rglob("*notes*/*.jsonl"))) == 1
+    assert start(role="shardsvr").client.app.notes.count_documents({"seen": True}) == len(DOCUMENTS)
+    assert len(list(dbpath.glob("data/app/notes/*.jsonl"))) == 1
 
 
 def test_a_directory_is_locked_until_its_server_dies(start, dbpath, psdb_command):
