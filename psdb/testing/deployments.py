@@ -267,6 +267,13 @@ class Deployment:
         """Add `ms` milliseconds to every fsync of a server until the fault ends."""
         return self._fault("slow_disk", member=_address(member), ms=ms)
 
+    def search_delay(self, ms: int) -> Fault:
+        """Make search indexes lag by `ms` milliseconds, as MongoDB's do, until the fault ends.
+
+        A search does not see a newer write, and a newer index is `PENDING` and returns nothing.
+        """
+        return self._fault("search_delay", ms=ms)
+
     def fail_command(
         self,
         *commands: str,

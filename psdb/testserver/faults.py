@@ -45,6 +45,8 @@ class FaultInjector:
         delays: The network delay in milliseconds, by fault number.
         full_disks: The addresses of the servers whose disk is full.
         slow_disks: The additional fsync time in milliseconds, by address.
+        search_delays: The visibility delay of search indexes in milliseconds, by fault number.
+        had_search_delay: Whether a suspended process may have missed a change to those.
     """
 
     def __init__(self, deployment: Deployment) -> None:
@@ -54,6 +56,8 @@ class FaultInjector:
         self.delays: dict[int, int] = {}
         self.full_disks: set[str] = set()
         self.slow_disks: dict[str, int] = {}
+        self.search_delays: dict[int, int] = {}
+        self.had_search_delay = False
         self.numbers = itertools.count(1)
         self._active: dict[int, Fault] = {}
 
@@ -121,12 +125,23 @@ class FaultInjector:
         )
 
     async def start_members(self, addresses: list[str]) -> None:
-        """Restart stopped processes and reapply the active network and disk faults to them."""
+        """Restart stopped processes and reapply the active network, disk and search faults."""
         self.paused.difference_update(addresses)
         await self.deployment.start_members(addresses)
         if self.partitions or self.delays or self.slow_disks:
             for address in addresses:
                 await self.sync_faults_to(address)
+        if self.search_delays:
+            await self.sync_search_delay()
+
+    async def sync_search_delay(self) -> None:
+        """Set the longest active search delay on every process that can respond."""
+        delay_ms = max(self.search_delays.values(), default=0)
+        for address in self.deployment.processes:
+            if self.deployment.is_running(address) and address not in self.paused:
+                await self.deployment.command(
+                    address, {"setParameter": 1, "searchVisibilityDelayMillis": delay_ms}
+                )
 
     async def sync_faults(self) -> None:
         """Send the current network and disk faults to every process that can respond."""
@@ -194,6 +209,8 @@ async def pause(injector: FaultInjector, arguments: Document) -> Fault:
         injector.deployment.resume(address)
         if injector.deployment.is_running(address):
             await injector.sync_faults_to(address)
+            if injector.had_search_delay:
+                await injector.sync_search_delay()
 
     return Fault([address], resume)
 
@@ -327,6 +344,24 @@ async def fail_command(injector: FaultInjector, arguments: Document) -> Fault:
     return Fault(addresses, off)
 
 
+async def search_delay(injector: FaultInjector, arguments: Document) -> Fault:
+    """Delay the visibility of writes in search indexes, and of new search indexes."""
+    number = next(injector.numbers)
+    injector.search_delays[number] = arguments["ms"]
+    injector.had_search_delay = True
+
+    async def end() -> None:
+        del injector.search_delays[number]
+        await injector.sync_search_delay()
+
+    try:
+        await injector.sync_search_delay()
+    except MongoError:  # an invalid delay
+        await end()
+        raise
+    return Fault(list(injector.deployment.processes), end)
+
+
 async def move_chunk(injector: FaultInjector, arguments: Document) -> Fault:
     """Move the chunk that contains a document to another shard. Undo moves it back."""
     if not injector.deployment.layout.of_role("router"):
@@ -373,6 +408,7 @@ FAULTS: Final[dict[str, FaultFunction]] = {
     "partition": partition,
     "pause": pause,
     "restart": restart,
+    "search_delay": search_delay,
     "slow_disk": slow_disk,
     "step_down": step_down,
 }

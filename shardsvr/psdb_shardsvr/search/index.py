@@ -122,7 +122,8 @@ class SearchIndex:
     def _build_slice(self, after: int) -> None:
         records = self._collection.scan(after, _SLICE_DOCUMENTS)
         records = [record for record in records if record.rid < self._build_end]
-        self._build_after = None
+        if not records:
+            self._build_after = None
         size = 0
         for record in records:
             self.contents.put(record.rid, record.peek())

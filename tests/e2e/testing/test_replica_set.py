@@ -13,6 +13,7 @@ from pymongo import MongoClient, ReadPreference
 from pymongo.errors import DuplicateKeyError, OperationFailure, PyMongoError
 
 from psdb.testing import Fault, ReplicaSet
+from support import search_kit
 from support.waiting import wait_until
 
 Client = MongoClient[dict[str, Any]]
@@ -184,3 +185,14 @@ def test_threads_may_inject_faults_concurrently(replica_set: ReplicaSet) -> None
     for thread in threads:
         thread.join()
     assert found == [replica_set.primary] * 5
+
+
+@pytest.mark.long
+def test_a_search_delay_hides_writes_until_it_ends(replica_set: ReplicaSet, client: Client) -> None:
+    items, search = client.shop.items, [search_kit.nearest([1, 0, 0, 0])]
+    items.insert_one({"_id": 1, "v": [1, 0, 0, 0]})
+    items.create_search_index(search_kit.vector_index())
+    with replica_set.search_delay(3_600_000):
+        items.insert_one({"_id": 2, "v": [0, 1, 0, 0]})
+        assert [item["_id"] for item in items.aggregate(search)] == [1]
+    assert [item["_id"] for item in items.aggregate(search)] == [1, 2]

@@ -203,6 +203,8 @@ def test_search_metadata_reaches_later_stages(db: Any, c: Any) -> None:
     assert joined == [[{"_id": 1, "n": 2}], [{"_id": 3, "n": 2}], [{"_id": 3, "n": 2}]]
     db.create_collection("view", viewOn="c", pipeline=[nearest(NORTH, 2)])
     assert [row["_id"] for row in db.view.find()] == [3, 2]
+    assert list(db.view.list_search_indexes()) == []
+    assert code_of(db.view.aggregate, [matching("ant")]) == 238
 
 
 def test_explain_traces_documents(db: Any, c: Any) -> None:

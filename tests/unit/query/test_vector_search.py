@@ -41,6 +41,7 @@ def search(contents: Any, stage: Doc, scope: Scope | None = None, between: Any =
 @pytest.fixture
 def small_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(scan, "_SLICE_ROWS", 40)
+    monkeypatch.setattr(scan, "_MASK_COST_MAX", 2)
     monkeypatch.setattr(scan, "_EXACT_ELEMENTS", 1)
 
 
@@ -175,6 +176,7 @@ def test_memory_follows_the_number_of_vectors() -> None:
         ({"filter": {"f": Decimal128("1")}}, "supports only values"),
         ({"filter": {"f": {"$in": [1, "a"]}}}, "of one type"),
         ({"filter": {"f": {"$in": []}}}, "nonempty"),
+        ({"filter": {"$or": [{"f": 1}] * 1025}}, "more than 1024 conditions"),
         ({"numCandidates": 10}, "must be omitted"),
         ({"exact": False}, '"numCandidates" is required'),
         ({"exact": False, "numCandidates": 9}, "less than or equal to numCandidates"),

@@ -17,6 +17,7 @@ from bson.int64 import Int64
 from bson.objectid import ObjectId
 
 from psdb_base import order
+from psdb_base.pausing import paced
 from psdb_query.search.model import search_error
 from psdb_query.search.vector.values import Array
 
@@ -26,6 +27,7 @@ Select: TypeAlias = Callable[[str, Callable[[Cell], bool]], Array]
 Predicate: TypeAlias = Callable[[Select], Array]
 """Returns a Boolean mask over a range of rows."""
 
+CONDITIONS_MAX: Final = 1024
 _TYPE_TAGS: Final[dict[type, bytes]] = {
     bool: b"b",
     float: b"n",
@@ -102,6 +104,8 @@ class PreFilter:
 
     def _operator(self, path: str, name: str, operand: Any) -> Predicate:
         self.cost += 1
+        if self.cost > CONDITIONS_MAX:
+            raise self._invalid(f"cannot have more than {CONDITIONS_MAX} conditions")
         if name in ("$eq", "$in", "$ne", "$nin"):
             keys = self._list(name, operand) if name.endswith("in") else [self._operand(operand)]
             lacks = _each(path, frozenset(keys).isdisjoint)
@@ -129,7 +133,7 @@ class PreFilter:
     def _list(self, name: str, values: Any) -> list[bytes]:
         if type(values) is not list or not values:
             raise self._invalid(f"requires a nonempty array for {name}")
-        keys = list(map(self._operand, values))
+        keys = list(map(self._operand, paced(values)))
         if values[0] is None or len({key[0] for key in keys}) > 1:
             raise self._invalid(f"requires values of one type other than null for {name}")
         return keys

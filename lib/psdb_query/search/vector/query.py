@@ -24,12 +24,13 @@ _EXACT_LIMIT_MAX: Final = INT32_MAX - 17
 class VectorResults:
     """The hits of a vector search, best first."""
 
-    def __init__(self, hits: list[Hit], shard: str) -> None:
-        self._hits = hits
+    def __init__(self, keys: list[int], scores: list[float], shard: str) -> None:
+        self._keys = keys
+        self._scores = scores
         self._shard = shard
 
     def hits(self) -> Iterator[Hit]:
-        return iter(self._hits)
+        return map(Hit, self._keys, self._scores)
 
     def present(self, hit: Hit, document: Document) -> Steps[tuple[Document, dict[str, Any]]]:
         yield from ()
@@ -67,7 +68,7 @@ class VectorQuery:
         field = self._check(contents)
         matrix = contents.matrix(self._path, self._vector)
         if matrix is None:
-            return VectorResults([], scope.shard)
+            return VectorResults([], [], scope.shard)
         similarity = similarity_to(field.similarity, self._vector)
         cost = self._filter.cost + self._parent_filter.cost
         scan = Scan(matrix, similarity, self._masks(contents, matrix, scope), cost)
@@ -75,7 +76,7 @@ class VectorQuery:
             keys, scores = yield from scan.nearest_parents(self._limit, self._score_mode)
         else:
             keys, scores = yield from scan.nearest(self._limit)
-        return VectorResults(list(map(Hit, keys.tolist(), scores.tolist())), scope.shard)
+        return VectorResults(keys.tolist(), scores.tolist(), scope.shard)
 
     def _check(self, contents: VectorContents) -> VectorField:
         """Validate the query against its index, and return the field that it searches."""

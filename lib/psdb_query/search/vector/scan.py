@@ -16,6 +16,8 @@ Mask: TypeAlias = Callable[[slice], Array]
 
 _SLICE_ELEMENTS: Final = 1 << 22
 _SLICE_ROWS: Final = 1 << 16
+_MASK_COST_MAX: Final = 128
+"""Beyond this, the fixed cost of each condition would outweigh the gain of shorter slices."""
 _EXACT_ELEMENTS: Final = 1 << 18
 """The size of one step of exact scoring, which is about ten times as slow as an estimate."""
 _GATHER_FRACTION: Final = 0.25
@@ -37,7 +39,9 @@ class Scan:
         self._similarity = similarity
         self._masks = masks
         width = matrix.vectors.shape[1]
-        self._slice_rows = max(16, min(_SLICE_ELEMENTS // width, _SLICE_ROWS // (1 + mask_cost)))
+        self._slice_rows = min(
+            _SLICE_ELEMENTS // width, _SLICE_ROWS // min(1 + mask_cost, _MASK_COST_MAX)
+        )
         self._exact_rows = max(16, _EXACT_ELEMENTS // width)
 
     def nearest(self, limit: int) -> Steps[tuple[Array, Array]]:

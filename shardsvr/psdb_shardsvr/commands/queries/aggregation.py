@@ -14,7 +14,7 @@ from psdb_query.stages.meta import check_score_details, wanted_meta
 from psdb_query.stages.namespaces import foreign_names, stage_uses
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch
-from psdb_query.stages.table import STAGES
+from psdb_query.stages.table import STAGES, StageDefinition
 from psdb_query.stages.transactions import check_in_transaction
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
@@ -74,6 +74,11 @@ class Aggregation:
             collation = view_collation
             _check_local(request, of_view, name, prefix, view_collation)
             _check_joined(request, spec)
+            if prefix and (row := _first_row(spec)) is not None and row.searches:
+                raise MongoError(
+                    Code.NOT_IMPLEMENTED,
+                    f"PSDB cannot search the view {of_view.ns}, which has stages",
+                )
             if not _reads_by_name(spec):
                 spec, compiled_name = [*prefix, *spec], name
             collection = member.collections.get(request.op, request.db, name)
@@ -180,9 +185,13 @@ def _check_joined_collations(
             raise view_collation_error(found)
 
 
+def _first_row(spec: list[Any]) -> StageDefinition | None:
+    return STAGES.get(next(iter(spec[0]), "")) if spec and type(spec[0]) is dict else None
+
+
 def _reads_by_name(spec: list[Any]) -> bool:
     """Return whether the first stage opens the collection or view itself, as `$rankFusion` does."""
-    row = STAGES.get(next(iter(spec[0]), "")) if spec and type(spec[0]) is dict else None
+    row = _first_row(spec)
     return row is not None and row.first_only and row.foreign
 
 
@@ -209,8 +218,12 @@ def _needs_search(spec: list[Any], db: str) -> bool:
 
 
 def _reads_statistics(spec: list[Any]) -> bool:
-    """Return whether a pipeline reads a view's statistics rather than its documents."""
-    return bool(spec) and type(spec[0]) is dict and "$collStats" in spec[0]
+    """Return whether a pipeline reads a view's own metadata rather than its documents."""
+    return (
+        bool(spec)
+        and type(spec[0]) is dict
+        and ("$collStats" in spec[0] or "$listSearchIndexes" in spec[0])
+    )
 
 
 def _reads_sharded(member: Member, db: str, name: str, depth: int = 0) -> bool:
