@@ -60,11 +60,13 @@ class FaultInjector:
         self.had_search_delay = False
         self.numbers = itertools.count(1)
         self._active: dict[int, Fault] = {}
+        self._primaries: dict[str, str] = {}
 
     async def inject(self, name: str, arguments: Document) -> Document:
         """Apply a fault and return its number and the affected members."""
         if name not in FAULTS:
             raise DeploymentError(f"unknown fault '{name}'")
+        self._primaries = {}
         fault = await FAULTS[name](self, arguments)
         number = next(self.numbers)
         if fault.undo is not None:
@@ -88,6 +90,14 @@ class FaultInjector:
             self.partitions.pop(number, None)
             self.delays.pop(number, None)
         await self.sync_faults()
+
+    async def primaries(self, *, cached: bool) -> dict[str, str]:
+        """Return the primary of each replica set, or those last seen if no fault has intervened."""
+        if cached and self._primaries:
+            return self._primaries
+        found = await self.deployment.primaries()
+        self._primaries = {} if self._active else found
+        return found
 
     # -- helpers for the fault functions ---------------------------------------------------------
 

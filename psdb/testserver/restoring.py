@@ -8,13 +8,12 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Awaitable, Iterable, Iterator
 from contextlib import suppress
 from typing import Any, Final
 
 from msgspec import Struct, field
 
-from psdb.testserver.deployment import Deployment
 from psdb.testserver.snapshots import Client, SavedCollection, Snapshot
 from psdb_base import order
 from psdb_base.bson_codec import decode, encode
@@ -50,45 +49,72 @@ class _Changes(Struct):
         self.redefined |= "redefined" in row
 
 
-async def restore(deployment: Deployment, snapshot: Snapshot) -> None:
+class _Log(Struct):
+    """What the log of one replica set has recorded since a snapshot's position."""
+
+    end: int
+    rows: list[Document] = field(default_factory=list)
+    has_open_transactions: bool = False
+
+
+async def restore(client: Client, snapshot: Snapshot) -> None:
     """Make the data equal to a snapshot. No client may write meanwhile."""
-    client = await Client.connect(deployment)
-    changed, open_transactions = await _read_logs(client, snapshot)
-    if open_transactions:  # they would block the writes below
-        await client.run("admin", {"killAllSessions": []})
-    if changed is None:
+    logs = await _read_logs(client, snapshot.positions)
+    if logs is None or any(log.has_open_transactions for log in logs.values()):
+        await client.run("admin", {"killAllSessions": []})  # they would block the writes
+    if logs is None:
         everything = {*snapshot.collections, *await client.collections()}
-        changed = {ns: _Changes(redefined=True) for ns in everything}
-    await _note_new_shard_keys(client, snapshot, changed)
-    targets = {ns: _Target(client, ns) for ns in sorted(changed) if snapshot.covers(ns)}
-    # Drops come first, because a new database or view may conflict with a saved one.
-    for ns in targets.keys() - snapshot.collections.keys():
-        await targets.pop(ns).drop()
-    for ns, target in targets.items():
-        await target.restore(snapshot.collections[ns], changed[ns])
-    snapshot.positions = await client.log_positions()
-
-
-async def _read_logs(client: Client, snapshot: Snapshot) -> tuple[dict[str, _Changes] | None, bool]:
-    """Return the changes, or None if they are unknown, and whether a transaction is open."""
+        await _undo(client, snapshot, {ns: _Changes(redefined=True) for ns in everything})
+        snapshot.positions = await client.log_positions(snapshot.positions)
+        return
     changed: dict[str, _Changes] = defaultdict(_Changes)
+    for log in logs.values():
+        for row in log.rows:
+            changed[row["ns"]].add(row)
+    await _note_new_shard_keys(client, snapshot, changed)
+    await _undo(client, snapshot, changed)
+    # Skip the writes above. Any that reached another replica set are merely repeated next time.
+    written = await client.log_positions([name for name, log in logs.items() if log.rows])
+    snapshot.positions = {name: log.end for name, log in logs.items()} | written
 
-    async def read(name: str, index: int) -> bool:
+
+async def _read_logs(client: Client, positions: dict[str, int]) -> dict[str, _Log] | None:
+    """Read each log to its end. Returns None if a position is no longer retained."""
+
+    async def read(name: str, log: _Log) -> None:
         while True:
-            page = await client.changes(name, after=index)
-            for row in page["collections"]:
-                changed[row["ns"]].add(row)
+            page = await client.changes(name, after=log.end)
+            log.end, log.has_open_transactions = page["index"], bool(page["openTransactions"])
+            log.rows += page["collections"]
             if not page["more"]:
-                return bool(page["openTransactions"])
-            index = page["index"]
+                return
 
+    logs = {name: _Log(index) for name, index in positions.items()}
     try:
-        reads = (read(name, index) for name, index in snapshot.positions.items())
-        return changed, any(await asyncio.gather(*reads))
+        await _run_all(read(name, log) for name, log in logs.items())
     except MongoError as error:
         if error.code != Code.CAPPED_POSITION_LOST:
             raise
-        return None, True
+        return None
+    return logs
+
+
+async def _undo(client: Client, snapshot: Snapshot, changed: dict[str, _Changes]) -> None:
+    saved = snapshot.collections
+    # Drops come first, because a new database or view may conflict with a saved one.
+    for ns in changed:
+        if snapshot.covers(ns) and ns not in saved:
+            await _Target(client, ns).drop()
+    await _run_all(
+        _Target(client, ns).restore(saved[ns], changed[ns]) for ns in changed if ns in saved
+    )
+
+
+async def _run_all(work: Iterable[Awaitable[None]]) -> None:
+    """Run work concurrently. The first error is raised only after all of it has ended."""
+    for outcome in await asyncio.gather(*work, return_exceptions=True):
+        if outcome is not None:
+            raise outcome
 
 
 async def _note_new_shard_keys(
@@ -110,11 +136,13 @@ class _Target:
         self._ns = ns
         self._db, _, self._name = ns.partition(".")
 
-    async def _run(self, command: str, **arguments: Any) -> Document:
+    async def _run(self, command: str, **arguments: Any) -> None:
         reply = await self._client.run(self._db, {command: self._name, **arguments})
-        for error in reply.get("writeErrors", ()):
-            raise MongoError(error["code"], f"cannot restore {self._ns}: {error['errmsg']}")
-        return reply
+        self._check(reply.get("writeErrors", []))
+
+    def _check(self, errors: list[Document]) -> None:
+        if errors:
+            raise MongoError(errors[0]["code"], f"cannot restore {self._ns}: {errors[0]['errmsg']}")
 
     async def drop(self) -> None:
         await self._run("drop")
@@ -177,41 +205,52 @@ class _Target:
         if is_few and all(len(versions) == 1 for versions in updated):
             # This fails if a shard key has changed, or another document has taken a unique key.
             with suppress(MongoError):
-                await self._replace(raw for (raw,) in updated)
-                return await self._reinsert(saved, moved)
-        return await self._reinsert(saved, changes.updated | moved)
+                return await self._rewrite(saved, moved, [raw for (raw,) in updated])
+        return await self._rewrite(saved, changes.updated | moved, [])
 
-    async def _replace(self, documents: Iterable[bytes]) -> None:
-        for batch in _batches(documents):
-            updates = [{"q": {"_id": document["_id"]}, "u": document} for document in batch]
-            await self._run("update", updates=updates, bypassDocumentValidation=True)
-
-    async def _reinsert(self, saved: SavedCollection, ids: dict[bytes, Any]) -> None:
-        """Delete the documents with these `_id` values, and insert those that were saved."""
-        documents = [raw for key in ids for raw in saved.by_id.get(key, ())]
+    async def _rewrite(
+        self, saved: SavedCollection, ids: dict[bytes, Any], replacements: list[bytes]
+    ) -> None:
+        """Delete documents by `_id`, replace others, and insert the saved ones among the first."""
+        inserts = [raw for key in ids for raw in saved.by_id.get(key, ())]
         total = len(saved.documents)
-        if documents and (total <= ORDERED_DOCUMENTS_MAX or len(documents) > total // 4):
+        if inserts and (total <= ORDERED_DOCUMENTS_MAX or len(inserts) > total // 4):
             await self._run("delete", deletes=[{"q": {}, "limit": 0}])
             return await self._insert(saved.documents)
-        for batch in _batches(encode({"_id": value}) for value in ids.values()):
-            chosen = {"_id": {"$in": [row["_id"] for row in batch]}}
-            await self._run("delete", deletes=[{"q": chosen, "limit": 0}])
-        return await self._insert(documents)
+        operations: list[Document] = [
+            {"delete": 0, "filter": {"_id": {"$in": [row["_id"] for row in batch]}}, "multi": True}
+            for batch in _batches({"_id": value} for value in ids.values())
+        ]
+        operations += (
+            {"update": 0, "filter": {"_id": document["_id"]}, "updateMods": document}
+            for document in map(decode, replacements)
+        )
+        operations += ({"insert": 0, "document": decode(raw)} for raw in inserts)
+        for batch in _batches(operations):
+            await self._bulk_write(batch)
+        return None
+
+    async def _bulk_write(self, operations: list[Document]) -> None:
+        """Run operations in one command, which waits for replication only once."""
+        command: Document = {"bulkWrite": 1, "ops": operations, "nsInfo": [{"ns": self._ns}]}
+        command |= {"errorsOnly": True, "bypassDocumentValidation": True}
+        self._check((await self._client.run("admin", command))["cursor"]["firstBatch"])
 
     async def _insert(self, documents: list[bytes]) -> None:
-        for batch in _batches(documents):
+        for batch in _batches(map(decode, documents)):
             await self._run("insert", documents=batch, bypassDocumentValidation=True)
 
 
-def _batches(documents: Iterable[bytes]) -> Iterator[list[Document]]:
-    """Decode documents, and group them so that each group fits in one command."""
+def _batches(documents: Iterable[Document]) -> Iterator[list[Document]]:
+    """Group documents so that each group fits in one command."""
     batch: list[Document] = []
-    size = 0
-    for raw in documents:
-        if batch and (size + len(raw) > _BATCH_BYTES or len(batch) == _BATCH_DOCUMENTS):
+    total = 0
+    for document in documents:
+        size = len(encode(document))
+        if batch and (total + size > _BATCH_BYTES or len(batch) == _BATCH_DOCUMENTS):
             yield batch
-            batch, size = [], 0
-        batch.append(decode(raw))
-        size += len(raw)
+            batch, total = [], 0
+        batch.append(document)
+        total += size
     if batch:
         yield batch

@@ -173,16 +173,19 @@ class Service:
 
     async def snapshot(self, number: int, databases: list[str], unused: list[int]) -> int:
         """Take a snapshot and return its number, after discarding the `unused` ones."""
-        deployment, known = self._injector(number).deployment, self._snapshots[number]
+        injector, known = self._injector(number), self._snapshots[number]
         for old in unused:
             known.pop(old, None)
         new = next(self._snapshot_numbers)
-        known[new] = await snapshots.take(deployment, databases)
+        known[new] = await snapshots.take(await _client_of(injector, cached=False), databases)
         return new
 
     async def restore(self, number: int, snapshot: int) -> None:
-        deployment = self._injector(number).deployment
-        await restoring.restore(deployment, self._snapshots[number][snapshot])
+        injector, saved = self._injector(number), self._snapshots[number][snapshot]
+        try:
+            await restoring.restore(await _client_of(injector, cached=True), saved)
+        except MongoError:  # a primary may have stepped down; restoring is idempotent
+            await restoring.restore(await _client_of(injector, cached=False), saved)
 
     async def end_faults(self, number: int) -> None:
         await self._injector(number).end_all()
@@ -200,6 +203,10 @@ class Service:
     async def primary(self, number: int, **arguments: Any) -> str:
         """Wait for a primary and return its address."""
         return await self._injector(number).primary(arguments)
+
+
+async def _client_of(injector: FaultInjector, *, cached: bool) -> snapshots.Client:
+    return snapshots.Client(injector.deployment, await injector.primaries(cached=cached))
 
 
 def _has_failed(task: asyncio.Task[Document]) -> bool:

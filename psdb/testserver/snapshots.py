@@ -7,7 +7,7 @@ same way. It therefore works for every topology, and survives failovers and chun
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Collection
 from typing import Any, Final
 
 from msgspec import Struct, field
@@ -65,23 +65,19 @@ class Client:
 
     def __init__(self, deployment: Deployment, primaries: dict[str, str]) -> None:
         self._deployment = deployment
-        self._primaries = primaries
+        self.primaries = primaries
         routers = deployment.layout.of_role("router")
         self._is_sharded = bool(routers)
         self._address = routers[0].address if routers else next(iter(primaries.values()))
 
-    @classmethod
-    async def connect(cls, deployment: Deployment) -> Client:
-        return cls(deployment, await deployment.primaries())
-
     async def changes(self, replica_set: str, **arguments: int) -> Document:
         command: Document = {"_psdbChanges": 1, **arguments}
-        return await self._deployment.command(self._primaries[replica_set], command)
+        return await self._deployment.command(self.primaries[replica_set], command)
 
-    async def log_positions(self) -> dict[str, int]:
+    async def log_positions(self, replica_sets: Collection[str]) -> dict[str, int]:
         """Return the index of the last log entry of each replica set."""
-        pages = await asyncio.gather(*map(self.changes, self._primaries))
-        return {name: page["index"] for name, page in zip(self._primaries, pages, strict=True)}
+        pages = await asyncio.gather(*map(self.changes, replica_sets))
+        return {name: page["index"] for name, page in zip(replica_sets, pages, strict=True)}
 
     async def run(self, db: str, command: Document) -> Document:
         return await self._deployment.command(self._address, command, db, START_SECONDS_MAX)
@@ -125,13 +121,12 @@ class Client:
         return None, None
 
 
-async def take(deployment: Deployment, databases: list[str]) -> Snapshot:
+async def take(client: Client, databases: list[str]) -> Snapshot:
     """Save these databases, or all user databases if none is named."""
     if internal := INTERNAL_DATABASES.intersection(databases):
         raise ValueError(f"a snapshot cannot include the {min(internal)} database")
-    client = await Client.connect(deployment)
     # The positions come first, so that a write during the copy counts as a change.
-    snapshot = Snapshot(databases, await client.log_positions())
+    snapshot = Snapshot(databases, await client.log_positions(client.primaries))
     for ns, options in (await client.collections()).items():
         if snapshot.covers(ns):
             snapshot.collections[ns] = await _save(client, ns, options)
