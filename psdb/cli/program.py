@@ -6,6 +6,7 @@ Each subcommand imports its modules on demand, to keep startup fast.
 from __future__ import annotations
 
 import argparse
+import io
 import sys
 from pathlib import Path
 
@@ -17,6 +18,8 @@ def main(argv: list[str] | None = None) -> int:
     if sys.flags.optimize:
         sys.stderr.write("psdb relies on its assertions; do not run it with python -O\n")
         return EXIT_BAD_OPTIONS
+    if sys.platform == "win32":
+        _use_utf_8()
     from psdb.cli.options import build_parser, parse
     from psdb.cli.passwords import hide_passwords
     from psdb.cli.server_options import DEFAULT_PORTS
@@ -32,6 +35,13 @@ def main(argv: list[str] | None = None) -> int:
     from psdb.cli.failures import run_tool
 
     return run_tool(_dispatch_tool, options)
+
+
+def _use_utf_8() -> None:
+    """Replace the legacy code page that Python uses for pipes and files on Windows."""
+    for stream in (sys.stdin, sys.stdout, sys.stderr):
+        if isinstance(stream, io.TextIOWrapper):
+            stream.reconfigure(encoding="utf-8", errors=stream.errors)
 
 
 def _dispatch_tool(options: argparse.Namespace) -> int:

@@ -40,6 +40,11 @@ def test_standard_streams_are_utf_8(server, tool):
     assert list(server.client.app["日本"].find()) == NOTES
 
 
+def test_messages_are_utf_8(server, psdb_command):
+    result = psdb_command("import", "--uri", server.uri, "--collection=c", "--file=日本.csv")
+    assert "日本.csv".encode() in result.stderr
+
+
 def test_a_backup_can_be_restored(server, tool, start, psdb_command, dbpath, tmp_path):
     tool("backup", tmp_path / "backup")
     server.kill()
