@@ -247,7 +247,11 @@ def fill_and_empty(s: Dataset) -> object:
     )
 
 
-@row("test setup", "open a change stream, receive one event, close", 10)
+CHANGE_STREAM = "open a change stream, receive one event, close"
+"""Not run on a sharded cluster, where MongoDB waits seconds for a no-op on each idle shard."""
+
+
+@row("test setup", CHANGE_STREAM, 10)
 def change_stream(s: Dataset) -> object:
     with s.db.w.watch() as stream:
         s.db.w.insert_one({"_id": next(s.numbers)})

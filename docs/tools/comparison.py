@@ -128,7 +128,9 @@ def _topologies(runs: list[Results]) -> list[str]:
     ]
     method = (
         "These are the geometric means of the ratios. In a sharded cluster, each shard has one "
-        "member, the orders are sharded by hashed `_id`, and the other collections are unsharded."
+        "member, the orders are sharded by hashed `_id`, and the other collections are unsharded. "
+        "The change stream is left out there, because MongoDB waits up to ten seconds for its idle "
+        "shards."
     )
     heading = ("", *(TOPOLOGIES[run["topology"]] for run in runs))
     return ["### Topologies", method, table(heading, rows)]
