@@ -23,6 +23,7 @@ from psdb_base import exact_codec
 from psdb_base.errors import MongoError
 from psdb_base.exact_codec import NESTED_LEVEL_BYTES_MIN, check_depth, iterate
 from psdb_base.limits import NESTING_MESSAGE_MAX, NESTING_REPLY_MAX
+from psdb_base.pausing import BYTES_PER_STEP, LARGE_BYTES, pace, pace_bytes
 from psdb_base.values import Document
 
 __all__ = ["OPTIONS", "check_depth", "decode", "decode_plain", "encode", "is_plain", "iterate"]
@@ -53,6 +54,8 @@ _C_CODEC_ERRORS: Final = (
     SystemError,  # raised by older PyMongo versions for binary subtype 255
 )
 """Exceptions from the C codec. `exact_codec` then handles the document or reports the error."""
+_PACED_BYTES: Final = 4096
+"""A scan yields after a number of documents, which is too late if they are larger than this."""
 _size_at: Final = struct.Struct("<I").unpack_from
 _ARRAY_ELEMENT_HEADERS: Final = [b"\x03%d\0" % position for position in range(1024)]
 _CHARACTER: Final = rb"(?:[\x01-\x7f]|[\xc2-\xf4][\x80-\xbf]{1,3}+)"
@@ -75,6 +78,8 @@ def decode(raw: bytes) -> Document:
     if raw.find(b"$ref\0") < 0:
         try:
             doc: Document = _c_decode(raw, OPTIONS)
+            if len(raw) >= LARGE_BYTES:
+                pace_bytes(len(raw))
             if _c_encode(doc, False, OPTIONS, False) == raw:
                 return doc
         except (InvalidBSON, RecursionError, SystemError):
@@ -95,7 +100,10 @@ def try_decode_fast(raw: bytes) -> Document | None:
 
 def decode_plain(raw: bytes) -> Document:
     """Decode, without validation, bytes that are known to be plain (see `is_plain`)."""
-    return _c_decode(raw, OPTIONS)
+    doc: Document = _c_decode(raw, OPTIONS)
+    if len(raw) >= _PACED_BYTES:
+        pace_bytes(len(raw))
+    return doc
 
 
 def decode_all_plain(raws: Iterable[bytes]) -> list[Document]:
@@ -109,6 +117,7 @@ def has_plain_names(docs: list[Document]) -> bool:
         raw = _c_encode({"": docs}, False, OPTIONS, False)
     except _C_CODEC_ERRORS:
         return False
+    pace(len(raw) // BYTES_PER_STEP)
     return 0x24 not in raw or _DOLLAR_NAME.search(raw) is None
 
 
@@ -145,11 +154,15 @@ def is_plain(raw: bytes, doc: Document | None = None, *, is_finite: bool = False
     )
     if doc is None:
         doc = decode(raw)
+    if len(raw) >= LARGE_BYTES:
+        pace_bytes(len(raw))
     try:
         if _c_encode(doc, False, OPTIONS, False) != raw:
             return False
     except (InvalidDocument, SystemError):
         return False
+    if len(raw) >= LARGE_BYTES:
+        pace_bytes(len(raw))
     return not needs_scan or not exact_codec.has_non_plain_values(raw)
 
 
@@ -200,6 +213,7 @@ def _are_shallow(raws: list[bytes], depth_max: int) -> bool:
 def _decode_joined(raws: list[bytes], joined: bytes) -> list[Document] | None:
     try:
         docs: list[Document] = _c_decode_all(joined, OPTIONS)
+        pace(len(joined) // BYTES_PER_STEP)
         reencoded = _c_encode({"": docs}, False, OPTIONS, False)
     except (InvalidBSON, *_C_CODEC_ERRORS):
         return None

@@ -25,6 +25,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from psdb_base import order
 from psdb_base.bson_codec import encode
+from psdb_base.pausing import CHUNK, paced
 from psdb_base.values import Document
 
 _LEVELS_MAX: Final = 10
@@ -74,7 +75,7 @@ def apply(old: Document, delta: Document) -> Document:
     for name in delta.get("d", ()):
         del result[name]
     result.update(delta.get("u", {}))
-    for name, inner in delta.get("s", {}).items():
+    for name, inner in paced(delta.get("s", {}).items()):
         result[name] = _apply_value(result[name], inner)
     result.update(delta.get("i", {}))
     return result
@@ -101,7 +102,7 @@ def oplog_form(delta: Document) -> Document:
     for part in ("u", "i"):
         if part in delta:
             shown[part] = delta[part]
-    shown |= {f"s{name}": oplog_form(sub) for name, sub in delta.get("s", {}).items()}
+    shown |= {f"s{name}": oplog_form(sub) for name, sub in paced(delta.get("s", {}).items())}
     return shown
 
 
@@ -115,9 +116,9 @@ def _apply_value(old: Any, delta: Document) -> Any:
         return apply(old, delta)
     length = delta["l"]
     result = old[:length] + [None] * (length - len(old))
-    for position, value in delta.get("u", {}).items():
+    for position, value in paced(delta.get("u", {}).items()):
         result[int(position)] = value
-    for position, inner in delta.get("s", {}).items():
+    for position, inner in paced(delta.get("s", {}).items()):
         result[int(position)] = _apply_value(old[int(position)], inner)
     return result
 
@@ -132,11 +133,11 @@ def _diff_objects(
     # In a diff, retained fields keep their order and appended fields follow them.
     if list(old) != list(islice(new, count)):
         kept = unmoved = _unmoved(old, new)
-        removed = [name for name in old if name not in unmoved]
+        removed = [name for name in paced(old) if name not in unmoved]
         count = len(unmoved)
     updated: Document = {}
     inner: Document = {}
-    for name in kept:
+    for name in kept if count <= CHUNK else paced(kept):
         before, after = old[name], new[name]
         if before is not after:
             _diff_values(name, before, after, updated, inner, levels, along)
@@ -157,7 +158,7 @@ def _unmoved(old: Document, new: Document) -> dict[str, None]:
     """Return the longest prefix of the field names of `new` that is a subsequence of `old`."""
     names: dict[str, None] = {}
     remaining = iter(old)
-    for name in new:
+    for name in paced(new, 2):
         if not any(
             old_name == name for old_name in remaining
         ):  # the search resumes after the previous match
@@ -172,11 +173,11 @@ def _diff_arrays(
     """Diff two arrays. The result is empty if they are identical."""
     updated: Document = {}
     inner: Document = {}
-    for index, (value, other) in enumerate(zip(old, new, strict=False)):
+    for index, (value, other) in enumerate(zip(paced(old, 2), new, strict=False)):
         if value is not other:
             _diff_values(str(index), value, other, updated, inner, levels, along)
     written = along() if along is not None and len(old) < len(new) else {}
-    for index in range(len(old), len(new)):
+    for index in paced(range(len(old), len(new))):
         # Null padding is implied by the new length.
         if new[index] is not None or not written or str(index) in written:
             updated[str(index)] = new[index]
@@ -200,7 +201,9 @@ def _has_grown(old: list[Any], new: list[Any], count: int | None) -> bool:
 def _only_element(old: list[Any], new: list[Any], each: EachElement) -> WrittenPaths | None:
     """Return the paths written if one element changed. MongoDB logs several as the whole array."""
     changed = [
-        at for at, pair in enumerate(zip(old, new, strict=True)) if not order.identical(*pair)
+        at
+        for at, pair in enumerate(zip(paced(old), new, strict=True))
+        if not order.identical(*pair)
     ]
     return {str(changed[0]): each.paths} if len(changed) == 1 else None
 

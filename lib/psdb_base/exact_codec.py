@@ -26,6 +26,7 @@ from bson.timestamp import Timestamp
 
 from psdb_base.errors import Code as ErrorCode
 from psdb_base.errors import MongoError
+from psdb_base.pausing import BYTES_PER_STEP, LARGE_BYTES, pace, pace_bytes
 from psdb_base.values import UNDEFINED, DBPointer, Document, RawRegex, Symbol, Undefined
 
 NESTED_LEVEL_BYTES_MIN: Final = 7
@@ -228,6 +229,7 @@ def decode(raw: bytes, depth_max: int) -> Document:
     stack = [_DecodeFrame(root.__setitem__, len(raw) - 1)]
     position = 4
     while True:
+        pace(1)
         add, end = stack[-1]
         if position >= end:
             # No value extends past `end`, so this is the terminator that was checked on opening.
@@ -330,6 +332,7 @@ def iterate(raw: bytes) -> Iterator[tuple[str, int, int, int]]:
         position = stop
 
 
+_PACE_BYTES: Final = 16 * 1024
 _LEAVES: Final = re.compile(
     rb"(?s:(?:[\x01\x09\x11\x12][^\0]*+\0.{8}|\x10[^\0]*+\0.{4}|\x07[^\0]*+\0.{12}"
     rb"|\x08[^\0]*+\0.|[\x06\x0a\x7f\xff][^\0]*+\0|\x13[^\0]*+\0.{16})++)"
@@ -348,6 +351,8 @@ def check_depth(raw: bytes, limit: int) -> None:
     """
     if len(raw) <= NESTED_LEVEL_BYTES_MIN * limit:
         return
+    if len(raw) >= LARGE_BYTES:
+        pace_bytes(len(raw))  # a library call on the document precedes or follows
     if raw.count(b"\x03") + raw.count(b"\x04") + raw.count(b"\x0f") < limit:
         return
     ends: list[int] = []
@@ -355,7 +360,11 @@ def check_depth(raw: bytes, limit: int) -> None:
     # A nested document up to this size cannot exceed the limit.
     safe_size = NESTED_LEVEL_BYTES_MIN * (limit - 1)
     find, size_at, match_leaves = raw.find, _int32.unpack_from, _LEAVES.match
+    counted = 0
     while True:
+        if position - counted > _PACE_BYTES:
+            pace((position - counted) // BYTES_PER_STEP)
+            counted = position
         leaves = match_leaves(raw, position, end)
         if leaves is not None:
             position = leaves.end()
@@ -477,6 +486,7 @@ def encode(doc: Mapping[str, Any], depth_max: int) -> bytes:
     while stack:
         start, fields, code = stack[-1]
         for name, value in fields:
+            pace(1)
             opened = _write(out, name, value)
             if opened is not None:
                 stack.append(opened)
@@ -523,8 +533,11 @@ def _write(out: bytearray, name: str, value: Any) -> _EncodeFrame | None:
 def has_non_plain_values(raw: bytes) -> bool:
     """Return whether a valid document contains NaN, infinity or a name that begins with `$`."""
     ends = [len(raw) - 1]
-    position = 4
+    position = counted = 4
     while ends:
+        if position - counted > _PACE_BYTES:
+            pace(_PACE_BYTES // 16)
+            counted = position
         end = ends[-1]
         if position >= end:
             position = ends.pop() + 1

@@ -45,6 +45,7 @@ from psdb_base import bson_codec, decimal_bits
 from psdb_base.errors import Code as ErrorCode
 from psdb_base.errors import MongoError
 from psdb_base.exact_codec import make_regex, regex_options
+from psdb_base.pausing import CHUNK, paced
 from psdb_base.values import UNDEFINED, DBPointer, Document, RawRegex, Symbol, Undefined
 
 EXACT: Final = "$psdbExact"
@@ -153,14 +154,14 @@ def _render_decimal(value: Decimal128) -> Any:
 def _render_object(fields: Mapping[str, Any]) -> dict[str, Any]:
     return {
         name: value if (render := _RENDERERS.get(type(value))) is None else render(value)
-        for name, value in fields.items()
+        for name, value in paced(fields.items())
     }
 
 
 def _render_array(values: list[Any]) -> list[Any]:
     return [
         value if (render := _RENDERERS.get(type(value))) is None else render(value)
-        for value in values
+        for value in paced(values)
     ]
 
 
@@ -393,9 +394,11 @@ def _read(value: Any) -> Any:
             except _MALFORMED:
                 raise _malformed_value(first) from None
         # `_read_fields` is inlined to save a stack frame, because documents nest to 200 levels.
-        return {name: item if type(item) in _PLAIN else _read(item) for name, item in value.items()}
+        fields = value.items() if len(value) <= CHUNK else paced(value.items())
+        return {name: item if type(item) in _PLAIN else _read(item) for name, item in fields}
     if type(value) is list:
-        return [item if type(item) in _PLAIN else _read(item) for item in value]
+        items = value if len(value) <= CHUNK else paced(value)
+        return [item if type(item) in _PLAIN else _read(item) for item in items]
     if _INT32_MIN <= value < _INT32_END:
         return value
     return Int64(value)
@@ -403,7 +406,8 @@ def _read(value: Any) -> Any:
 
 def _read_fields(fields: dict[str, Any]) -> Document:
     return {
-        name: value if type(value) in _PLAIN else _read(value) for name, value in fields.items()
+        name: value if type(value) in _PLAIN else _read(value)
+        for name, value in (fields.items() if len(fields) <= CHUNK else paced(fields.items()))
     }
 
 

@@ -42,6 +42,7 @@ from bson.timestamp import Timestamp
 
 from psdb_base import bson_codec, decimal_bits
 from psdb_base.exact_codec import regex_options
+from psdb_base.pausing import CHUNK, paced
 from psdb_base.values import DBPointer, Missing, RawRegex, Symbol, Undefined
 
 
@@ -319,7 +320,7 @@ def _text_bytes(text: str, collation: Collation | None) -> bytes:
 
 def _key_object(value: Mapping[str, Any], collation: Collation | None) -> bytes:
     out = [_OBJECT]
-    for name, field in value.items():
+    for name, field in value.items() if len(value) <= CHUNK else paced(value.items()):
         field_key = key(field, collation)
         out.append(b"%b%b\0%b" % (field_key[:1], name.encode(), field_key[1:]))
     out.append(b"\0")
@@ -328,7 +329,8 @@ def _key_object(value: Mapping[str, Any], collation: Collation | None) -> bytes:
 
 def _key_array(value: list[Any], collation: Collation | None) -> bytes:
     # `map` uses one stack frame less per nesting level than a comprehension.
-    return b"%b%b\0" % (_ARRAY, b"".join(map(key, value, repeat(collation))))
+    elements = value if len(value) <= CHUNK else paced(value)
+    return b"%b%b\0" % (_ARRAY, b"".join(map(key, elements, repeat(collation))))
 
 
 def _key_binary(value: bytes, _: Collation | None) -> bytes:
@@ -412,7 +414,8 @@ def _compare_same(rank: int, a: Any, b: Any, collation: Collation | None) -> int
 def _compare_objects(
     a: Mapping[str, Any], b: Mapping[str, Any], collation: Collation | None
 ) -> int:
-    for (name, value), (other_name, other) in zip(a.items(), b.items(), strict=False):
+    fields = a.items() if len(a) <= CHUNK else paced(a.items())
+    for (name, value), (other_name, other) in zip(fields, b.items(), strict=False):
         left, right = type_rank(value), type_rank(other)
         if left != right:
             return -1 if left < right else 1
@@ -425,7 +428,7 @@ def _compare_objects(
 
 
 def _compare_arrays(a: list[Any], b: list[Any], collation: Collation | None) -> int:
-    for value, other in zip(a, b, strict=False):
+    for value, other in zip(a if len(a) <= CHUNK else paced(a), b, strict=False):
         left, right = type_rank(value), type_rank(other)
         if left != right:
             return -1 if left < right else 1

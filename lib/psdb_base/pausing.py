@@ -6,7 +6,7 @@ progress with `pace`. After enough steps, the greenlet is suspended for one even
 
 A pause is an implicit `await`, so it happens only if every function on the stack tolerates one:
 
-- a function of a pure package, which reads no state that another request can change;
+- a function of a pure package or module, which reads no state that another request can change;
 - a function marked `@pausable`;
 - a coroutine that is awaiting another coroutine.
 
@@ -51,6 +51,7 @@ _AWAITS: Final = 0x80 | 0x100 | 0x200
 _CALLS_PER_COUNT: Final = 32
 _PAUSED: Final = object()
 _pausable: Final[set[types.CodeType]] = set()
+_pure_modules: Final[set[str]] = set()
 _pending = [0]
 
 
@@ -69,6 +70,11 @@ def pausable(function: F) -> F:
     return function
 
 
+def declare_pure(module: str) -> None:
+    """Declare that a module outside the pure packages is `pausable` throughout."""
+    _pure_modules.add(module)
+
+
 def pace(steps: int) -> None:
     """Count steps of work, and pause after every `PAUSE_STEPS` if the callers allow it."""
     _pending[0] += steps
@@ -83,8 +89,9 @@ def pace(steps: int) -> None:
 
 
 def pace_bytes(size: int) -> None:
-    """Count a library call on a document of this size. Callers skip it below `LARGE_BYTES`."""
-    LargeDocuments.seen = True
+    """Count a library call on one document of this size."""
+    if size >= LARGE_BYTES:
+        LargeDocuments.seen = True
     pace(size // BYTES_PER_STEP)
 
 
@@ -150,6 +157,8 @@ def may_pause(frame: types.FrameType | None) -> bool:
 
 
 def _is_pure(module: str) -> bool:
+    if module in _pure_modules:
+        return True
     return module.startswith(_PURE_PACKAGES) and not module.startswith(_STATEFUL_PACKAGES)
 
 

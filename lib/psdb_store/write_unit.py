@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from itertools import repeat
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import TYPE_CHECKING, Any, Self
 
 from psdb_base import order
 from psdb_base.bson_codec import decode, encode, is_plain
@@ -30,11 +30,10 @@ from psdb_store.records.collection import Collection
 from psdb_store.records.mvcc import Applied, undo_effects
 from psdb_store.records.record import NOT_PLAIN, Record, peek_all
 from psdb_store.records.sessions import pack_statements
+from psdb_store.write_plan import EXACT_PREFIX, WritePlan
 
 if TYPE_CHECKING:
     from psdb_store.log.log_writer import Acknowledge, LogWriter
-
-EXACT_PREFIX: Final = b'{"$psdbExact"'
 
 
 class WriteUnit:
@@ -297,6 +296,20 @@ class WriteUnit:
             if c.keeps_pre_images:
                 effect = effects.with_pre_image(effect, record.raw, doc)
             self._effects.append(effect)
+
+    def apply(self, plan: WritePlan, *, holds_intents: bool = False) -> bool:
+        """Apply a finished plan. Return False, changing nothing, if it is stale or may conflict.
+
+        The caller has verified that the records that it changes are still the latest versions. A
+        transaction's write intents (`holds_intents`) ensure that, and also rule out conflicts.
+        """
+        for c in plan.collections:
+            self._check(c)
+        if not plan.is_current or (not holds_intents and plan.changes.may_conflict):
+            return False
+        self._applied += plan.changes.publish(self._at)
+        self._effects += plan.effects
+        return True
 
     def put(self, c: Collection, doc: Document) -> None:
         """Insert or replace a document by `_id`. Does nothing if it is already stored as is."""

@@ -10,7 +10,7 @@ from typing import Final
 
 import regex
 
-from psdb_base.pausing import paced
+from psdb_base.pausing import pace, paced
 from psdb_query.text.languages import Language
 
 _DELIMITERS: Final = (
@@ -31,6 +31,7 @@ _ENGLISH_WORD: Callable[[str], list[str]] = regex.compile(f"(?V1)[{_LETTER}']+")
 _ASCII_DELIMITERS: Final = r" \f\v\t\r\n~`!@#$%^&*()\-=+\[\]{}|\\;:\"<>,./?"
 _ASCII_WORD: Callable[[str], list[str]] = regex.compile(f"[^{_ASCII_DELIMITERS}']+").findall
 _ASCII_ENGLISH_WORD: Callable[[str], list[str]] = regex.compile(f"[^{_ASCII_DELIMITERS}]+").findall
+_SLICE_CHARACTERS: Final = 16_384
 _ASCII_LOWER: Final = {ord(letter): letter.lower() for letter in string.ascii_uppercase}
 
 
@@ -43,8 +44,16 @@ def is_delimiter(character: str, version: int) -> bool:
 def words(text: str, language: Language) -> list[str]:
     """Split a string into words, without normalizing them."""
     if is_ascii_only(language.version):
-        return (_ASCII_ENGLISH_WORD if language.name == "english" else _ASCII_WORD)(text)
-    return (_ENGLISH_WORD if language.name == "english" else _WORD)(text)
+        find = _ASCII_ENGLISH_WORD if language.name == "english" else _ASCII_WORD
+    else:
+        find = _ENGLISH_WORD if language.name == "english" else _WORD
+    found: list[str] = []
+    start = 0
+    while (end := text.find(" ", start + _SLICE_CHARACTERS)) >= 0:
+        found += find(text[start:end])
+        pace(_SLICE_CHARACTERS // 4)
+        start = end
+    return found + find(text[start:]) if found else find(text[start:])
 
 
 def searchable(text: str, language: Language) -> str:

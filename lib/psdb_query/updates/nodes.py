@@ -16,7 +16,9 @@ from typing import Any, Final, TypeAlias
 
 from psdb_base.diff import POSITION, Appended, EachElement, WrittenPaths
 from psdb_base.errors import Code, MongoError
+from psdb_base.paced_sort import paced_sorted
 from psdb_base.paths import array_index
+from psdb_base.pausing import paced
 from psdb_base.values import MISSING
 from psdb_query.context import Env
 from psdb_query.updates.state import REMOVED, UpdateState, dotted, element_text
@@ -137,7 +139,7 @@ class ObjectNode:
     def apply_fields(self, old: dict[str, Any], state: UpdateState, path: Path) -> dict[str, Any]:
         """Apply the children to the fields of a document."""
         new: dict[str, Any] | None = None
-        for name, node in self.items(state, path):
+        for name, node in paced(self.items(state, path), 3):
             before = old.get(name, MISSING)
             after = node.apply(before, state, (*path, name))
             if after is before:
@@ -152,7 +154,7 @@ class ObjectNode:
 
     def _apply_elements(self, old: list[Any], state: UpdateState, path: Path) -> list[Any]:
         new: list[Any] | None = None
-        for name, node in self.items(state, path):
+        for name, node in paced(self.items(state, path), 3):
             index = array_index(name)
             if index is None:
                 node.block(old, state, path, (name,))
@@ -203,7 +205,7 @@ class ArrayNode:
                 f"Cannot apply array updates to non-array element {element_text(path[-1], old)}",
             )
         new: list[Any] | None = None
-        for index, before in enumerate(old):
+        for index, before in enumerate(paced(old, 3)):
             node = self._node_for(before, state.env, path, index)
             if node is None:
                 continue
@@ -247,7 +249,7 @@ Node: TypeAlias = Leaf | ObjectNode | ArrayNode
 
 def in_order(children: dict[str, Node]) -> tuple[tuple[str, Node], ...]:
     """Sort children in MongoDB's order: numeric names by value, others lexicographically."""
-    return tuple(sorted(children.items(), key=_name_key))
+    return tuple(paced_sorted(children.items(), key=_name_key))
 
 
 def _name_key(item: tuple[str, Node]) -> tuple[int, int, bytes]:
@@ -307,7 +309,9 @@ def has_positional(node: Node) -> bool:
 def places(node: ObjectNode) -> WrittenPaths:
     """Return the tree of paths that the update writes."""
     positional = {} if node.positional is None else {POSITION: node.positional}
-    return {name: _places_below(child) for name, child in (node.children | positional).items()}
+    return {
+        name: _places_below(child) for name, child in paced((node.children | positional).items())
+    }
 
 
 def _places_below(node: Node) -> WrittenPaths | Appended | EachElement | None:
@@ -315,7 +319,7 @@ def _places_below(node: Node) -> WrittenPaths | Appended | EachElement | None:
         return places(node)
     if isinstance(node, Leaf):
         return node.added
-    below = [_places_below(child) for child in node.children.values()]
+    below = [_places_below(child) for child in paced(node.children.values())]
     objects = [paths for paths in below if type(paths) is dict]
     if len(objects) < len(below):
         return EachElement(below[0] if len(below) == 1 else None)

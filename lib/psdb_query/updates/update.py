@@ -10,6 +10,7 @@ from bson.objectid import ObjectId
 from psdb_base import order
 from psdb_base.diff import WrittenPaths, WrittenPathsGetter
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import paced
 from psdb_base.values import MISSING, Document
 from psdb_query.context import CompileContext, Env
 from psdb_query.describe import text_of
@@ -92,7 +93,9 @@ class OperatorUpdate(Update):
         self.needs_position = has_positional(root)
         self.names = frozenset(root.children)
         self._places: WrittenPaths | None = None
-        self._has_checked_names = any(name == "_id" or name[:1] == "$" for name in root.children)
+        self._has_checked_names = any(
+            name == "_id" or name[:1] == "$" for name in paced(root.children)
+        )
 
     def along(self) -> WrittenPaths:
         """Return the paths that the update writes."""
@@ -121,7 +124,7 @@ class OperatorUpdate(Update):
             raise
         if new is doc or not self._has_checked_names:
             return new
-        for name, node in self._root.children.items():
+        for name, node in paced(self._root.children.items(), 3):
             if name == "_id":
                 _check_id_kept(node, doc, new)
             elif name.startswith("$") and not is_insert:
@@ -151,7 +154,7 @@ class Replacement(Update):
         self._spec = spec
         self._dollar_name = None
         if "$" in "".join(spec):
-            self._dollar_name = next((name for name in spec if name.startswith("$")), None)
+            self._dollar_name = next((name for name in paced(spec) if name.startswith("$")), None)
 
     def apply(
         self,

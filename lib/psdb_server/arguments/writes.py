@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import WRITE_BATCH_COUNT_MAX
+from psdb_base.pausing import paced, pausable
 from psdb_base.values import Document
 from psdb_server.arguments.fields import Field, FieldSet
 from psdb_server.arguments.namespaces import check_collection_name, split_namespace
@@ -69,8 +70,9 @@ _DELETE: Final = FieldSet(
 _OPERATIONS: Final = {"delete": _DELETE, "insert": _INSERT, "update": _UPDATE}
 
 
+@pausable
 def update_statements(request: Request) -> list[Document]:
-    return [UPDATE_STATEMENT.parse(statement) for statement in request.args["updates"]]
+    return [UPDATE_STATEMENT.parse(statement) for statement in paced(request.args["updates"], 3)]
 
 
 class BulkNamespace(NamedTuple):
@@ -89,9 +91,10 @@ class BulkWrite(NamedTuple):
     namespaces: list[BulkNamespace]
 
 
+@pausable
 def bulk_write_of(request: Request) -> BulkWrite:
     """Validate the operations and namespaces. A malformed one fails the whole command."""
-    operations = [_parse_operation(operation) for operation in request.args["ops"]]
+    operations = [_parse_operation(operation) for operation in paced(request.args["ops"], 3)]
     namespaces = []
     for row in map(_NAMESPACE.parse, request.args["nsInfo"]):
         db, name = split_namespace(row["ns"])

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeAlias, TypeVar
 
 from msgspec import Struct
 
+from psdb_base.pausing import pausable
 from psdb_base.values import Document
 from psdb_server.arguments.fields import Field, FieldSet
 from psdb_server.arguments.shared_commands import SHARED_COMMANDS
@@ -80,6 +81,7 @@ class Request(Struct, typing.Generic[NodeT_co]):
     op: Operation
     parsed: dict[Any, Any] | None = None
 
+    @pausable
     def once(self, parser: Callable[[Self], T]) -> T:
         """Return the result of a parser of nested arguments, which runs at most once.
 

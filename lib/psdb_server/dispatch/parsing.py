@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import paced, pausable
 from psdb_base.values import Document
 from psdb_server.arguments.generic import GENERIC_FIELDS, Generic, parse_generic
 from psdb_server.arguments.writes import check_batch_size
@@ -27,6 +28,7 @@ _BEFORE_HELLO: Final = frozenset({"hello", "isMaster", "saslStart", "saslContinu
 _BEFORE_HELLO_BYTES_MAX: Final = 16_384
 
 
+@pausable
 def parse(node: Node, connection: Connection, message: Message, body: Document) -> Request:
     """Look up and validate a command, and begin its operation, which the caller must end."""
     from_server = connection.kind is PeerKind.SERVER or message.internal
@@ -57,6 +59,7 @@ def parse(node: Node, connection: Connection, message: Message, body: Document) 
     )
 
 
+@pausable
 def _parse_command(
     node: Node, connection: Connection, message: Message, body: Document, *, from_server: bool
 ) -> ParsedCommand:
@@ -144,6 +147,7 @@ def _raise_earlier_error(command: Command, body: Document) -> None:
         parse_generic(command, {name: body[name] for name in body if name != "writeConcern"})
 
 
+@pausable
 def _take_sequences(command: Command, body: Document, message: Message) -> dict[str, list[bytes]]:
     """Move document sequences into the body, and return those that are also kept as raw BSON."""
     sequences: dict[str, list[bytes]] = {}
@@ -157,7 +161,7 @@ def _take_sequences(command: Command, body: Document, message: Message) -> dict[
         elif (decoded := bson_codec.try_decode_batch(documents)) is not None:
             body[name], sequences[name] = decoded, documents
         else:
-            body[name] = list(map(bson_codec.decode, documents))
+            body[name] = list(map(bson_codec.decode, paced(documents, 5)))
     return sequences
 
 

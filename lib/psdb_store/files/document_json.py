@@ -15,7 +15,10 @@ from bson.objectid import ObjectId
 from psdb_base import order
 from psdb_base.bson_codec import decode, encode
 from psdb_base.extjson import EXACT, LINE_SEPARATOR, from_json, joined_lines, raw_from_line
+from psdb_base.pausing import declare_pure
 from psdb_base.values import Document
+
+declare_pure(__name__)
 
 
 def read_document(value: dict[str, Any], tag_count: int = -1) -> tuple[bytes, Document, bool]:

@@ -14,6 +14,7 @@ from typing import Final, TypeAlias
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
+from psdb_base.pausing import pausable
 from psdb_base.values import Document
 from psdb_store.indexes.btree import SortedRuns
 from psdb_store.indexes.index import Index, duplicate_key_error
@@ -154,6 +155,7 @@ def keys_during_build(
     return keys, paths
 
 
+@pausable
 def keys_or_none(index: Index, doc: Document) -> list[bytes]:
     """Return a document's keys; none if the index is being built and cannot index it."""
     try:

@@ -20,6 +20,7 @@ from bson.int64 import Int64
 from psdb_base import paths
 from psdb_base.errors import MongoError
 from psdb_base.order import Collation, key
+from psdb_base.pausing import declare_pure, paced
 from psdb_base.values import MISSING, UNDEFINED, Document
 from psdb_query.describe import text_of
 from psdb_query.geo.cells import leaf_of, number_of
@@ -27,6 +28,8 @@ from psdb_query.geo.cover import cover_geometry
 from psdb_query.geo.geojson import is_number, number, read_stored, shape_error
 from psdb_query.geo.grid import Grid
 from psdb_store.indexes.keys import NULL_KEY, KeyMaker, MultikeyPaths, make_plain, sign_of
+
+declare_pure(__name__)
 
 STORED_CELLS_MAX: Final = 16
 """Maximum number of cells in the covering of a stored shape other than a point."""
@@ -97,12 +100,12 @@ def _cells_along(doc: Document, parts: tuple[str, ...], cells: Cells) -> tuple[I
     """Return the cell ids at a path, and a bit mask of the path components that are arrays."""
     numbers: dict[int, None] = {}
     mask = 0
-    for value in paths.values_along(doc, parts, expand_leaf=False):
+    for value in paced(paths.values_along(doc, parts, expand_leaf=False), 20):
         if value is MISSING or value is None or value is UNDEFINED or value in ([], {}):
             continue
         if type(value) is list and not is_number(value[0]):
             mask |= 1 << (len(parts) - 1)
-            for element in value:
+            for element in paced(value, 20):
                 numbers.update(dict.fromkeys(cells(element, doc)))
         else:
             numbers.update(dict.fromkeys(cells(value, doc)))
@@ -141,7 +144,7 @@ def _flat_cells(grid: Grid, value: Any, _doc: Document) -> list[int]:
         return []
     if not is_number(items[0]):
         if type(items[0]) is dict or type(items[0]) is list:
-            return [cell for item in items for cell in _flat_cells(grid, item, _doc)]
+            return [cell for item in paced(items, 10) for cell in _flat_cells(grid, item, _doc)]
         raise MongoError(
             _INVALID_LOCATION, "location object expected, location array not in correct format"
         )

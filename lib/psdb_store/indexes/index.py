@@ -17,6 +17,7 @@ from bson.datetime_ms import DatetimeMS
 
 from psdb_base import order, paths
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import pausable
 from psdb_base.values import MISSING, UNDEFINED, Document
 from psdb_query.describe import text_of
 from psdb_store.indexes.batch_keys import batch_entries
@@ -150,6 +151,7 @@ class Index:
         """A faster equivalent of `keys_and_paths`, for bulk use."""
         return self._make_keys if self.partial is None else self.keys_and_paths
 
+    @pausable
     def keys_of(self, doc: Document) -> list[bytes]:
         """Return a document's distinct keys.
 
@@ -157,6 +159,7 @@ class Index:
         """
         return self.keys_and_paths(doc)[0]
 
+    @pausable
     def keys_and_paths(self, doc: Document) -> tuple[list[bytes], MultikeyPaths | None]:
         """Return a document's keys, and its multikey paths if it has any."""
         if self.partial is not None and not self.partial.matches(doc, {}):
@@ -186,6 +189,7 @@ class Index:
         found = batch_entries(self.key_pattern, self.collation, docs, list(map(_pack_rid, rids)))
         return found and (found[0], [] if found[1] is None else [found[1]])
 
+    @pausable
     def has_same_keys(self, old: Document, new: Document) -> bool:
         """Return True if two versions of a document are certain to have the same keys.
 

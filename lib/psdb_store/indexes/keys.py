@@ -19,8 +19,11 @@ from bson.int64 import Int64
 from psdb_base.errors import Code, MongoError
 from psdb_base.order import Collation, descending, key
 from psdb_base.paths import array_index
+from psdb_base.pausing import CHUNK, declare_pure, paced
 from psdb_base.shard_hash import hash64
 from psdb_base.values import MISSING, UNDEFINED, Document
+
+declare_pure(__name__)
 
 MultikeyPaths: TypeAlias = tuple[int, ...]
 """One bit mask per indexed field: bit n is set if component n of its path is an array."""
@@ -104,7 +107,7 @@ def _single(name: str, direction: Any, collation: Collation | None, sparse: bool
     def keys(doc: Document) -> tuple[list[bytes], MultikeyPaths | None]:
         value = doc.get(name, MISSING)
         if type(value) is list:
-            elements = value or [UNDEFINED]
+            elements = paced(value) if len(value) > CHUNK else value or [UNDEFINED]
             encoded = [key(element, collation) for element in elements]
             if is_reversed:
                 encoded = [descending(component_key) for component_key in encoded]
@@ -232,7 +235,7 @@ class _Expansion:
             self._position(array, parts) if at in fields else _NO_POSITION
             for at, parts in enumerate(rest)
         ]
-        for element in array:
+        for element in paced(array, 5):
             branch, branch_found = list(fixed), list(found)
             for at in fields:
                 if rest[at]:

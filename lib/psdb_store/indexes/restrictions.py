@@ -10,10 +10,13 @@ from typing import Any, Final
 
 from psdb_base import paths
 from psdb_base.errors import MongoError
+from psdb_base.pausing import declare_pure, paced
 from psdb_base.values import Document
 from psdb_query.describe import text_of, type_name
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import MultikeyPaths
+
+declare_pure(__name__)
 
 _TEXT_ARRAY: Final = 201
 _WILDCARD_ARRAY: Final = 7246301
@@ -55,7 +58,7 @@ def _check_2dsphere(doc: Document, name: str, direction: Any, mask: int) -> Mong
     values = list(paths.values_along(doc, parts, expand_leaf=False))
     if not mask >> (len(parts) - 1) & 1:
         try:
-            for value in values:
+            for value in paced(values):
                 geojson.check_holes(value)
         except MongoError as error:
             message = f"Can't extract geo keys: {text_of(doc)}  {error.message}"
@@ -78,7 +81,7 @@ def _check_2d(doc: Document, name: str, direction: Any, _mask: int) -> MongoErro
             type(value) is list
             and value
             and type(value[0]) in (dict, list)
-            and any(type(item) not in (dict, list) for item in value)
+            and any(type(item) not in (dict, list) for item in paced(value))
         ):
             return MongoError(
                 _INVALID_LOCATION, "location object expected, location array not in correct format"

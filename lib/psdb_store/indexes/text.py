@@ -11,10 +11,13 @@ from typing import Final
 
 from psdb_base.errors import MongoError
 from psdb_base.order import Collation, key
+from psdb_base.pausing import declare_pure, paced
 from psdb_base.values import Document
 from psdb_query.text.languages import find_language
 from psdb_query.text.scoring import TextFields
 from psdb_store.indexes.keys import KeyMaker, MultikeyPaths, make_plain, sign_of
+
+declare_pure(__name__)
 
 TERM: Final = "_fts"
 _TERMS_MAX: Final = 400_000
@@ -47,7 +50,7 @@ def make_text(spec: Document, collation: Collation | None) -> KeyMaker:  # noqa:
                 "too many unique keys for a single document to have a text index, max = "
                 f"{_TERMS_MAX}",
             )
-        words = [key(term) + key(score) for term, score in scores.items()]
+        words = [key(term) + key(score) for term, score in paced(scores.items(), 2)]
         before = [maker(doc) for maker in leading]
         after = [maker(doc) for maker in trailing]
         masks = [found[1][0] if found[1] else 0 for found in before]

@@ -12,9 +12,12 @@ from typing import Any
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.order import Collation, descending, key
+from psdb_base.pausing import declare_pure, pace
 from psdb_base.values import UNDEFINED, Document
 from psdb_store.indexes.keys import KeyMaker, MultikeyPaths, make_plain, sign_of
 from psdb_store.indexes.wildcard_specifications import projected_paths
+
+declare_pure(__name__)
 
 
 def make_wildcard(spec: Document, collation: Collation | None) -> KeyMaker:
@@ -82,6 +85,7 @@ class _Coverage:
         is_multikey = False
         stack: list[tuple[str, Any, bool]] = [("", doc, False)]
         while stack:
+            pace(2)
             path, value, in_array = stack.pop()
             if type(value) is dict and (value or not path):
                 for name, inner in value.items():

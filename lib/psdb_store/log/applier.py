@@ -14,8 +14,10 @@ the uncommitted end of its log. Invariants:
 from __future__ import annotations
 
 import asyncio
+import re
 from collections import Counter, deque
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from itertools import groupby
 from operator import itemgetter
 from typing import Any, Final
@@ -23,7 +25,17 @@ from typing import Any, Final
 import msgspec
 from bson.timestamp import Timestamp
 
+from psdb_base.errors import MongoError
 from psdb_base.extjson import from_json
+from psdb_base.pausing import (
+    BYTES_PER_STEP,
+    CHECK,
+    LARGE_BYTES,
+    LargeDocuments,
+    hosted,
+    pace,
+    pausable,
+)
 from psdb_base.session_id import SessionId
 from psdb_store.errors import unknown_kind
 from psdb_store.indexes.btree import SortedRuns
@@ -31,9 +43,10 @@ from psdb_store.indexes.builds import index_entries, record_entries
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.indexes.kinds import make_index
 from psdb_store.log.lines import line_hash
-from psdb_store.log.record_effects import apply_effect, apply_inserts
+from psdb_store.log.record_effects import apply_effect, apply_inserts, plan_effects
 from psdb_store.log.segments import Position, entry_index, entry_previous, entry_term, is_catalog
 from psdb_store.records.catalog import Catalog, attach_index
+from psdb_store.records.change_set import ChangeSet, NotPlannableError
 from psdb_store.records.mvcc import TailEntry
 from psdb_store.records.sessions import SessionTable, read_runs
 from psdb_store.transactions.prepared import KINDS, PreparedTransactions
@@ -44,6 +57,9 @@ APPLICABLE: Final = frozenset({"catalogue", "config", "noop", "write"})
 
 The effects of a `prepare` wait for its `commit` or `abort`.
 """
+LARGE_ENTRY_BYTES: Final = 1024 * 1024
+"""A follower plans an entry of this size in slices, and yields after this much of smaller ones."""
+_FIRST_CHANGE: Final = re.compile(rb'"effects":\[{"op":"[ud]","ns":".*?","ui":"(\w+)","rid":(\d+)')
 _parse: Final = msgspec.json.Decoder(dict[str, Any]).decode
 _OP_AND_UUID: Final = itemgetter("op", "ui")
 
@@ -71,6 +87,7 @@ class Applier:
         self.last_time = Timestamp(0, 0)
         self._lines: deque[bytes] = deque()
         self._built: tuple[int, dict[bytes, Index]] = (0, {})
+        self._planned: tuple[bytes, dict[str, Any], ChangeSet] | None = None
         self.effects: Counter[str] = Counter()
 
     def __len__(self) -> int:
@@ -86,20 +103,58 @@ class Applier:
             self._lines.extendleft(reversed([entry.line for entry in undone]))
             self.applied = undone[0].before
 
-    def next_build(self, index: int) -> int | None:
-        """Return the position of the next queued entry up to `index` that creates an index."""
+    def next_to_prepare(self, index: int) -> int | None:
+        """Return the position of the next queued entry up to `index` that needs `prepare`."""
         for position, line in enumerate(self._lines, self.applied.index + 1):
             if position > index:
                 return None
-            if is_catalog(line) and _new_indexes(_parse(line)):
+            if _new_indexes(_parse(line)) if is_catalog(line) else self._is_large(line):
                 return position
         return None
 
-    async def prepare_build(self, slice_documents: int) -> None:
-        """Build, in batches, the indexes that the next entry creates.
+    def _is_large(self, line: bytes) -> bool:
+        """Return whether an entry is long, or its first effect changes a large document."""
+        if len(line) >= LARGE_ENTRY_BYTES:
+            return True
+        found = _FIRST_CHANGE.search(line, 0, 1024) if LargeDocuments.seen else None
+        c = found and self._catalog.by_uuid.get(bytes.fromhex(found[1].decode()))
+        record = c.get(int(found[2])) if c and found else None
+        return record is not None and len(record.raw) >= LARGE_BYTES
+
+    def within_bytes(self, index: int) -> int:
+        """Return the last position up to `index` that belongs in one batch of entries."""
+        size = 0
+        for position, line in enumerate(self._lines, self.applied.index + 1):
+            size += len(line)
+            if position >= index or size >= LARGE_ENTRY_BYTES:
+                return position
+        return index
+
+    async def prepare(self, slice_documents: int) -> None:
+        """Do most of the next entry's work in slices: build its indexes or plan its changes.
 
         No entry may be applied until this returns.
         """
+        if self._lines and is_catalog(self._lines[0]):
+            await self._build_indexes(slice_documents)
+        elif self._lines:
+            CHECK.set(None)  # this task may have inherited the context of a finished operation
+            await hosted(self._plan(self._lines[0]))
+
+    @pausable
+    async def _plan(self, line: bytes) -> None:
+        body = _parse(line)
+        pace(len(line) // BYTES_PER_STEP)
+
+        def check() -> None:
+            if not self._lines or self._lines[0] is not line:  # a new leader has applied it
+                raise NotPlannableError
+
+        if body["kind"] == "write":
+            with suppress(NotPlannableError, MongoError):  # applying the entry reports the error
+                self._planned = line, body, plan_effects(self._catalog, body["effects"], check)
+
+    async def _build_indexes(self, slice_documents: int) -> None:
         body = _parse(self._lines[0])
         built: dict[bytes, Index] = {}
         for effect in _new_indexes(body):
@@ -135,16 +190,20 @@ class Applier:
         """
         while self._lines and self.applied.index < index:
             line = self._lines.popleft()
-            body = _parse(line)
+            planned, self._planned = self._planned, None
+            if planned is not None and planned[0] is line:
+                _, body, changes = planned
+            else:
+                body, changes = _parse(line), None
             commit_to(min(body["commit"], self.applied.index))
-            entry = self._apply(line, body)
+            entry = self._apply(line, body, changes)
             # The journal verified the hash chain, so this line's hash can be read from the next
             # line.
             link = entry_previous(self._lines[0]) if self._lines else line_hash(line)
             self.applied = Position(body["index"], body["term"], link)
             yield entry
 
-    def _apply(self, line: bytes, body: dict[str, Any]) -> TailEntry:
+    def _apply(self, line: bytes, body: dict[str, Any], planned: ChangeSet | None) -> TailEntry:
         kind = body["kind"]
         if kind not in APPLICABLE and kind not in KINDS:
             raise unknown_kind(body["index"], kind)
@@ -156,7 +215,11 @@ class Applier:
             self._prepared.note(entry, body)
             return entry
         changes: list[dict[str, Any]] = []
-        for (op, uuid), group in groupby(body["effects"], _OP_AND_UUID):
+        remaining = body["effects"]
+        if planned is not None and planned.is_current:
+            self.effects.update(map(itemgetter("op"), remaining))
+            entry.applied, remaining = planned.publish(at), []
+        for (op, uuid), group in groupby(remaining, _OP_AND_UUID):
             effects = list(group)
             self.effects[op] += len(effects)
             if op == "c":

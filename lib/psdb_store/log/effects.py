@@ -16,9 +16,12 @@ from psdb_base import diff as differences
 from psdb_base.bson_codec import encode
 from psdb_base.diff import WrittenPathsGetter
 from psdb_base.extjson import LINE_SEPARATOR, document_line, document_lines, joined_lines
+from psdb_base.pausing import declare_pure
 from psdb_base.shard_keys import KeyPattern
 from psdb_base.values import Document
 from psdb_store.records.collection import Collection
+
+declare_pure(__name__)
 
 _DELTA_BYTES: Final = 15
 """The overhead that MongoDB adds to a diff before it compares it with the whole document."""

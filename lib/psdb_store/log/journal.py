@@ -51,6 +51,8 @@ _BULK_BYTES: Final = 16 * 1024
 
 More usually follows, and the event loop can prepare it in the meantime.
 """
+_INLINE_BYTES_MAX: Final = 1024 * 1024
+"""A larger entry is always written on the journal thread."""
 _LINK: Final = b',"previous":"%b"}'
 _WRITES_WITHOUT_WAIT: Final = 7
 """After a write has waited for a group commit in vain, this many writes skip the wait."""
@@ -265,8 +267,10 @@ class Journal:
         return lines, first, end
 
     def flush_inline(self) -> None:
-        """Write the pending entries on the event loop thread, if the disk is known to be fast."""
+        """Write the pending entries on the event loop thread, if that is known to be fast."""
         if self._pending and self._writing is None and self._disk.is_fast(THREAD):
+            if len(self._pending[-1]) > _INLINE_BYTES_MAX:
+                return
             lines, first, end = self._take_pending()
             work = self._prepare(lines, first)
             try:

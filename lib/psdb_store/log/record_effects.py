@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, Final
 
 from psdb_base import diff as differences
 from psdb_base.bson_codec import encode, encode_plain
 from psdb_base.extjson import EXACT, from_json
+from psdb_base.pausing import pausable
 from psdb_base.values import Document
 from psdb_store.files.document_json import read_all_plain, read_document
 from psdb_store.indexes.builds import keys_during_build, keys_or_none
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import MultikeyPaths
 from psdb_store.records.bulk_insert import insert_batch, supports_batch_insert
+from psdb_store.records.catalog import Catalog
+from psdb_store.records.change_set import ChangeSet, NotPlannableError, Version
 from psdb_store.records.collection import Collection
 from psdb_store.records.mvcc import Applied
 from psdb_store.records.record import NOT_PLAIN, Record
@@ -39,6 +43,35 @@ def apply_inserts(c: Collection, effects: list[dict[str, Any]], at: int) -> list
     return insert_batch(c, raws, docs, lines, at) or [
         _put(c, Record(rid, raw, at), doc) for rid, raw, doc in zip(rids, raws, docs, strict=True)
     ]
+
+
+@pausable
+def plan_effects(
+    catalog: Catalog, effects: list[dict[str, Any]], check: Callable[[], None]
+) -> ChangeSet:
+    """Compute the changes of an entry's effects, with pause points. Raises like `ChangeSet.add`."""
+    changes = ChangeSet()
+    written: dict[tuple[str, int], Record] = {}
+    for effect in effects:
+        check()
+        if effect["op"] == "c":
+            raise NotPlannableError
+        c, rid = catalog.by_uuid[bytes.fromhex(effect["ui"])], effect["rid"]
+        old = None if effect["op"] == "i" else written.get((effect["ui"], rid)) or c.records[rid]
+        before, new = None if old is None else old.peek(), None
+        if "diff" in effect:
+            assert old is not None
+            assert before is not None
+            doc = differences.apply(before, from_json(effect["diff"]))
+            new = Version(encode(doc), doc, old.is_plain and EXACT not in effect["diff"])
+        elif "o" in effect:
+            new = Version(*read_document(effect["o"]))
+        if new is not None:
+            cached = None if new.is_plain else NOT_PLAIN
+            written[effect["ui"], rid] = Record(rid, new.raw, 0, doc=cached)
+        changes.add(c, rid, before, new)
+    changes.finish()
+    return changes
 
 
 def _insert(c: Collection, effect: dict[str, Any], at: int) -> Applied:

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 from msgspec import Struct
 
 from psdb_base.bson_codec import decode, decode_all_plain, decode_plain
+from psdb_base.pausing import pausable
 from psdb_base.raw_fields import FieldSelector
 from psdb_base.values import Document
 
@@ -54,6 +55,7 @@ class Record(Struct, eq=False, gc=False):
     # lists. A few long-lived ones would then pin half of a dropped collection's memory.
     _padding: None = None
 
+    @pausable
     def document(self) -> Document:
         """Return the decoded document and cache it. Callers must not modify it."""
         doc: Document | None = self.doc
@@ -64,6 +66,7 @@ class Record(Struct, eq=False, gc=False):
             return decode(self.raw)
         return doc
 
+    @pausable
     def peek(self) -> Document:
         """Return the decoded document without caching it, for full scans."""
         doc: Document | None = self.doc
@@ -85,6 +88,7 @@ class Record(Struct, eq=False, gc=False):
         return f"{type(self).__name__}(rid={self.rid}, at={self.at})"
 
 
+@pausable
 def documents_of(records: list[Record]) -> list[Document]:
     """Return the decoded documents, avoiding a method call for those already cached."""
     return [doc if type(doc := record.doc) is dict else record.document() for record in records]

@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
 from psdb_base.bson_codec import encode
 from psdb_base.diff import WrittenPathsGetter
 from psdb_base.extjson import document_line
+from psdb_base.pausing import pausable
 from psdb_base.values import Document
+from psdb_store.records.change_set import Version
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
 
 if TYPE_CHECKING:
     from psdb_store.engine import Engine
+    from psdb_store.write_plan import WritePlan
     from psdb_store.write_unit import WriteUnit
 
 
@@ -52,6 +55,24 @@ def apply_steps(
             unit.delete(c, latest)
         else:
             unit.update(c, latest, new.raw, new.document(), kind=kind, along=along)
+
+
+@pausable
+def plan_steps(plan: WritePlan, steps: Iterable[Step], check: Callable[[], None]) -> None:
+    """Plan what `apply_steps` does, with pause points. `check` raises once the steps are void."""
+    final_rids: dict[int, int] = {}
+    for c, new, old, kind, along, _at in steps:
+        check()
+        if old is None:
+            assert new is not None
+            final_rids[new.rid] = plan.insert(c, new.raw, new.peek(), upsert=kind == "upsert")
+            continue
+        rid, before = final_rids.get(old.rid, old.rid), Version(old.raw, old.peek(), old.is_plain)
+        if new is None:
+            plan.delete(c, rid, before)
+        else:
+            plan.update(c, rid, (new.raw, new.peek()), before, kind, along)
+    plan.changes.finish()
 
 
 def effects_of(

@@ -262,10 +262,13 @@ class StagedCollection(Snapshot):
         intents = self.collection.intents
         if intents is None:
             return
-        for rid in self._rids:
-            del intents.records[rid]
-        for key in self._keys:
-            del intents.keys[key]
+        if len(intents.records) + len(intents.keys) == len(self._rids) + len(self._keys):
+            intents.records, intents.keys = {}, {}  # no other transaction holds any
+        else:
+            for rid in self._rids:
+                del intents.records[rid]
+            for key in self._keys:
+                del intents.keys[key]
         self._rids, self._keys = {}, {}
         if not intents.records and not intents.keys:
             self.collection.intents = None

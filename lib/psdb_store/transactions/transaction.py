@@ -3,14 +3,15 @@
 A transaction reads from a read view and stages its writes; other operations see only its write
 intents. The commit applies the staged writes in order, in one event loop iteration and one write
 unit, so they form a single log entry that can be undone like any other. Conflicts are detected when
-a write is staged and the intents prevent later ones, so the commit itself cannot conflict.
+a write is staged and the intents prevent later ones, so the commit itself cannot conflict. A
+large commit first computes its log effects and index entries in slices (`plan_commit`).
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from contextlib import nullcontext
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Any, Final, Self
 
 import orjson
 from bson.timestamp import Timestamp
@@ -18,21 +19,26 @@ from bson.timestamp import Timestamp
 from psdb_base.bson_codec import decode, is_plain
 from psdb_base.diff import WrittenPathsGetter
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import LARGE_BYTES, pausable
 from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_store.latch import Latch
 from psdb_store.log.entry import SessionPart
 from psdb_store.log.segments import WITH_PREPARED
+from psdb_store.records.change_set import NotPlannableError
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import NOT_PLAIN, Record
 from psdb_store.transactions import created_collections
-from psdb_store.transactions.apply import Step, apply_steps, effects_of
+from psdb_store.transactions.apply import Step, apply_steps, effects_of, plan_steps
 from psdb_store.transactions.prepared import COMMITTED, OUTCOME, Effects, PreparedTransaction
 from psdb_store.transactions.staged import FIRST_TEMPORARY_RID, StagedCollection
+from psdb_store.write_plan import WritePlan
 from psdb_world.hybrid_clock import timestamp_to_int
 
 if TYPE_CHECKING:
     from psdb_store.engine import Engine
+
+_SMALL_STEPS: Final = 500
 
 
 class Transaction:
@@ -69,6 +75,7 @@ class Transaction:
         self._in_catalog: dict[Collection, Collection] = {}
         self._states: dict[Collection, StagedCollection] = {}
         self._next_rid = FIRST_TEMPORARY_RID
+        self._examined: tuple[bytes | None, bool] = None, False
 
     def check(self) -> None:
         """Raise NoSuchTransaction (251) if it has ended, which can happen at any `await`."""
@@ -154,7 +161,17 @@ class Transaction:
         return timestamp_to_int(self._engine.clock.tick())
 
     def _version(self, rid: int, raw: bytes, doc: Document) -> Record:
-        return Record(rid, raw, self.view.at, doc=None if is_plain(raw, doc) else NOT_PLAIN)
+        examined, plain = self._examined
+        if raw is not examined:
+            plain = is_plain(raw, doc)
+        return Record(rid, raw, self.view.at, doc=None if plain else NOT_PLAIN)
+
+    @pausable
+    def examine(self, raw: bytes, doc: Document) -> None:
+        """Do the slow part of staging a large document beforehand, with pause points."""
+        examined = raw, is_plain(raw, doc)
+        self.check()
+        self._examined = examined
 
     def _writable(self, c: Collection) -> StagedCollection:
         self.check_writable(c)
@@ -231,7 +248,26 @@ class Transaction:
             raise
         self._in_catalog = in_catalog
 
-    def commit(self, by: str, lsid: SessionId, txn_number: int) -> int:
+    @property
+    def is_large(self) -> bool:
+        """Whether `commit` would block other requests noticeably unless it is given a plan."""
+        if len(self.steps) > _SMALL_STEPS:
+            return True
+        return sum(len((step.new or step.old).raw) for step in self.steps) >= LARGE_BYTES  # type: ignore[union-attr]
+
+    @pausable
+    async def plan_commit(self) -> WritePlan | None:
+        """Do most of the work of `commit` in slices. Return None if the writes prevent that."""
+        plan = WritePlan(self._engine.writer)
+        try:
+            plan_steps(plan, self.steps, self.check)
+        except NotPlannableError:
+            return None
+        return plan
+
+    def commit(
+        self, by: str, lsid: SessionId, txn_number: int, plan: WritePlan | None = None
+    ) -> int:
         """Apply the staged writes as one log entry; return the log index to wait for.
 
         The transaction ends whether or not this succeeds. A read-only transaction logs nothing.
@@ -242,7 +278,8 @@ class Transaction:
             if self.steps:
                 self._release()
                 with self._engine.unit(by) as unit:
-                    apply_steps(unit, self.steps, self._in_catalog)
+                    if plan is None or not unit.apply(plan, holds_intents=True):
+                        apply_steps(unit, self.steps, self._in_catalog)
                     unit.statement(OUTCOME, {"committed": True})
                     index = unit.commit(lsid=lsid, txn_number=txn_number)
             self.is_committed = True
@@ -309,6 +346,7 @@ class Transaction:
         self._release()
         # Free the staged data: the session refers to this object until its next transaction.
         self._states, self.steps, self.made, self._in_catalog = {}, [], {}, {}
+        self._examined = None, False
         self.view.close()
         self._engine.transactions.forget(self)
         self.ended.open()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import hosted
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.sessions.transactions import check_read_concern, not_supported
@@ -31,7 +32,8 @@ async def commit(request: Request[Member]) -> Reply:
         if work.made:
             await request.node.catalog.change(work.commit_with_collections(name, *session))
         else:
-            work.commit(name, *session)
+            plan = await hosted(work.plan_commit()) if work.is_large else None
+            work.commit(name, *session, plan)
     return {}
 
 

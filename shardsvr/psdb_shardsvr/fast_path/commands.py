@@ -6,6 +6,7 @@ from functools import partial
 from typing import Any, Final
 
 from psdb_base import bson_codec, order
+from psdb_base.pausing import LARGE_BYTES
 from psdb_base.shard_versions import UNSHARDED, RoutingMetadata
 from psdb_query.updates.templates import UpdateTemplates
 from psdb_server.dispatch.replies import close_body, document_elements
@@ -116,7 +117,7 @@ class UpdateOne(FastPathCommand):
         else:
             lookup = self.lookup(collection, query)
             record = None if lookup is None else next(iter(lookup.records(1) or ()), None)
-        if record is None or not record.is_plain:
+        if record is None or not record.is_plain or len(record.raw) >= LARGE_BYTES:
             return None
         before, old = record.raw, record.peek()
         raw, new = documents.prepare_update(update.apply(old, {}), update.kind)

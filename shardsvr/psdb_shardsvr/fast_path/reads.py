@@ -16,6 +16,7 @@ from msgspec import Struct, field
 from psdb_base import bson_codec, order
 from psdb_base.errors import MongoError
 from psdb_base.limits import FIRST_BATCH_COUNT, YIELD_BYTES
+from psdb_base.pausing import LARGE_BYTES
 from psdb_base.shard_versions import RoutingMetadata
 from psdb_base.values import Document
 from psdb_query.context import DEFAULT_CONTEXT
@@ -126,6 +127,8 @@ class _Read(FastPathCommand):
     def reply_with(self, record: Record | None, projector: Projector | None) -> bytes | None:
         """Return the reply to a lookup by `_id`, or None if it found nothing."""
         if record is None or not (self.ownership is None or self.ownership.owns(record.peek())):
+            return None
+        if projector is not None and len(record.raw) >= LARGE_BYTES:
             return None
         if self.returns != 1 or not self.looks_up:
             self.returns = 1

@@ -123,6 +123,8 @@ class Commit(Ending):
         transaction = _open(self, lsid, number)
         if transaction is None or self.context.transactions.active(lsid) != number:
             return None
+        if transaction.work.is_large:
+            return None
         transaction.work.commit(_BY, lsid, number)
         return b""
 

@@ -12,6 +12,7 @@ from psdb_base import bson_codec, extjson
 from psdb_base.errors import Code, MongoError
 from psdb_base.exact_codec import NESTED_LEVEL_BYTES_MIN
 from psdb_base.limits import DOCUMENT_BYTES_MAX, NESTING_STORED_MAX
+from psdb_base.pausing import pausable
 from psdb_base.values import UNDEFINED, Document, RawRegex
 from psdb_query.describe import type_name
 from psdb_query.updates.update import Kind
@@ -98,6 +99,7 @@ def too_large(size: int, what: str) -> MongoError:
     )
 
 
+@pausable
 def check_updated(raw: bytes) -> None:
     """Raise if an updated document exceeds the size or nesting limit."""
     if len(raw) > DOCUMENT_BYTES_MAX:
@@ -109,6 +111,7 @@ def check_updated(raw: bytes) -> None:
         bson_codec.check_depth(raw, NESTING_STORED_MAX)
 
 
+@pausable
 def prepare_update(document: Document, kind: Kind = "pipeline") -> tuple[bytes, Document]:
     """Encode an updated document and check the storage limits.
 
@@ -127,6 +130,7 @@ class DocumentPreparer:
         self._clock = clock
         self._random = random
 
+    @pausable
     def prepare_insert(self, raw: bytes, *, fills: bool = True) -> tuple[bytes, Document]:
         """Validate a document for insertion, and move or generate its `_id` as the first field.
 

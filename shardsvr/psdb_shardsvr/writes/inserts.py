@@ -9,7 +9,9 @@ from __future__ import annotations
 from typing import Final
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import LARGE_BYTES, pausable
 from psdb_base.values import Document
+from psdb_query.context import Env
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import INTERRUPTION_CODES
 from psdb_shardsvr.catalog.access import CollectionAccess
@@ -20,12 +22,15 @@ from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
 from psdb_shardsvr.transactions.waiting import ended
-from psdb_shardsvr.writes import documents, units
+from psdb_shardsvr.writes import documents, large_documents, units
 from psdb_shardsvr.writes.documents import DocumentPreparer
+from psdb_shardsvr.writes.large_documents import PreparedWrite
 from psdb_shardsvr.writes.validation import Validators
 from psdb_shardsvr.writes.writer import Unit, Writer
+from psdb_store.records.change_set import NotPlannableError
 from psdb_store.records.collection import Collection
 from psdb_store.transactions.write_intents import IntentConflictError
+from psdb_store.write_plan import WritePlan
 from psdb_store.write_unit import WriteUnit
 
 _PER_DOCUMENT_ERRORS: Final = frozenset(
@@ -77,6 +82,7 @@ class InsertRun:
         self.errors: list[tuple[int, MongoError]] = []
         self._conflict: IntentConflictError | None = None
         self._decoded: list[Document] | None = None
+        self._prepared: PreparedWrite | None = None
 
     async def run(self, raws: list[bytes], decoded: list[Document] | None = None) -> None:
         """Insert `raws`. `decoded` holds the same documents, if the caller has decoded them."""
@@ -94,6 +100,9 @@ class InsertRun:
                     raise
                 self._refuse(error, len(raws))
                 return
+            if self._needs_preparing(raws[self.done]):
+                self._prepared = await self._prepare(collection, raws[self.done])
+                continue
             self.done, stopped = self._unit(collection, raws, self.done)
             if self._conflict is not None:
                 conflict, self._conflict = self._conflict, None
@@ -101,6 +110,53 @@ class InsertRun:
             if stopped or self.done == len(raws):
                 return
             await request.op.checkpoint(units.DOCUMENTS_MAX)
+
+    def _needs_preparing(self, raw: bytes) -> bool:
+        return len(raw) >= LARGE_BYTES and (
+            self._prepared is None or self._prepared.source is not raw
+        )
+
+    @pausable
+    async def _prepare(self, collection: Collection, raw: bytes) -> PreparedWrite:
+        executor = self._executor
+
+        def compute(write: PreparedWrite) -> None:
+            write.raw, write.document = executor.preparer.prepare_insert(raw, fills=self.fills)
+
+        def plan(write: PreparedWrite, planned: WritePlan) -> None:
+            if collection.is_timeseries:
+                raise NotPlannableError
+            planned.insert(collection, write.raw, write.document)
+            if self.validate and collection.options.get("validator"):
+                executor.validators.check(collection, write.document, executor.contexts.env())
+
+        return await large_documents.prepare(self.request.op, self.writer, raw, compute, plan)
+
+    def _insert(
+        self,
+        unit: Unit,
+        collection: Collection,
+        raw: bytes,
+        owned: Ownership | None,
+        env: Env | None,
+    ) -> None:
+        """Check and insert one document."""
+        executor, prepared = self._executor, None
+        if len(raw) >= LARGE_BYTES:
+            prepared, self._prepared = self._prepared, None
+        if prepared is None:
+            raw, document = executor.preparer.prepare_insert(raw, fills=self.fills)
+        else:
+            raw, document = prepared.result()
+        if collection.is_timeseries:
+            raw, document = prepare_measurement(collection, raw, document)
+        if owned is not None and not owned.owns(document):
+            raise not_owned(owned.ns)
+        if prepared is not None and prepared.apply(unit, collection):
+            return
+        if env is not None:
+            executor.validators.check(collection, document, env)
+        unit.insert(collection, raw, document)
 
     def _refuse(self, error: MongoError, end: int) -> None:
         """Record an error for each remaining document, or only the next if it ends the batch."""
@@ -125,20 +181,15 @@ class InsertRun:
             if env is None and self._bulk_insert(unit, collection, raws[position:end], owned):
                 position = end
             while position < end and size < units.BYTES_MAX:
+                if self._needs_preparing(raws[position]):
+                    break
                 raw = raws[position]
                 size += len(raw)
                 try:
                     if writer.retryable and writer.result(self.first + position) is not None:
                         self.count += 1
                     else:
-                        raw, document = executor.preparer.prepare_insert(raw, fills=self.fills)
-                        if collection.is_timeseries:
-                            raw, document = prepare_measurement(collection, raw, document)
-                        if owned is not None and not owned.owns(document):
-                            raise not_owned(owned.ns)
-                        if env is not None:
-                            executor.validators.check(collection, document, env)
-                        unit.insert(collection, raw, document)
+                        self._insert(unit, collection, raw, owned, env)
                         writer.record(unit, self.first + position, {"n": 1})
                         self.count += 1
                 except IntentConflictError as conflict:
@@ -162,7 +213,11 @@ class InsertRun:
         numbers = self.writer.fresh_numbers(self.first + self.done, len(raws))
         if type(unit) is not WriteUnit or numbers is None or collection.is_timeseries:
             return False
-        if len(raws) == 1 or sum(map(len, raws)) > units.BYTES_MAX:
+        if (
+            len(raws) == 1
+            or max(map(len, raws)) >= LARGE_BYTES
+            or sum(map(len, raws)) > units.BYTES_MAX
+        ):
             return False
         decoded = self._decoded and self._decoded[self.done : self.done + len(raws)]
         found = documents.try_plain_documents(raws, decoded)

@@ -12,6 +12,7 @@ from typing import Any, Final
 from bson.regex import Regex
 
 from psdb_base import order
+from psdb_base.pausing import pausable
 from psdb_base.values import MISSING, Document, RawRegex
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import Filter, compile_filter
@@ -42,6 +43,7 @@ class Selection:
     _filter: Filter | None = None
 
     @property
+    @pausable
     def filter(self) -> Filter:
         """The filter, compiled lazily because a lookup by `_id` rarely needs it."""
         if self._filter is None:
@@ -109,6 +111,7 @@ class DocumentSelector:
         self._contexts = contexts
         self._versions = versions
 
+    @pausable
     def compile(
         self,
         request: Request,

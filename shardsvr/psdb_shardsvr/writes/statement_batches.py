@@ -14,6 +14,7 @@ from typing import Final, TypeAlias
 
 from psdb_base import order
 from psdb_base.errors import MongoError
+from psdb_base.pausing import LARGE_BYTES
 from psdb_base.values import Document
 from psdb_query.context import DEFAULT_CONTEXT
 from psdb_query.updates import Update, check_id, compile_update
@@ -27,6 +28,7 @@ from psdb_shardsvr.planning.lookups import bind_lookup, is_by_id
 from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
 from psdb_shardsvr.writes import documents, units
+from psdb_shardsvr.writes.large_documents import has_large_statements
 from psdb_shardsvr.writes.writer import Unit, Writer
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
@@ -72,7 +74,9 @@ class _Run:
             lookup.count_access()
             record = records[0] if records else None
         # All versions that a unit creates have one timestamp, so it writes each record only once.
-        if record is not None and (record.rid in self._written or not record.is_plain):
+        if record is not None and (
+            record.rid in self._written or not record.is_plain or len(record.raw) >= LARGE_BYTES
+        ):
             raise _NotSimpleError
         return record
 
@@ -152,7 +156,7 @@ class StatementBatches:
         if op.snapshot is not None or op.profiled or "let" in args or "collectionUUID" in args:
             return []
         numbers = writer.fresh_numbers(first, len(statements))
-        if numbers is None:
+        if numbers is None or has_large_statements(request):
             return []
         results: list[Document] = []
         try:

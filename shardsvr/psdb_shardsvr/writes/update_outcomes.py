@@ -12,6 +12,7 @@ from collections.abc import Callable
 from bson.objectid import ObjectId
 
 from psdb_base.errors import MongoError
+from psdb_base.pausing import pausable
 from psdb_base.values import Document
 from psdb_query.context import CompileContext, Env
 from psdb_query.updates import Update
@@ -66,6 +67,7 @@ class Outcomes:
                 break
         return made
 
+    @pausable
     def take(
         self, record: Record, position: Callable[[Document], str | None] | None = None
     ) -> tuple[Document, Document]:
@@ -83,6 +85,7 @@ class Outcomes:
             raise made[2]
         return made[1], made[2]
 
+    @pausable
     async def upsert(
         self, op: Operation, filter_: Document, new_id: Callable[[], ObjectId]
     ) -> Document:

@@ -7,23 +7,28 @@ from dataclasses import dataclass
 from typing import Any
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import LARGE_BYTES, pausable
 from psdb_base.values import MISSING, Document
 from psdb_query.updates import Update, check_id, compile_update
 from psdb_query.updates.upserts import check_filter
 from psdb_server.dispatch.command import Request
+from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog import timeseries
 from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.sharding.critical_sections import CriticalSections
 from psdb_shardsvr.transactions.waiting import ended
-from psdb_shardsvr.writes import documents, shard_key_change, units
+from psdb_shardsvr.writes import documents, large_documents, shard_key_change, units
+from psdb_shardsvr.writes.large_documents import PreparedWrite
 from psdb_shardsvr.writes.selections import DocumentSelector, Selection, matching, still_matching
 from psdb_shardsvr.writes.update_batches import update_batch
 from psdb_shardsvr.writes.update_outcomes import Outcomes
 from psdb_shardsvr.writes.upsert_retry import ATTEMPTS_MAX, should_retry
 from psdb_shardsvr.writes.validation import Validators
 from psdb_shardsvr.writes.writer import Unit, Writer
+from psdb_store.records.change_set import Version
 from psdb_store.records.collection import Collection, Record
 from psdb_store.transactions.write_intents import IntentConflictError
+from psdb_store.write_plan import WritePlan
 from psdb_store.write_unit import WriteUnit
 from psdb_world.ports import Random
 
@@ -45,6 +50,7 @@ class UpdateResult:
     leaving: Document | None = None
 
 
+@pausable
 def compile_update_statement(statement: Document, selection: Selection) -> Update:
     """Compile the update part (`u`, `arrayFilters`, `c`, `upsertSupplied`) of a statement."""
     spec = statement["u"]
@@ -87,6 +93,7 @@ class _Updater:
         *,
         validate: bool,
         multi: bool = False,
+        is_large: bool = False,
     ) -> None:
         self.writer = writer
         self.multi = multi
@@ -99,13 +106,44 @@ class _Updater:
         self.result = result
         self.validate = validate and bool(collection.options.get("validator"))
         self.outcomes = Outcomes(update, selection.context, selection.env)
+        self._large_bytes = 0 if is_large else LARGE_BYTES
+        self._large: PreparedWrite | None = None
+
+    def _lacks(self, record: Record) -> bool:
+        """Return whether a record must be passed to `_prepare` before it can be written."""
+        if self._large is not None and self._large.source is record:
+            return False
+        return self.outcomes.lacks(record) or len(record.raw) >= self._large_bytes
+
+    @pausable
+    async def _prepare(self, op: Operation, records: list[Record]) -> None:
+        """Run the scripts for these records, or else prepare the first large update among them."""
+        if any(map(self.outcomes.lacks, records)):
+            await self.outcomes.prepare(op, records)
+            return
+        record, update, c = next(filter(self._lacks, records)), self.update, self.collection
+        before = record.raw
+
+        def compute(write: PreparedWrite) -> None:
+            write.old, new = self.outcomes.take(record, position_finder(self.selection, update))
+            write.raw, write.document = (
+                (before, new) if new is write.old else documents.prepare_update(new, update.kind)
+            )
+
+        def plan(write: PreparedWrite, planned: WritePlan) -> None:
+            old, new = Version(before, write.old, record.is_plain), (write.raw, write.document)
+            planned.update(c, record.rid, new, old, update.kind, update.along)
+            if self.validate:
+                self._validators.check(c, write.document, self.selection.env, write.old)
+
+        self._large = await large_documents.prepare_update(op, self.writer, record, compute, plan)
 
     async def first(self, request: Request) -> Record | None:
         """Find the first match, ready to be written; see `first_match`."""
-        collection, outcomes = self.collection, self.outcomes
+        collection = self.collection
         record = await self._selector.first_match(request, collection, self.selection)
-        while record is not None and outcomes.lacks(record):
-            await outcomes.prepare(request.op, [record])
+        while record is not None and self._lacks(record):
+            await self._prepare(request.op, [record])
             if not await self._wait_writable(request):
                 return None
             if self._collections.state_of(request.op, collection).get(record.rid) is not record:
@@ -161,17 +199,16 @@ class _Updater:
         self, request: Request, execution: Any, records: list[Record]
     ) -> tuple[list[Record], list[Record]]:
         """Return the records that are ready to write, and those that must be prepared again."""
-        outcomes = self.outcomes
-        if not any(map(outcomes.lacks, records)):
+        if not any(map(self._lacks, records)):
             return records, []
-        await outcomes.prepare(request.op, records)
+        await self._prepare(request.op, records)
         if not await self._wait_writable(request):
             return [], []
         state = self._collections.state_of(request.op, self.collection)
         ready, again = [], []
         for record in records:
             latest = state.get(record.rid)
-            if latest is record and not outcomes.lacks(record):
+            if latest is record and not self._lacks(record):
                 ready.append(record)
             elif latest is record or (latest is not None and execution.matches(latest)):
                 again.append(latest)
@@ -184,7 +221,8 @@ class _Updater:
         """
         unit = self.writer.unit()
         try:
-            if len(records) > 1 and type(unit) is WriteUnit and not self.validate:
+            is_simple = not self.validate and self._large is None
+            if len(records) > 1 and type(unit) is WriteUnit and is_simple:
                 selection = self.selection
                 modified = update_batch(unit, self.collection, records, self.update, selection)
                 if modified is not None:
@@ -207,18 +245,26 @@ class _Updater:
 
     def apply(self, unit: Unit, record: Record) -> tuple[Document, Document]:
         """Update one record inside a unit; return the document before and after."""
-        selection = self.selection
-        old, new = self.outcomes.take(record, position_finder(selection, self.update))
+        selection, large = self.selection, None
+        if self._large is not None and self._large.source is record:
+            large, self._large = self._large, None
+            old, (raw, new) = large.old, large.result()
+        else:
+            old, new = self.outcomes.take(record, position_finder(selection, self.update))
         self.result.matched += 1
         if new is old:
             return old, old
-        raw, new = documents.prepare_update(new, self.update.kind)
+        if large is None:
+            raw, new = documents.prepare_update(new, self.update.kind)
         if raw == record.raw and self.update.kind == "operators":
             self.result.modified += 1  # such as `$inc` of NaN; there is nothing to write
             return old, old
         leaves = shard_key_change.moves_to_other_shard(
             selection.scope, old, new, multi=self.multi, writer=self.writer
         )
+        if large is not None and not leaves and large.apply(unit, self.collection):
+            self.result.modified += 1
+            return old, new
         if self.validate:
             # A move is an insert on the new shard, which level `moderate` does not exempt.
             self._validators.check(self.collection, new, selection.env, None if leaves else old)
@@ -239,6 +285,7 @@ class _Updater:
         return old, new
 
 
+@pausable
 def position_finder(
     selection: Selection, update: Update
 ) -> Callable[[Document], str | None] | None:
@@ -246,6 +293,13 @@ def position_finder(
     if not update.needs_position:
         return None
     return lambda document: selection.filter.match_position(document, selection.env)
+
+
+@pausable
+def _storable(document: Document) -> tuple[bytes, Document]:
+    """Check and encode the document of an upsert."""
+    check_id(document["_id"])
+    return documents.prepare_update(document)
 
 
 def update_record(result: UpdateResult, *, keep_images: bool) -> Document:
@@ -370,6 +424,7 @@ class UpdateExecutor:
                 writer,
                 validate=validate,
                 multi=multi,
+                is_large=large_documents.has_large_statements(request),
             )
             if multi:
                 selection.scope.check()
@@ -386,13 +441,17 @@ class UpdateExecutor:
             document = await Outcomes(update, selection.context, selection.env).upsert(
                 request.op, selection.spec, self._random.object_id
             )
+        large = None
         while True:
             collection = await self._collections.for_write(op, db, name)
+            if large is None and large_documents.has_large_statements(request):
+                large = await self._prepare_upsert(op, collection, document, writer)
+                continue
             try:
                 self._upsert(
                     collection,
                     selection,
-                    document,
+                    large or document,
                     result,
                     writer,
                     index,
@@ -404,11 +463,23 @@ class UpdateExecutor:
             else:
                 return result
 
+    @pausable
+    async def _prepare_upsert(
+        self, op: Operation, c: Collection, document: Document, writer: Writer
+    ) -> PreparedWrite:
+        def compute(write: PreparedWrite) -> None:
+            write.raw, write.document = _storable(document)
+
+        def plan(write: PreparedWrite, planned: WritePlan) -> None:
+            planned.insert(c, write.raw, write.document, upsert=True)
+
+        return await large_documents.prepare(op, writer, document, compute, plan)
+
     def _upsert(
         self,
         collection: Collection,
         selection: Selection,
-        document: Document,
+        made: Document | PreparedWrite,
         result: UpdateResult,
         writer: Writer,
         index: int,
@@ -417,8 +488,8 @@ class UpdateExecutor:
         keep_images: bool,
     ) -> None:
         """Insert the document that an upsert produced."""
-        check_id(document["_id"])
-        raw, document = documents.prepare_update(document)
+        large = made if isinstance(made, PreparedWrite) else None
+        raw, document = made.result() if isinstance(made, PreparedWrite) else _storable(made)
         if validate and collection.options.get("validator"):
             self._validators.check(collection, document, selection.env)
         selection.scope.check()
@@ -429,7 +500,8 @@ class UpdateExecutor:
                 f"the document that an upsert on {owned.ns} makes belongs to another shard",
             )
         with writer.unit() as unit:
-            unit.insert(collection, raw, document, upsert=True)
+            if large is None or not large.apply(unit, collection):
+                unit.insert(collection, raw, document, upsert=True)
             result.upserted_id = document["_id"]
             result.after = document
             if writer.retryable:

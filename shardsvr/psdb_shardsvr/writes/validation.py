@@ -5,6 +5,7 @@ from __future__ import annotations
 from weakref import WeakKeyDictionary
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import pausable
 from psdb_base.values import Document
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import Filter, compile_filter
@@ -32,6 +33,7 @@ class Validators:
             self._compiled[collection] = known
         return known[1]
 
+    @pausable
     def check(
         self, collection: Collection, document: Document, env: Env, old: Document | None = None
     ) -> None:

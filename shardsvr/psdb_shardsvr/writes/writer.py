@@ -18,12 +18,14 @@ from typing import TypeAlias
 from bson.binary import Binary
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import pausable
 from psdb_base.values import Document
 from psdb_server.dispatch.command import Request
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.transactions.sessions import Transactions
 from psdb_store.engine import Engine, WriteUnit
 from psdb_store.transactions.transaction import Transaction
+from psdb_store.write_plan import WritePlan
 
 Unit: TypeAlias = WriteUnit | Transaction
 """The destination of a statement's effects."""
@@ -51,6 +53,10 @@ class Writer:
     def unit(self) -> Unit:
         """Open a write unit. Do not await before `commit`."""
         return self._engine.unit(self._by)
+
+    def plan(self, raw: bytes, document: Document) -> WritePlan | None:  # noqa: ARG002
+        """Begin the plan for writing a large document, or return None if it is only staged."""
+        return WritePlan(self._engine.writer)
 
     def result(self, index: int) -> Document | None:  # noqa: ARG002 -- see `RetryableWriter`
         """Return the stored result of the statement at `index`, if it was already executed."""
@@ -155,6 +161,11 @@ class TransactionWriter(Writer):
     def unit(self) -> Unit:
         """Return the transaction, which has the interface of a write unit."""
         return self._transaction
+
+    @pausable
+    def plan(self, raw: bytes, document: Document) -> WritePlan | None:
+        self._transaction.examine(raw, document)
+        return None
 
     def commit(self, unit: Unit) -> None:
         """Do nothing: the transaction's commit applies the staged effects."""

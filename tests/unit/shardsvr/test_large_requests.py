@@ -7,6 +7,7 @@ import pytest
 from psdb_base.limits import WRITE_BATCH_COUNT_MAX
 from psdb_server.arguments import writes
 from psdb_server.dispatch import operations
+from psdb_shardsvr.writes import units
 from psdb_wire import frames
 from support.stall_kit import Deployment, Doc, message_of, on_deployment
 
@@ -18,6 +19,7 @@ BATCHES = {
 
 @pytest.mark.parametrize("name", BATCHES)
 def test_a_batch_yields_between_statements(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(units, "DOCUMENTS_MAX", 10)
     monkeypatch.setattr(operations, "YIELD_DOCUMENTS", 10)
     monkeypatch.setattr(operations.Operation, "_countdown", 10)
 

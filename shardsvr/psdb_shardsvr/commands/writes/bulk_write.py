@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from psdb_base import bson_codec
 from psdb_base.errors import MongoError
+from psdb_base.pausing import paced, pausable
 from psdb_base.values import MISSING, Document
 from psdb_server.arguments.writes import BulkNamespace, bulk_write_of, check_batch_size
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
@@ -60,6 +61,7 @@ class _Bulk:
         return request, name
 
 
+@pausable
 async def bulk_write(request: Request[Member]) -> Reply:
     """Run the operations in order; per-operation results come as a cursor."""
     operations, namespaces = request.once(bulk_write_of)
@@ -213,10 +215,11 @@ _RUNNERS: Final[dict[str, Any]] = {
 }
 
 
+@pausable
 async def _reply(bulk: _Bulk) -> RawReply:
     """Return the counts and the first batch of per-operation results."""
     request = bulk.request
-    rows = [bson_codec.encode(row) for row in bulk.rows]
+    rows = [bson_codec.encode(row) for row in paced(bulk.rows, 2)]
     size = batch_size_of(request.args.get("cursor", {}), len(rows))
     ns = "admin.$cmd.bulkWrite"
     source = BatchSource(_once(rows))

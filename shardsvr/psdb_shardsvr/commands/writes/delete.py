@@ -7,6 +7,7 @@ from typing import Any, Final
 from bson.decimal128 import Decimal128
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import paced, pausable
 from psdb_base.values import Document
 from psdb_query.describe import text_of
 from psdb_server.arguments.fields import CHECKS, Field, FieldSet
@@ -45,10 +46,11 @@ STATEMENT: Final = FieldSet(
 )
 
 
+@pausable
 async def delete(request: Request[Member]) -> Reply:
     """Run delete statements in order."""
     name = name_of(request)
-    statements = [STATEMENT.parse(item) for item in request.args["deletes"]]
+    statements = [STATEMENT.parse(item) for item in paced(request.args["deletes"], 3)]
     check_batch_size(len(statements))
     writer = request.node.writers.for_request(request)
     ordered = request.args.get("ordered", True)
@@ -89,6 +91,7 @@ def count_ahead(request: Request[Member], ahead: RunAhead, index: int) -> int | 
     return count
 
 
+@pausable
 async def run_statement(
     request: Request[Member], name: str, statement: Document, writer: Writer, index: int
 ) -> int:

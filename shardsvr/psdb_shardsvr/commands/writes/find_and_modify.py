@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError, error_context
+from psdb_base.pausing import pausable
 from psdb_base.values import MISSING, Document
 from psdb_query.projection import compile_projection
 from psdb_server.arguments.empty_timestamps import update_with_current_time
@@ -41,6 +42,7 @@ def _check(args: Document) -> None:
         raise MongoError(Code.FAILED_TO_PARSE, "Cannot specify arrayFilters and remove=true")
 
 
+@pausable
 async def find_and_modify(request: Request[Member]) -> Reply:
     """Update or remove one document, and return its old version or, with `new`, its new one."""
     args = request.args

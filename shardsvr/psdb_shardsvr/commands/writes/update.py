@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import pausable
 from psdb_base.values import MISSING, Document
 from psdb_server.arguments.empty_timestamps import update_with_current_time
 from psdb_server.arguments.writes import check_batch_size, update_statements
@@ -21,6 +22,7 @@ from psdb_shardsvr.writes.updates import UpdateResult
 from psdb_shardsvr.writes.writer import Writer
 
 
+@pausable
 async def update(request: Request[Member]) -> Reply:
     """Run update statements in order."""
     name = name_of(request)
@@ -103,6 +105,7 @@ def result_ahead(request: Request[Member], ahead: RunAhead, index: int) -> Updat
     return updates.update_from_record(record)
 
 
+@pausable
 async def run_statement(
     request: Request[Member], name: str, statement: Document, writer: Writer, index: int
 ) -> UpdateResult:

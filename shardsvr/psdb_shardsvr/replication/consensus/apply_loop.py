@@ -36,8 +36,8 @@ class ApplyLoop:
     """Advances the engine to the Raft commit index.
 
     A leader has already executed the entries, so it advances in one step. A follower applies one
-    batch per loop iteration, and builds an index incrementally before applying the entry that
-    creates it.
+    batch per loop iteration. It prepares an entry in slices first if that is large or creates an
+    index.
 
     Attributes:
         committed: The Raft commit index.
@@ -62,9 +62,9 @@ class ApplyLoop:
         if driver.noop_index == 0:
             if not driver.applies():
                 return
-            target = min(target, engine.commit_index + APPLY_ENTRIES)
             applier = engine.state.applier
-            build = applier.next_build(target)
+            target = applier.within_bytes(min(target, engine.commit_index + APPLY_ENTRIES))
+            build = applier.next_to_prepare(target)
             if build == applier.applied.index + 1 == engine.commit_index + 1:
                 self._building = asyncio.get_running_loop().create_task(self._build(build))
                 return
@@ -78,10 +78,10 @@ class ApplyLoop:
         driver.schedule()
 
     async def _build(self, index: int) -> None:
-        """Build the index that an entry creates, incrementally, and then apply the entry."""
+        """Prepare an entry in slices, and then apply it."""
         driver, engine = self._driver, self._driver.engine
         try:
-            await engine.state.applier.prepare_build(engine.options.slice_documents)
+            await engine.state.applier.prepare(engine.options.slice_documents)
         except MongoError as error:
             # Applying the entry fails in the same way, and handles the consequences for the store.
             driver.log.bind(component="INDEX").error(
@@ -96,6 +96,6 @@ class ApplyLoop:
         self.run()
 
     def cancel(self) -> None:
-        """Cancel the running index build."""
+        """Cancel the running preparation."""
         if self._building is not None and self._building is not asyncio.current_task():
             self._building.cancel()
