@@ -61,6 +61,11 @@ class SessionId(NamedTuple):
         return fields
 
     @property
+    def reported(self) -> Document:
+        """The id as diagnostic commands show it, which always includes `uid`."""
+        return {"id": Binary(self.id, UUID_SUBTYPE), "uid": Binary(self.uid), **self.document}
+
+    @property
     def value(self) -> Any:
         """The compact form for internal documents: the UUID if `is_plain`, else `document`."""
         return Binary(self.id, UUID_SUBTYPE) if self.is_plain else self.document

@@ -43,7 +43,7 @@ from psdb_shardsvr.core.tasks import BackgroundTasks
 from psdb_shardsvr.fast_path import commands as fast_path
 from psdb_shardsvr.fast_path.base import FastPathContext
 from psdb_shardsvr.maintenance import profiler, status, ttl
-from psdb_shardsvr.maintenance.accounting import account
+from psdb_shardsvr.maintenance.accounting import account, account_plan
 from psdb_shardsvr.maintenance.backups import Backups
 from psdb_shardsvr.maintenance.profiler import Profiler, ProfileWriter
 from psdb_shardsvr.maintenance.reaper import Reaper
@@ -524,6 +524,8 @@ class Member(Node):
         keys, docs = op.examined() if op.execution is not None or op.by_id else (0, 0)
         collection = self.storage.engine.collection(op.db, op.ns[len(op.db) + 1 :])
         account(self.operations.counters, collection, op.name, micros, keys, docs, op.returned)
+        if op.execution is not None and op.name not in ("explain", "getMore"):
+            account_plan(self.operations.counters, op.execution.node)
         if op.profiled:
             self._profile_writer.record(
                 op, micros, raw, error, slow_ms=self.slow_ms, sample_rate=self.sample_rate

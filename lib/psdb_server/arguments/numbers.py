@@ -133,7 +133,7 @@ def with_whole(body: Document, *names: str) -> Document:
 
 def shortest(number: int) -> int | Int64:
     """Return a number as a BSON int32 if it fits, and as an int64 otherwise."""
-    return number if -(2**31) <= number < 2**31 else Int64(number)
+    return int(number) if -(2**31) <= number < 2**31 else Int64(number)
 
 
 def sum_of(left: int, right: int) -> Int64:

@@ -191,6 +191,7 @@ RULES: Final[dict[str, Rule]] = {
     "replSetReconfig": _on_cluster("replSetConfigure"),
     "replSetResizeOplog": _on_cluster("replSetResizeOplog"),
     "replSetStepDown": _on_cluster("replSetStateChange"),
+    "replSetStepUp": _on_cluster("replSetStateChange"),
     "replSetSyncFrom": _on_cluster("replSetStateChange"),
     "reshardCollection": _on_namespace("reshardCollection"),
     "revokePrivilegesFromRole": users.REVOKE,

@@ -6,6 +6,7 @@ from typing import Final
 
 from bson.binary import Binary
 from bson.datetime_ms import DatetimeMS
+from bson.int64 import Int64
 
 from psdb_base import limits
 from psdb_base.errors import Code, MongoError
@@ -40,7 +41,7 @@ async def build_info(_request: Request) -> Reply:
         "buildEnvironment": process_info.build_environment(),
         "bits": 64,
         "debug": False,
-        "maxBsonObjectSize": limits.DOCUMENT_BYTES_MAX,
+        "maxBsonObjectSize": Int64(limits.DOCUMENT_BYTES_MAX),
         "storageEngines": ["psdb"],
         "psdb": {"version": PSDB_VERSION},
     }

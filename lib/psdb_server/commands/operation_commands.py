@@ -101,7 +101,7 @@ def _idle_cursor(node: Node, cursor: Cursor) -> Document:
         },
     }
     if cursor.lsid is not None:
-        row["lsid"] = cursor.lsid.document
+        row["lsid"] = cursor.lsid.reported
     return row
 
 

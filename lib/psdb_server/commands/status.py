@@ -184,14 +184,19 @@ def _metrics(node: Node) -> Document:
         "operation": {
             "killedDueToClientDisconnect": Int64(errors[Code.CLIENT_DISCONNECT]),
             "killedDueToMaxTimeMSExpired": Int64(errors[Code.MAX_TIME_MS_EXPIRED]),
+            "scanAndOrder": Int64(counters.sorts),
             "writeConflicts": Int64(errors[Code.WRITE_CONFLICT]),
         },
-        "queryExecutor": {"scanned": Int64(counters.keys), "scannedObjects": Int64(counters.docs)},
+        "queryExecutor": {
+            "scanned": Int64(counters.keys),
+            "scannedObjects": Int64(counters.docs),
+            "collectionScans": {"total": Int64(counters.collection_scans)},
+        },
     }
 
 
-def _transactions(_node: Node) -> Document:
-    """Return zeroed transaction counters, which a role overrides with its own."""
+def _transactions(node: Node) -> Document:
+    """Return the retry counters, and zeroed transaction counters that a role overrides."""
     names = (
         "currentActive",
         "currentInactive",
@@ -204,7 +209,12 @@ def _transactions(_node: Node) -> Document:
         "totalPreparedThenAborted",
         "currentPrepared",
     )
-    return dict.fromkeys(names, Int64(0))
+    counters = node.operations.counters
+    return {
+        "retriedCommandsCount": Int64(counters.retried_commands),
+        "retriedStatementsCount": Int64(counters.retried_statements),
+        **dict.fromkeys(names, Int64(0)),
+    }
 
 
 _SECTIONS: Final[dict[str, Callable[[Node], Any]]] = {

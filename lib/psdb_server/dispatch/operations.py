@@ -322,7 +322,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
             "flowControlStats": {},
         }
         if self.lsid is not None:
-            row["lsid"] = self.lsid.document
+            row["lsid"] = self.lsid.reported
         if self.progress is not None:
             row["msg"] = self.progress["msg"]
             row["progress"] = {name: self.progress[name] for name in ("done", "total")}

@@ -52,12 +52,29 @@ def single_shard_explain(document: Document, shard: str, host: str) -> Document:
                 **totals,
                 "shards": [{"shardName": shard, **statistics}],
             },
+            **_all_plans({shard: statistics}),
         }
-    result["serverInfo"] = {**server, "host": host.rpartition(":")[0]}
+    result["serverInfo"] = server_info(host)
     for name in ("queryShapeHash", "serverParameters", "command"):
         if name in document:
             result[name] = document[name]
     return result
+
+
+def server_info(host: str) -> Document:
+    """Return the `serverInfo` of the router at `host:port`."""
+    name, _, port = host.rpartition(":")
+    return {"host": name, "port": int(port), "version": MONGODB_VERSION, "gitVersion": "psdb"}
+
+
+def _all_plans(statistics: dict[str, Document]) -> Document:
+    """Return the shards' `allPlansExecution`, if the verbosity includes it."""
+    rows = [
+        {"shardName": shard, "allPlans": part["allPlansExecution"]}
+        for shard, part in statistics.items()
+        if "allPlansExecution" in part
+    ]
+    return {"allPlansExecution": rows} if rows else {}
 
 
 def merged(
@@ -105,7 +122,8 @@ def merged(
                     {"shardName": shard, **part["executionStats"]} for shard, part in parts.items()
                 ],
             },
+            **_all_plans({shard: part["executionStats"] for shard, part in parts.items()}),
         }
-    result["serverInfo"] = {"host": host.rpartition(":")[0], "version": MONGODB_VERSION}
+    result["serverInfo"] = server_info(host)
     result["command"] = command
     return result

@@ -319,6 +319,7 @@ class WriteBatch:
     def _count(self, writes: list[Write], body: Document, upserted: dict[int, Any]) -> None:
         result, n = self.result, int(body.get("n", 0))
         kind = writes[0].kind
+        result.retried.update(body.get("retriedStmtIds", ()))
         if kind == "insert":
             result.inserted += n
         elif kind == "delete":

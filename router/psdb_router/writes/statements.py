@@ -63,6 +63,7 @@ class Result:
     errors: list[tuple[int, MongoError]] = field(default_factory=list)
     concern_error: Document | None = None
     done: set[int] = field(default_factory=set)
+    retried: set[int] = field(default_factory=set)
 
 
 def reply_of(kind: str, result: Result) -> Document:
@@ -80,6 +81,8 @@ def reply_of(kind: str, result: Result) -> Document:
             reply["upserted"] = result.upserted
     if result.errors:
         reply["writeErrors"] = [write_error(index, error) for index, error in result.errors]
+    if result.retried:
+        reply["retriedStmtIds"] = sorted(result.retried)
     if result.concern_error is not None:
         reply["writeConcernError"] = result.concern_error
     return reply

@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from psdb_server.diagnostics.counters import Counters
 from psdb_shardsvr.maintenance.usage import Usage
 from psdb_store.records.collection import Collection
+
+if TYPE_CHECKING:
+    from psdb_shardsvr.planning.nodes import Node
 
 
 def account(
@@ -31,3 +36,11 @@ def account(
         if collection.usage is None:
             collection.usage = Usage()
         collection.usage.add(name, micros)
+
+
+def account_plan(counters: Counters, plan: Node) -> None:
+    """Count the stages that monitoring tools watch for missing indexes."""
+    from psdb_shardsvr.planning.summary import has_stage
+
+    counters.sorts += has_stage(plan, "SORT")
+    counters.collection_scans += has_stage(plan, "COLLSCAN")

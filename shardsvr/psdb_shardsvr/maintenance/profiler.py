@@ -243,8 +243,8 @@ def examined_counts(op: Operation) -> Document:
 
 def execution_fields(op: Operation) -> Document:
     """Return the summary and the stage statistics of the operation's last plan."""
-    from psdb_shardsvr.planning.explain import stage_statistics
-    from psdb_shardsvr.planning.summary import plan_summary
+    from psdb_shardsvr.planning.explain import shape_hashes, stage_statistics
+    from psdb_shardsvr.planning.summary import has_stage, plan_summary
 
     execution = op.execution
     if execution is None:
@@ -252,6 +252,8 @@ def execution_fields(op: Operation) -> Document:
             return {"planSummary": "RECORD_STORE_FAST_COUNT"}
         return {"planSummary": "EXPRESS_IXSCAN { _id: 1 }"} if op.by_id else {}
     return {
+        **({"hasSortStage": True} if has_stage(execution.node, "SORT") else {}),
+        **shape_hashes(execution.query),
         "planSummary": plan_summary(execution.node),
         "execStats": stage_statistics(execution.node, execution.root),
     }

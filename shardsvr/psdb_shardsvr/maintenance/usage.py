@@ -11,6 +11,7 @@ from typing import Final
 from bson.int64 import Int64
 
 from psdb_base.values import Document
+from psdb_server.arguments.numbers import shortest
 from psdb_server.diagnostics.counters import WRITES, kind_of
 
 _TOP: Final = ("queries", "getmore", "insert", "update", "remove", "commands")
@@ -74,7 +75,7 @@ class Usage:
                 rows[name][0] += micros
                 rows[name][1] += count
         return {
-            name: {"time": Int64(micros), "count": Int64(count)}
+            name: {"time": shortest(micros), "count": shortest(count)}
             for name, (micros, count) in rows.items()
         }
 

@@ -23,6 +23,7 @@ class Execution:
     """One execution of a plan.
 
     Attributes:
+        query: The query that it answers.
         node: The root node of the plan.
         done: Whether all records have been returned.
         failed: An error caught by `advance`, which the next batch raises.
@@ -30,12 +31,20 @@ class Execution:
     """
 
     __slots__ = (
-        "_buffer", "_guard", "_query", "_selector", "_slice", "done", "failed", "node", "returned",
+        "_buffer",
+        "_guard",
+        "_selector",
+        "_slice",
+        "done",
+        "failed",
+        "node",
+        "query",
+        "returned",
         "root",
     )  # fmt: skip
 
     def __init__(self, query: Query, node: Node) -> None:
-        self._query = query
+        self.query = query
         self._guard = query.filter.guard
         self.node = node
         self.root: Stage = node.open(query)
@@ -110,7 +119,7 @@ class Execution:
 
     def matches(self, record: Record) -> bool:
         """Return whether a record matches the query's filter."""
-        return self._query.filter.matches(record.document(), self._query.env)
+        return self.query.filter.matches(record.document(), self.query.env)
 
     @property
     def found(self) -> int:
@@ -120,7 +129,7 @@ class Execution:
     def _from_buffer(self, count: int) -> list[Any]:
         """Return buffered rows, rechecking any record that has changed since it was buffered."""
         rows, self._buffer = self._buffer[:count], self._buffer[count:]
-        state = self._query.state
+        state = self.query.state
         if type(state) is Collection and rows and type(rows[0]) is Record:
             if [state.records.get(row.rid) for row in rows] == rows:
                 return rows
@@ -129,9 +138,9 @@ class Execution:
     def _latest(self, row: Any) -> Any:
         if type(row) is not Record:
             return row
-        current = self._query.state.get(row.rid)
+        current = self.query.state.get(row.rid)
         if current is None or current is row:
             return current
         if self._selector is None:
-            self._selector = Selector(self._query.filter, self._query.env)
+            self._selector = Selector(self.query.filter, self.query.env)
         return current if self._selector.matches(current) else None

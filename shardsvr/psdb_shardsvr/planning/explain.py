@@ -18,20 +18,28 @@ _WITHOUT_STAGE: Final = (Count, Project, Subplan, TextMatch)
 """Nodes that share their child's execution stage."""
 
 
+def shape_hashes(query: Query) -> Document:
+    """Return the fields that identify a query's shape and its plan cache entry."""
+    shape = shape_of_query(query)
+    shape_hash = hash_text(shape)
+    return {
+        "queryHash": shape_hash,
+        "planCacheShapeHash": shape_hash,
+        "planCacheKey": key_text(shape, query.collection),
+    }
+
+
 def planner_section(
     query: Query, winner: Node, rejected: list[Node], *, is_cached: bool
 ) -> Document:
     """Return the `queryPlanner` section."""
     shape = shape_of_query(query)
-    shape_hash = hash_text(shape)
     return {
         "namespace": query.collection.ns,
         "parsedQuery": filter_document(query.original_tree or query.filter.tree),
         "indexFilterSet": has_filter(query.collection, shape),
         **({} if query.settings is None else {"querySettings": query.settings}),
-        "queryHash": shape_hash,
-        "planCacheShapeHash": shape_hash,
-        "planCacheKey": key_text(shape, query.collection),
+        **shape_hashes(query),
         "optimizationTimeMillis": 0,
         "maxIndexedOrSolutionsReached": False,
         "maxIndexedAndSolutionsReached": False,

@@ -29,7 +29,7 @@ class ScriptedExecution:
     """An `Execution` whose rows must also pass a filter that runs JavaScript."""
 
     def __init__(self, query: Query, inner: Execution, scripts: Scripts) -> None:
-        self._query = query
+        self.query = query
         self._inner = inner
         self._scripts = scripts
         # The plan has already applied the predicates that need an index (`$text`, `$near`).
@@ -83,7 +83,7 @@ class ScriptedExecution:
         )
 
     def _select(self, records: list[Record], documents: list[Document]) -> list[Record]:
-        matches, env = self._matches, self._query.env
+        matches, env = self._matches, self.query.env
         return [
             record
             for record, document in zip(records, documents, strict=True)
@@ -92,7 +92,7 @@ class ScriptedExecution:
 
     def matches(self, record: Record) -> bool:
         """Return whether a modified record still matches, without leaving the event loop."""
-        return self._inner.matches(record) and self._matches(record.document(), self._query.env)
+        return self._inner.matches(record) and self._matches(record.document(), self.query.env)
 
     def examined(self) -> tuple[int, int]:
         """Return the numbers of keys and documents examined so far."""
@@ -105,7 +105,7 @@ class ScriptedExecution:
     def _take_accepted(self, count: int) -> list[Record]:
         """Return accepted records that are unchanged, and queue modified ones for a recheck."""
         results: list[Record] = []
-        get = self._query.state.get
+        get = self.query.state.get
         while self._accepted and len(results) < count and self._remaining != 0:
             record = self._accepted.pop(0)
             latest = get(record.rid)

@@ -113,7 +113,7 @@ class MemberConfig(Struct, frozen=True):
             "arbiterOnly": False,
             "buildIndexes": True,
             "hidden": self.hidden,
-            "priority": _tidy(self.priority),
+            "priority": float(self.priority),
             "tags": dict(self.tags),
             "secondaryDelaySecs": Int64(0),
             "votes": self.votes,
@@ -268,7 +268,7 @@ class ReplSetConfig(Struct, frozen=True):
         document: Document = {
             "_id": self.name,
             "version": self.version,
-            "term": Int64(self.term),
+            "term": int(self.term),
             "members": [member.document(internal=internal) for member in self.members],
         }
         if self.configsvr:

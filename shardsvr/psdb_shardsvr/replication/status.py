@@ -150,6 +150,8 @@ def _own_row(replica_set: ReplicaSet, config: ReplSetConfig, row: MemberConfig) 
         "optimeDate": DatetimeMS(date),
         "optimeDurable": last,
         "optimeDurableDate": DatetimeMS(date),
+        "optimeWritten": last,
+        "optimeWrittenDate": DatetimeMS(date),
         "lastAppliedWallTime": wall,
         "lastDurableWallTime": wall,
         "lastWrittenWallTime": wall,
@@ -164,7 +166,7 @@ def _own_row(replica_set: ReplicaSet, config: ReplSetConfig, row: MemberConfig) 
         document["syncSourceHost"], document["syncSourceId"] = leader.host, leader.id
     document |= {
         "configVersion": config.version,
-        "configTerm": Int64(config.term),
+        "configTerm": int(config.term),
         "self": True,
         "lastHeartbeatMessage": "",
     }
@@ -190,8 +192,10 @@ def _other_row(replica_set: ReplicaSet, row: MemberConfig, view: PeerView) -> Do
     document |= {
         "optime": applied,
         "optimeDurable": durable,
+        "optimeWritten": applied,
         "optimeDate": DatetimeMS(applied["ts"].time * 1000),
         "optimeDurableDate": DatetimeMS(durable["ts"].time * 1000),
+        "optimeWrittenDate": DatetimeMS(applied["ts"].time * 1000),
         "lastAppliedWallTime": DatetimeMS(view.applied_wall),
         "lastDurableWallTime": DatetimeMS(view.durable_wall),
         "lastWrittenWallTime": DatetimeMS(view.applied_wall),
@@ -206,7 +210,7 @@ def _other_row(replica_set: ReplicaSet, row: MemberConfig, view: PeerView) -> Do
     if view.healthy and view.state == states.PRIMARY:
         document["electionTime"] = view.election_time
         document["electionDate"] = DatetimeMS(view.election_wall)
-    document |= {"configVersion": view.config_version, "configTerm": Int64(view.config_term)}
+    document |= {"configVersion": view.config_version, "configTerm": int(view.config_term)}
     return document
 
 

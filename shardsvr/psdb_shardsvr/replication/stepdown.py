@@ -1,8 +1,9 @@
-"""Leadership transfer for `replSetStepDown` and for shutdown."""
+"""Leadership transfer for `replSetStepDown`, `replSetStepUp` and for shutdown."""
 
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from psdb_base.errors import Code, MongoError
@@ -16,6 +17,7 @@ STOPPED_SECONDS: Final = 60
 """How long a stopping member refrains from elections, which is enough for it to exit."""
 STOPPING: Final = "stopping"
 _SUCCESSION_SECONDS: Final = 2.0
+_STEP_UP_SECONDS: Final = 10.0
 
 
 async def step_down(
@@ -112,3 +114,23 @@ async def before_stop(replica_set: ReplicaSet, seconds: float) -> None:
         await _wait_for_successor(replica_set)
         return
     driver.step_down(round(STOPPED_SECONDS / TICK_SECONDS), STOPPING)
+
+
+async def step_up(replica_set: ReplicaSet) -> None:
+    """Become primary, by asking the leader for a transfer or else by an election.
+
+    Raises CommandFailed (125) if this member is not primary after that.
+    """
+    driver = replica_set.driver
+    assert driver is not None
+    with suppress(TimeoutError, MongoError):
+        async with asyncio.timeout(_STEP_UP_SECONDS):
+            if (leader := replica_set.leader) is None:
+                driver.core.campaign_now()
+            elif not driver.core.is_leader:
+                command = {"_replSetTransferLeadership": driver.core.id}
+                await replica_set.transport.peers.request(leader.host, command, _STEP_UP_SECONDS)
+            while not replica_set.is_primary:  # noqa: ASYNC110 -- Raft advances in ticks
+                await asyncio.sleep(TICK_SECONDS)
+    if not replica_set.is_primary:
+        raise MongoError(Code.COMMAND_FAILED, "Election failed.")

@@ -5,7 +5,6 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
-from bson.binary import Binary
 from bson.int64 import Int64
 from bson.timestamp import Timestamp
 
@@ -82,7 +81,7 @@ def idle_row(host: str, clock: Clock, transaction: SessionTransaction) -> Docume
             row["clientMetadata"] = connection.client
     lsid = transaction.lsid
     return row | {
-        "lsid": {**lsid.document, "uid": Binary(lsid.uid)},
+        "lsid": lsid.reported,
         **fields(clock, transaction),
         "waitingForLock": False,
         "active": False,

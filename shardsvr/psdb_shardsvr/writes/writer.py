@@ -62,6 +62,10 @@ class Writer:
         """Return the stored result of the statement at `index`, if it was already executed."""
         return None
 
+    def retried(self) -> Document:
+        """Return the reply field that lists the statements answered from the session's record."""
+        return {}
+
     def record(self, unit: Unit, index: int, result: Document) -> None:
         """Store a statement's result with its effects, if the write is retryable."""
 
@@ -81,7 +85,15 @@ class Writer:
 class RetryableWriter(Writer):
     """The writer for a retryable write, which logs statement results with their effects."""
 
-    __slots__ = ("_fresh", "_history", "_numbers", "_request", "_session", "_txn_number")
+    __slots__ = (
+        "_fresh",
+        "_history",
+        "_numbers",
+        "_request",
+        "_retried",
+        "_session",
+        "_txn_number",
+    )
     retryable = True
 
     def __init__(
@@ -95,6 +107,7 @@ class RetryableWriter(Writer):
         self._numbers = request.generic.stmt_ids
         self._request = request
         self._fresh = False
+        self._retried: dict[int, None] = {}
         self._history: dict[int, Document] = {}
         transactions.enter_write(session, txn_number)
         known = engine.sessions.get(session)
@@ -123,7 +136,17 @@ class RetryableWriter(Writer):
         return self._numbers[index]
 
     def result(self, index: int) -> Document | None:
-        return self._history.get(self._number(index))
+        number = self._number(index)
+        earlier = self._history.get(number)
+        if earlier is not None and number not in self._retried:
+            counters = self._request.node.operations.counters
+            counters.retried_commands += not self._retried
+            counters.retried_statements += 1
+            self._retried[number] = None
+        return earlier
+
+    def retried(self) -> Document:
+        return {"retriedStmtIds": list(self._retried)} if self._retried else {}
 
     def record(self, unit: Unit, index: int, result: Document) -> None:
         """Put a statement's result into the entry that holds its effects."""

@@ -126,7 +126,7 @@ def test_middleware_conditions_apply_immediately(client):
     assert code_of(db.c.insert_one, {}) == 2
     db.command("collMod", "c", validator={"a": 1})
     assert code_of(db.c.insert_one, {}) == 121
-    client.drop_database("asked")
+    client.drop_database(db.name)
     warm()
     admin.command("fsync", lock=True)
     with ThreadPoolExecutor() as pool, MongoClient(*client.address) as other:

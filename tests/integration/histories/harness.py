@@ -24,7 +24,7 @@ CLUSTER: Final = "cluster"
 HISTORIES: Final[dict[str, Callable[[Run], None]]] = {}
 """The histories, by `topology/name`."""
 
-_REPORTED: Final = ("n", "nModified", "nErrors", "value", "values")
+_REPORTED: Final = ("n", "nModified", "nErrors", "retriedStmtIds", "value", "values")
 _UNSTABLE: Final = frozenset(
     {"clusterTime", "collectionUUID", "commitTimestamp", "dropTarget", "lsid", "prevOpTime"}
     | {"indexBuildUUID", "ts", "ui", "uuid", "wall", "wallTime"}
@@ -74,6 +74,8 @@ def outcome(reply: Document) -> Any:
     if "cursor" in reply and "nErrors" not in reply:
         return reply["cursor"].get("firstBatch", reply["cursor"].get("nextBatch"))
     shown = {name: reply[name] for name in _REPORTED if name in reply}
+    if "nErrors" in reply:
+        shown.pop("retriedStmtIds", None)  # only mongos has it for bulkWrite
     if "writeErrors" in reply:
         shown["writeErrors"] = [[row["index"], row["code"]] for row in reply["writeErrors"]]
     return shown or "ok"

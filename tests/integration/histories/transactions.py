@@ -336,3 +336,17 @@ def a_retry_of_another_command(run: Run) -> None:
     s(remove)
     s(modify)
     s({**modify, "txnNumber": Int64(1)})
+
+
+@history()
+def retries_name_their_statements(run: Run) -> None:
+    if run.shards:
+        run.shard("s")
+    s = run.session()
+    for command in (
+        {"insert": "s", "documents": [{"_id": 5}, {"_id": -5}]},
+        {"update": "s", "updates": [{"q": {"_id": n}, "u": INC} for n in (5, 7, -5)]},
+        {"delete": "s", "deletes": [{"q": {"_id": -5}, "limit": 1}]},
+    ):
+        s.retryable()(command)
+        s(command)

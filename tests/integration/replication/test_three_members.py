@@ -56,6 +56,23 @@ def test_hello_describes_the_set(replicas: Replicas) -> None:
     assert "electionId" not in other
 
 
+def test_the_types_of_the_configuration_and_the_status(replicas: Replicas) -> None:
+    admin = replicas.direct(replicas.primary()).admin
+    config = admin.command("replSetGetConfig")["config"]
+    assert (type(config["term"]), type(config["members"][0]["priority"])) == (int, float)
+    for member in admin.command("replSetGetStatus")["members"]:
+        assert (member["optimeWritten"], type(member["configTerm"])) == (member["optime"], int)
+
+
+def test_a_secondary_steps_up(replicas: Replicas) -> None:
+    replicas.client(w=3).t.stepping.insert_one({})
+    chosen = _secondary(replicas)
+    for _ in range(2):  # on the primary it changes nothing
+        replicas.direct(chosen).admin.command("replSetStepUp")
+        assert replicas.direct(chosen).admin.command("hello")["isWritablePrimary"]
+    replicas.client(w=3).t.stepping.insert_one({})
+
+
 def test_every_member_has_writes_acknowledged_by_all(replicas: Replicas) -> None:
     client = replicas.client(w=3)
     client.t.all.insert_many([{"_id": number} for number in range(500)])

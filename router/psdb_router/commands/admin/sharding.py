@@ -18,6 +18,7 @@ from psdb_router.servers.messages import without_times
 from psdb_router.servers.shards import CONFIG_IN_PROCESS
 from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import BUCKETS, split_namespace
+from psdb_server.arguments.numbers import shortest
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.sessions.cursors import BatchSource, batch_size_of
 
@@ -228,10 +229,10 @@ async def data_distribution(router: Router) -> list[Document]:
             row["shards"].append(
                 {
                     "shardName": shard,
-                    "numOrphanedDocs": orphaned,
-                    "numOwnedDocuments": owned,
-                    "ownedSizeBytes": part["ownedSizeBytes"],
-                    "orphanedSizeBytes": part["orphanedSizeBytes"],
+                    "numOrphanedDocs": shortest(orphaned),
+                    "numOwnedDocuments": shortest(owned),
+                    "ownedSizeBytes": shortest(part["ownedSizeBytes"]),
+                    "orphanedSizeBytes": shortest(part["orphanedSizeBytes"]),
                 }
             )
     return [row for _, row in sorted(rows.items())]

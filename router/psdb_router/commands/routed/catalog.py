@@ -28,6 +28,7 @@ from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
 from psdb_router.servers.messages import without_times
 from psdb_server.arguments.namespaces import split_namespace
+from psdb_server.arguments.numbers import shortest
 from psdb_server.dispatch.command import Request
 from psdb_wire.frames import BODY_AT
 
@@ -97,7 +98,7 @@ async def on_all(
         request, chunk_map, command, await _with_primary(request, chunk_map), done=done
     )
     raw = {routing.host_of(name): part for name, part in parts.items()}
-    return {**next(iter(parts.values())), "raw": raw}
+    return {**next(iter(parts.values())), "raw": _as_replies(raw)}
 
 
 async def refuse(request: Request[Router], chunk_map: ChunkMap) -> Any:
@@ -315,7 +316,7 @@ async def validate_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any
         "nrecords": sum(int(part.get("nrecords", 0)) for part in parts.values()),
         "errors": [error for part in parts.values() for error in part.get("errors", ())],
         "warnings": [text for part in parts.values() for text in part.get("warnings", ())],
-        "raw": parts,
+        "raw": _as_replies(parts),
     }
 
 
@@ -331,8 +332,19 @@ async def coll_stats(request: Request[Router]) -> Any:
     return await _forward_and_rewrite(
         request,
         placement,
-        lambda document: {"sharded": False, "primary": placement.shard, **without_times(document)},
+        lambda document: {
+            "sharded": False,
+            "primary": placement.shard,
+            **without_times(document),
+            "nchunks": 1,
+            "shards": _as_replies({placement.shard: without_times(document)}),
+        },
     )
+
+
+def _as_replies(parts: dict[str, Document]) -> dict[str, Document]:
+    """Return the shards' results as a reply lists them, each with its `ok`."""
+    return {shard: {**part, "ok": 1.0} for shard, part in parts.items()}
 
 
 async def _forward_and_rewrite(
@@ -376,7 +388,7 @@ async def coll_stats_sharded(request: Request[Router], chunk_map: ChunkMap) -> A
         "indexSizes": indexes,
         "scaleFactor": first.get("scaleFactor", 1),
         "nchunks": len(chunk_map.chunks),
-        "shards": parts,
+        "shards": _as_replies(parts),
     }
     if sums.get("count"):
         scale = int(first.get("scaleFactor", 1))
@@ -386,7 +398,7 @@ async def coll_stats_sharded(request: Request[Router], chunk_map: ChunkMap) -> A
 
 def _sum(parts: dict[str, Document], name: str) -> Any:
     total = sum(part.get(name, 0) for part in parts.values())
-    return total if type(total) is float or total < 2**31 else Int64(total)
+    return total if type(total) is float else shortest(total)
 
 
 async def db_stats(request: Request[Router]) -> Any:
@@ -404,14 +416,14 @@ async def db_stats(request: Request[Router]) -> Any:
         *(passthrough.run(channel, db, command) for channel in targets.values())
     )
     parts = {name: without_times(reply) for name, reply in zip(targets, replies, strict=True)}
-    result: Document = {"raw": parts, "db": db}
+    result: Document = {"raw": _as_replies(parts), "db": db}
     for part in parts.values():
         for name, value in part.items():
             if name in ("db", "scaleFactor", "avgObjSize"):
-                result.setdefault(name, value)
+                result.setdefault(name, shortest(value) if type(value) is Int64 else value)
             elif type(value) in (int, float, Int64):
                 total = result.get(name, 0) + value
-                result[name] = Int64(total) if type(value) is Int64 else total
+                result[name] = shortest(total) if type(value) is Int64 else total
     if result.get("objects"):
         scale = int(result.get("scaleFactor", 1))
         result["avgObjSize"] = result["dataSize"] * scale / int(result["objects"])

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Any
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.limits import MONGODB_VERSION
 from psdb_base.values import Document
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.pipeline_split import split_pipeline
@@ -17,6 +16,7 @@ from psdb_router.catalog.routing_table import Target
 from psdb_router.passthrough import Passthrough
 from psdb_router.pipelines.execution import RoutedSource, open_pipeline, target_shards
 from psdb_router.reads.batches import first_batch
+from psdb_router.reads.explain import server_info
 from psdb_router.server import Router
 from psdb_router.servers.messages import without_times
 from psdb_server.dispatch.command import Request
@@ -98,6 +98,6 @@ async def explain(
         "mergeType": "router",
         "splitPipeline": split.explain(),
         "shards": parts,
-        "serverInfo": {"host": router.host.rpartition(":")[0], "version": MONGODB_VERSION},
+        "serverInfo": server_info(router.host),
         "command": {name: value for name, value in body.items() if name != "lsid"},
     }

@@ -164,6 +164,21 @@ async def step_down(request: Request[Member]) -> Reply:
     return {}
 
 
+async def step_up(request: Request[Member]) -> Reply:
+    """Make this member the primary."""
+    await request.op.wait(stepdown.step_up(initiated(request)))
+    return {}
+
+
+async def transfer_leadership(request: Request[Member]) -> Reply:
+    """Start transferring leadership to the member that ran `replSetStepUp`."""
+    driver = initiated(request).driver
+    assert driver is not None
+    if not driver.transfer_leadership(request.target):
+        raise MongoError(Code.COMMAND_FAILED, "the member cannot take over now")
+    return {}
+
+
 async def freeze(request: Request[Member]) -> Reply:
     """Prevent this member from standing for election for the given number of seconds."""
     replica_set = initiated(request)
@@ -284,6 +299,20 @@ COMMANDS = (
         _refusal("replSetAbortPrimaryCatchUp", "a new primary has no catch-up phase"),
         admin_only=True,
         help="Not supported: a new primary has no catch-up phase.",
+    ),
+    Command(
+        "_replSetTransferLeadership",
+        transfer_leadership,
+        target="string",
+        admin_only=True,
+        help="Internal: make another member the primary.",
+    ),
+    Command(
+        "replSetStepUp",
+        step_up,
+        (Field("skipDryRun", "bool"),),
+        admin_only=True,
+        help="Make this member the primary.",
     ),
     Command(
         "replSetFreeze",

@@ -78,7 +78,7 @@ async def delete(request: Request[Member]) -> Reply:
     reply: Document = {"n": deleted}
     if errors:
         reply["writeErrors"] = errors
-    return reply
+    return reply | writer.retried()
 
 
 def count_ahead(request: Request[Member], ahead: RunAhead, index: int) -> int | None:

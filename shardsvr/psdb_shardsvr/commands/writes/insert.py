@@ -47,7 +47,7 @@ async def insert(request: Request[Member]) -> Reply:
     reply: Document = {"n": run.count}
     if run.errors:
         reply["writeErrors"] = [write_error(index, error) for index, error in run.errors]
-    return reply
+    return reply | run.writer.retried()
 
 
 async def _insert_buckets(request: Request[Member], collection: Collection) -> Reply:

@@ -69,7 +69,7 @@ async def update(request: Request[Member]) -> Reply:
         reply[LEAVING] = leaving
     if errors:
         reply["writeErrors"] = errors
-    return reply
+    return reply | writer.retried()
 
 
 def _counts(result: UpdateResult) -> Document:

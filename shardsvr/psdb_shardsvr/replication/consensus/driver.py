@@ -362,14 +362,14 @@ class Driver:
 
     # -- leadership transfer ---------------------------------------------------------------------
 
-    def transfer_leadership(self) -> bool:
-        """Start transferring leadership to the best candidate. Return whether there is one.
+    def transfer_leadership(self, to: str | None = None) -> bool:
+        """Start transferring leadership to `to` or the best candidate; return whether it started.
 
         The core must first know of every appended entry. Otherwise a candidate with an incomplete
         log would campaign immediately and lose.
         """
         self._report_appended()
-        begun = self.core.transfer() is None
+        begun = self.core.transfer(to) is None
         self.schedule()
         return begun
 

@@ -1,0 +1,49 @@
+"""Fields of administrative replies that monitoring tools read, with MongoDB's types."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from bson.int64 import Int64
+
+
+def _counters(client: Any) -> tuple[int, int]:
+    metrics = client.admin.command("serverStatus")["metrics"]
+    return metrics["operation"]["scanAndOrder"], metrics["queryExecutor"]["collectionScans"][
+        "total"
+    ]
+
+
+def test_sorts_and_collection_scans_are_counted_and_profiled(member_client: Any) -> None:
+    member = member_client
+    db = member.reply_fields
+    db.c.insert_many([{"a": n, "b": -n} for n in range(3)])
+    db.c.create_index("a")
+    sorts, scans = _counters(member)
+    db.command("profile", 2)
+    list(db.c.find({"b": {"$lt": 0}}))
+    list(db.c.find({"a": {"$gt": 0}}).sort("b"))
+    db.command("profile", 0)
+    assert _counters(member) == (sorts + 1, scans + 1)
+    scan, sort = db.system.profile.find({"op": "query"})
+    assert ("hasSortStage" in scan, sort["hasSortStage"]) == (False, True)
+    planner = db.c.find({"a": {"$gt": 5}}).sort("b").explain()["queryPlanner"]
+    for name in ("queryHash", "planCacheShapeHash", "planCacheKey"):
+        assert sort[name] == planner[name] != scan[name]
+    assert type(member.admin.command("top")["totals"]["reply_fields.c"]["total"]["count"]) is int
+    member.drop_database(db.name)
+
+
+def test_replies_of_a_router(client: Any, db: Any) -> None:
+    db.c.insert_one({})
+    statistics = db.command("dbStats")
+    assert (type(statistics["objects"]), type(statistics["scaleFactor"])) == (int, int)
+    assert [part["ok"] for part in statistics["raw"].values()] == [1.0]
+    assert [part["count"] for part in db.command("collStats", "c")["shards"].values()] == [1]
+    explained = db.command("explain", {"find": "c"})
+    assert explained["serverInfo"]["port"] == client.address[1]
+    assert [row["allPlans"] for row in explained["executionStats"]["allPlansExecution"]] == [[]]
+    assert type(client.server_info()["maxBsonObjectSize"]) is Int64
+    own = [{"$currentOp": {"localOps": True}}, {"$match": {"command.comment": "own"}}]
+    (operation,) = client.admin.aggregate(own, comment="own")
+    assert list(operation["lsid"]) == ["id", "uid"]
