@@ -54,6 +54,7 @@ nav:
       - reference/differences.md
       - reference/compatibility.md
       - reference/driver-tests.md
+      - reference/full-text-search.md
       - reference/limits.md
       - reference/performance.md
       - reference/scale.md

@@ -40,11 +40,7 @@ LARGE_BYTES: Final = 256 * 1024
 CHUNK: Final = 1024
 
 _PURE_PACKAGES: Final = ("psdb_base.", "psdb_query.")
-_STATEFUL_PACKAGES: Final = (
-    "psdb_query.columnar.",
-    "psdb_query.search.fulltext.",
-    "psdb_query.search.vector.",
-)
+_STATEFUL_PACKAGES: Final = ("psdb_query.columnar.", "psdb_query.search.vector.")
 """The parts of the pure packages that work on caches and indexes, which writes change."""
 _AWAITS: Final = 0x80 | 0x100 | 0x200
 """The code flags of coroutines, generator-based coroutines and asynchronous generators."""

@@ -8,11 +8,12 @@ import shutil
 import subprocess
 import sys
 from pathlib import Path
+from typing import Any
 
 import pytest
 from pymongo import MongoClient
 
-from e2e.docs.code_blocks import DEFAULT_PORT, blocks
+from e2e.docs.code_blocks import DEFAULT_PORT, blocks, run_python, session
 from support.servers import Server
 
 
@@ -97,3 +98,13 @@ def test_documents_are_rescued_from_a_damaged_file(tmp_path: Path) -> None:
     (example,) = blocks("docs/guides/troubleshooting.md", "sh", "A file is damaged")
     rescued = [json.loads(line) for line in shell(example, tmp_path).splitlines()]
     assert rescued == [{"_id": 0}, {"_id": 1, "new": True}, *({"_id": n} for n in range(4, 10))]
+
+
+@pytest.mark.slow
+def test_the_full_text_example_runs(server: Server) -> None:
+    (example,) = blocks("docs/reference/full-text-search.md", "pycon", "Example")
+    with session() as names:
+        run_python(example, {DEFAULT_PORT: server.port}, names)
+        books: Any = names["books"]
+        books.drop()
+        books.database.client.close()

@@ -55,6 +55,8 @@ ANALYSES = [
     (named("spanish"), "Las luces rápidas", "luz|rapid"),
     (named("italian"), "dell'amica vecchie", "amica|vecch"),
     (named("french"), "l'avion et les chevaux", "avion|cheval"),
+    (named("french"), "données impossibles", "done|imposibl"),
+    (named("portuguese"), "datas válidas, amanhã", "data|valid|amanha"),
     (named("russian"), "и книгами", "книг"),
     (named("turkish"), "Istanbul'da", "ıstanbul"),
     (custom({"type": "edgeGram", **GRAMS}), "a bc", "a |a b"),

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from functools import cache, partial
 from typing import Final, TypeVar
 
-from psdb_query.search.fulltext.analysis import stemmers, token_filters, tokenizers
+from psdb_query.search.fulltext.analysis import light_stemmers, token_filters, tokenizers
 from psdb_query.search.fulltext.analysis.char_filters import CHAR_FILTERS
 from psdb_query.search.fulltext.analysis.token_filters import (
     LOWERCASE,
@@ -64,9 +64,11 @@ _ENGLISH_STOP_WORDS: Final = frozenset(
     ]
 )
 _LIGHT_STEMMERS: Final = {
-    "german": stemmers.light_german,
-    "italian": stemmers.light_italian,
-    "spanish": stemmers.light_spanish,
+    "french": light_stemmers.light_french,
+    "german": light_stemmers.light_german,
+    "italian": light_stemmers.light_italian,
+    "portuguese": light_stemmers.light_portuguese,
+    "spanish": light_stemmers.light_spanish,
 }
 _ELIDED_ARTICLES: Final = {
     "french": "l m t qu n s j d c jusqu quoiqu lorsqu puisqu",
@@ -114,9 +116,6 @@ def _language(language: str) -> Analyzer:
     filters.append(keeping(lambda term: term not in stops))
     light = _LIGHT_STEMMERS.get(language)
     filters.append(token_filters.stemming(light) if light else token_filters.snowball(language))
-    if language in ("french", "portuguese"):
-        # Lucene has light stemmers for these too. They remove accents, and Snowball's do not.
-        filters.append(mapping(token_filters.fold_to_ascii))
     return Analyzer(f"lucene.{language}", tokenizers.standard, tuple(filters))
 
 

@@ -11,7 +11,7 @@ from typing import Any, Final
 import regex
 from msgspec.structs import replace
 
-from psdb_query.search.fulltext.analysis import stemmers
+from psdb_query.search.fulltext.analysis.porter import stem_english
 from psdb_query.search.fulltext.analysis.tokenizers import (
     TERM_LENGTH_MAX,
     TOKEN_LENGTH_MAX,
@@ -206,7 +206,7 @@ def _without_possessive(term: str) -> str:
 
 LOWERCASE: Final = mapping(lowercase, normalizes=True)
 POSSESSIVE: Final = mapping(_without_possessive)
-PORTER: Final = stemming(stemmers.porter)
+PORTER: Final = stemming(stem_english)
 
 
 @cache

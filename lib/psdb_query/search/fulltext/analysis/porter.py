@@ -1,12 +1,7 @@
-"""The stemmers of the language analyzers that differ from Snowball's.
-
-English uses Martin Porter's final version of his 1980 algorithm. German, Italian and Spanish use
-Jacques Savoy's light stemmers, which remove little more than inflections.
-"""
+"""The stemmer of `lucene.english`: Martin Porter's final version of his 1980 algorithm."""
 
 from __future__ import annotations
 
-import re
 from typing import Final
 
 
@@ -24,10 +19,6 @@ _DERIVATIONS: Final = _rules("icate>ic ative alize>al iciti>ic ical>ic ful ness"
 _RESIDUES: Final = _rules(
     "al ance ence er ic able ible ant ement ment ent ion ou ism ate iti ous ive ize"
 )
-_UNACCENTED: Final = str.maketrans("àáâäòóôöèéêëùúûüìíîï", "aaaaooooeeeeuuuuiiii")
-_GERMAN_UNACCENTED: Final = str.maketrans("àáâäòóôöùúûüìíîï", "aaaaoooouuuuiiii")
-_GERMAN_DIGRAPH: Final = re.compile(r"([ao]|(?<![aeiouyq])u)e")
-_BEFORE_ST: Final = "bdfghklmnt"
 
 
 def _shape(word: str) -> str:
@@ -69,7 +60,7 @@ def _without_participle(word: str) -> str:
     return stem + "e" if _measure(stem) == 1 and _ends_in_short_syllable(stem) else stem
 
 
-def porter(word: str) -> str:
+def stem_english(word: str) -> str:
     if len(word) <= 2:
         return word
     word = _without_participle(_replace_suffix(word, _PLURALS, 0))
@@ -83,40 +74,3 @@ def porter(word: str) -> str:
         if measure > 1 or (measure == 1 and not _ends_in_short_syllable(word[:-1])):
             word = word[:-1]
     return word[:-1] if word.endswith("ll") and _measure(word) > 1 else word
-
-
-def light_german(word: str) -> str:
-    word = _GERMAN_DIGRAPH.sub(r"\1", word).replace("ß", "ss").translate(_GERMAN_UNACCENTED)
-    if len(word) > 5 and word.endswith("ern"):
-        word = word[:-3]
-    elif len(word) > 4 and word.endswith(("em", "en", "er", "es")):
-        word = word[:-2]
-    elif len(word) > 3 and (word[-1] == "e" or (word[-1] == "s" and word[-2] in _BEFORE_ST)):
-        word = word[:-1]
-    if len(word) > 5 and word.endswith("est"):
-        return word[:-3]
-    if len(word) > 4 and (
-        word[-2:] in ("er", "en") or (word[-2:] == "st" and word[-3] in _BEFORE_ST)
-    ):
-        return word[:-2]
-    return word
-
-
-def light_italian(word: str) -> str:
-    if len(word) < 6:
-        return word
-    word = word.translate(_UNACCENTED)
-    if word.endswith(("ie", "he", "hi", "ii", "ia", "io")):
-        return word[:-2]
-    return word[:-1] if word[-1] in "aeio" else word
-
-
-def light_spanish(word: str) -> str:
-    if len(word) < 5:
-        return word
-    word = word.translate(_UNACCENTED)
-    if word.endswith("ces"):
-        return word[:-3] + "z"
-    if word.endswith(("os", "as", "es")):
-        return word[:-2]
-    return word[:-1] if word[-1] in "aeo" else word
