@@ -23,7 +23,7 @@ from psdb_base import exact_codec
 from psdb_base.errors import MongoError
 from psdb_base.exact_codec import NESTED_LEVEL_BYTES_MIN, check_depth, iterate
 from psdb_base.limits import NESTING_MESSAGE_MAX, NESTING_REPLY_MAX
-from psdb_base.pausing import BYTES_PER_STEP, LARGE_BYTES, pace, pace_bytes
+from psdb_base.pausing import BYTES_PER_STEP, LARGE_BYTES, LONG_SCAN_BYTES, pace, pace_bytes
 from psdb_base.values import Document
 
 __all__ = ["OPTIONS", "check_depth", "decode", "decode_plain", "encode", "is_plain", "iterate"]
@@ -54,8 +54,6 @@ _C_CODEC_ERRORS: Final = (
     SystemError,  # raised by older PyMongo versions for binary subtype 255
 )
 """Exceptions from the C codec. `exact_codec` then handles the document or reports the error."""
-_PACED_BYTES: Final = 4096
-"""A scan yields after a number of documents, which is too late if they are larger than this."""
 _size_at: Final = struct.Struct("<I").unpack_from
 _ARRAY_ELEMENT_HEADERS: Final = [b"\x03%d\0" % position for position in range(1024)]
 _CHARACTER: Final = rb"(?:[\x01-\x7f]|[\xc2-\xf4][\x80-\xbf]{1,3}+)"
@@ -101,7 +99,7 @@ def try_decode_fast(raw: bytes) -> Document | None:
 def decode_plain(raw: bytes) -> Document:
     """Decode, without validation, bytes that are known to be plain (see `is_plain`)."""
     doc: Document = _c_decode(raw, OPTIONS)
-    if len(raw) >= _PACED_BYTES:
+    if len(raw) >= LONG_SCAN_BYTES:
         pace_bytes(len(raw))
     return doc
 

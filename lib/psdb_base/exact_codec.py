@@ -26,7 +26,8 @@ from bson.timestamp import Timestamp
 
 from psdb_base.errors import Code as ErrorCode
 from psdb_base.errors import MongoError
-from psdb_base.pausing import BYTES_PER_STEP, LARGE_BYTES, pace, pace_bytes
+from psdb_base.limits import NESTING_STORED_MAX
+from psdb_base.pausing import BYTES_PER_STEP, LARGE_BYTES, LONG_SCAN_BYTES, pace, pace_bytes
 from psdb_base.values import UNDEFINED, DBPointer, Document, RawRegex, Symbol, Undefined
 
 NESTED_LEVEL_BYTES_MIN: Final = 7
@@ -351,7 +352,7 @@ def check_depth(raw: bytes, limit: int) -> None:
     """
     if len(raw) <= NESTED_LEVEL_BYTES_MIN * limit:
         return
-    if len(raw) >= LARGE_BYTES:
+    if len(raw) >= (LONG_SCAN_BYTES if limit == NESTING_STORED_MAX else LARGE_BYTES):
         pace_bytes(len(raw))  # a library call on the document precedes or follows
     if raw.count(b"\x03") + raw.count(b"\x04") + raw.count(b"\x0f") < limit:
         return

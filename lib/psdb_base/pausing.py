@@ -37,6 +37,8 @@ BYTES_PER_STEP: Final = 32
 """The bytes that a BSON or JSON library call processes in one step."""
 LARGE_BYTES: Final = 256 * 1024
 """A document of this size takes a noticeable time to decode, validate or serialize."""
+LONG_SCAN_BYTES: Final = 16 * 1024
+"""A scan yields after a number of documents, which is too late if they have this size."""
 CHUNK: Final = 1024
 
 _PURE_PACKAGES: Final = ("psdb_base.", "psdb_query.")
@@ -85,9 +87,8 @@ def pace(steps: int) -> None:
 
 
 def pace_bytes(size: int) -> None:
-    """Count a library call on one document of this size."""
-    if size >= LARGE_BYTES:
-        LargeDocuments.seen = True
+    """Count a library call on one large document."""
+    LargeDocuments.seen = True
     pace(size // BYTES_PER_STEP)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
+from psdb_base.pausing import pausable
 from psdb_shardsvr.planning.nodes import Node
 from psdb_shardsvr.planning.query import Query
 from psdb_shardsvr.planning.stages.column_scan import ColumnScan
@@ -55,11 +56,13 @@ class Execution:
         self.done = False
         self.failed: SortOverflowError | None = None
 
+    @pausable
     def next_batch(self, count: int) -> list[Record]:
         """Return up to `count` records.
 
         One call examines a bounded number of documents, so it may return fewer records, or none,
-        while `done` is still False. Each record is the latest version and matches the filter.
+        while `done` is still False. Each record matches the filter. It is the latest version
+        unless the call paused.
         """
         if self.failed is not None:
             raise self.failed.copy()
@@ -80,6 +83,8 @@ class Execution:
             self._buffer = rows[missing:]
         if not self._buffer and self.root.done:
             self.done = True
+        if self._guard is not None:
+            self._guard.verify()  # a range deletion may have begun during a pause
         self.returned += len(batch)
         return batch
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
+from psdb_base.pausing import pausable
 from psdb_base.values import Document
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.planning.execution import Execution
@@ -140,6 +141,7 @@ AnyExecution: TypeAlias = Execution | ScriptedExecution
 """A running plan, with or without JavaScript in its filter."""
 
 
+@pausable
 async def next_records(execution: AnyExecution, op: Operation, count: int) -> list[Record]:
     """Return the next records of any execution; see `Execution.next_batch`."""
     if isinstance(execution, Execution):
