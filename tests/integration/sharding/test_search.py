@@ -3,13 +3,19 @@
 from __future__ import annotations
 
 import random
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from itertools import cycle, takewhile
+from threading import Event
 from typing import Any
 
 import pytest
+from pymongo.errors import OperationFailure
 
 from support import search_kit as kit
 from support.errors import code_of
 from support.search_kit import SCORES, Doc, matching, nearest
+from support.slices import size
 
 COUNT = 90
 
@@ -143,3 +149,32 @@ def test_an_empty_collection_is_sharded_with_its_indexes(db: Any) -> None:
     db.client.admin.command("shardCollection", db.c.full_name, key={"_id": "hashed"})
     db.c.insert_many({"_id": n, "v": [1, n, 0, 0]} for n in range(20))
     assert [row["_id"] for row in db.c.aggregate([nearest([1, 0, 0, 0], 20)])] == list(range(20))
+
+
+@pytest.mark.slow
+@pytest.mark.long
+def test_index_changes_race_with_chunk_moves(db: Any) -> None:
+    admin, c, stop = db.client.admin, db.c, Event()
+    admin.command("enableSharding", db.name, primaryShard="shard0")
+    admin.command("shardCollection", c.full_name, key={"_id": 1})
+    c.insert_many({"_id": n, "v": [1, n, 0, 0]} for n in range(40))
+    admin.command("split", c.full_name, middle={"_id": 20})
+
+    def move() -> None:
+        for shard in takewhile(lambda _: not stop.is_set(), cycle(["shard1", "shard2", "shard0"])):
+            with suppress(OperationFailure):  # an index change aborts a migration
+                admin.command("moveChunk", c.full_name, find={"_id": 20}, to=shard)
+
+    with ThreadPoolExecutor(1) as pool:
+        mover = pool.submit(move)
+        try:
+            for number in range(size(10, 100)):
+                c.create_search_index(kit.vector_index(str(number)))
+                search = [nearest([1, 0, 0, 0], 50, str(number))]
+                for _ in range(3):
+                    assert [row["_id"] for row in c.aggregate(search)] == list(range(40))
+                c.drop_search_index(str(number))
+                assert list(c.aggregate(search)) == []
+        finally:
+            stop.set()
+        mover.result()

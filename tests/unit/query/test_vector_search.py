@@ -12,7 +12,7 @@ from bson.decimal128 import Decimal128
 from psdb_base.errors import MongoError
 from psdb_query.search.engines import parse_definition, parse_query
 from psdb_query.search.model import Scope
-from psdb_query.search.vector import scan
+from psdb_query.search.vector import blocks, scan
 from support import search_kit as kit
 from support.search_kit import Doc
 from support.slices import sample
@@ -41,6 +41,7 @@ def search(contents: Any, stage: Doc, scope: Scope | None = None, between: Any =
 @pytest.fixture
 def small_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(scan, "_SLICE_ROWS", 40)
+    monkeypatch.setattr(blocks, "_BLOCK_ELEMENTS", 32 * kit.DIMENSIONS)
     monkeypatch.setattr(scan, "_MASK_COST_MAX", 2)
     monkeypatch.setattr(scan, "_EXACT_ELEMENTS", 1)
 

@@ -1,4 +1,4 @@
-"""A contiguous matrix of vectors that grows and shrinks in place."""
+"""The vectors of one path, in a matrix that writes maintain row by row."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from typing import Final
 
 from psdb_base.numpy_import import np
+from psdb_query.search.vector.blocks import Blocks, resized
 from psdb_query.search.vector.column import Column
 from psdb_query.search.vector.filters import Cell
 from psdb_query.search.vector.similarity import norm_of
@@ -16,8 +17,6 @@ from psdb_query.search.vector.values import Array
 HOLE: Final = 0
 """The key of an unused row. Record ids are positive."""
 
-_GROWTH_BYTES_MAX: Final = 16 * 1024 * 1024
-"""New rows are zeroed at once, so this bounds both the pause and the unused memory."""
 _MOVES_MAX: Final = 64
 _BYTES_PER_KEY: Final = 112
 """The size of the integers and the tuple that each entry of `_rows` refers to."""
@@ -27,8 +26,7 @@ class Matrix:
     """The vectors of one path that have the same element type, one per row.
 
     A document has several rows only under a `nestedRoot`. Removing a row leaves a hole, which is
-    filled with the last row unless a scan is in progress. The arrays are resized in place, so a
-    view of them must not be kept across a `yield` or an `await`.
+    filled with the last row unless a scan is in progress.
 
     Attributes:
         length: The number of rows in use, including holes.
@@ -40,7 +38,7 @@ class Matrix:
 
     def __init__(self, example: Array, filter_paths: Sequence[str]) -> None:
         self.length = 0
-        self.vectors: Array = np.zeros((0, len(example)), example.dtype)
+        self.vectors = Blocks(example)
         self.norms: Array = np.zeros(0, np.float32)
         self.keys: Array = np.zeros(0, np.int64)
         self.columns = {path: Column() for path in filter_paths}
@@ -51,7 +49,7 @@ class Matrix:
     @property
     def size_bytes(self) -> int:
         """The estimated memory use."""
-        arrays: int = self.vectors.nbytes + self.norms.nbytes + self.keys.nbytes
+        arrays: int = self.vectors.size_bytes + self.norms.nbytes + self.keys.nbytes
         table = sys.getsizeof(self._rows) + _BYTES_PER_KEY * len(self._rows)
         return arrays + table + sum(column.size_bytes for column in self.columns.values())
 
@@ -74,7 +72,7 @@ class Matrix:
                 column.set(row, ())
         rows = rows[: len(entries)] + tuple(self._allocate() for _ in entries[len(rows) :])
         for row, (vector, cells) in zip(rows, entries, strict=True):
-            self.vectors[row] = vector
+            self.vectors.row(row)[:] = vector
             self.norms[row] = min(norm_of(vector), 1e38)
             self.keys[row] = key
             for column, cell in zip(self.columns.values(), cells, strict=True):
@@ -107,20 +105,17 @@ class Matrix:
                 self._rows = dict(self._rows.items())
 
     def _move(self, row: int, hole: int) -> None:
-        for array in self._arrays():
+        self.vectors.row(hole)[:] = self.vectors.row(row)
+        for array in (self.norms, self.keys, *(column.codes for column in self.columns.values())):
             array[hole], array[row] = array[row], 0
         key = int(self.keys[hole])
         self._rows[key] = tuple(hole if known == row else known for known in self._rows[key])
 
-    def _arrays(self) -> list[Array]:
-        codes = [column.codes for column in self.columns.values()]
-        return [self.vectors, self.norms, self.keys, *codes]
-
     def _spare_rows(self) -> int:
-        row_bytes: int = self.vectors.shape[1] * self.vectors.itemsize
-        return max(16, min(self.length // 16, _GROWTH_BYTES_MAX // row_bytes))
+        return max(16, self.length // 16)
 
     def _resize(self, rows: int) -> None:
-        """Resize with `realloc`, which remaps a large array instead of copying it."""
-        for array in self._arrays():
-            array.resize((rows, *array.shape[1:]), refcheck=False)
+        self.vectors.resize(rows)
+        self.norms, self.keys = resized(self.norms, rows), resized(self.keys, rows)
+        for column in self.columns.values():
+            column.codes = resized(column.codes, rows)

@@ -7,6 +7,7 @@ from typing import Final, TypeAlias
 
 from psdb_base.numpy_import import np
 from psdb_query.search.model import Steps
+from psdb_query.search.vector.blocks import power_of_two_within
 from psdb_query.search.vector.matrix import HOLE, Matrix
 from psdb_query.search.vector.similarity import Similarity
 from psdb_query.search.vector.values import Array
@@ -14,7 +15,6 @@ from psdb_query.search.vector.values import Array
 Mask: TypeAlias = Callable[[slice], Array]
 """Returns which rows of a slice may be returned."""
 
-_SLICE_ELEMENTS: Final = 1 << 22
 _SLICE_ROWS: Final = 1 << 16
 _MASK_COST_MAX: Final = 128
 """Beyond this, the fixed cost of each condition would outweigh the gain of shorter slices."""
@@ -38,11 +38,10 @@ class Scan:
         self._matrix = matrix
         self._similarity = similarity
         self._masks = masks
-        width = matrix.vectors.shape[1]
-        self._slice_rows = min(
-            _SLICE_ELEMENTS // width, _SLICE_ROWS // min(1 + mask_cost, _MASK_COST_MAX)
-        )
-        self._exact_rows = max(16, _EXACT_ELEMENTS // width)
+        # Powers of two divide the size of a block, so that no slice spans two blocks.
+        rows = power_of_two_within(_SLICE_ROWS // min(1 + mask_cost, _MASK_COST_MAX))
+        self._slice_rows = min(rows, matrix.vectors.block_rows)
+        self._exact_rows = power_of_two_within(max(16, _EXACT_ELEMENTS // matrix.vectors.width))
 
     def nearest(self, limit: int) -> Steps[tuple[Array, Array]]:
         """Return the keys and scores of the best `limit` documents, each by its best row."""
@@ -53,6 +52,8 @@ class Scan:
                 if number:
                     yield
                 candidates = self._candidates(rows, limit, floor)
+                if not len(candidates):
+                    continue
                 more_keys, more = yield from self._measure(candidates, rows)
                 keys, closeness = np.append(keys, more_keys), np.append(closeness, more)
                 if len(keys) >= limit:
@@ -86,7 +87,7 @@ class Scan:
 
     def _candidates(self, rows: slice, limit: int, floor: float) -> Array:
         """Return the offsets of the rows that may be among the best `limit` and reach `floor`."""
-        vectors, norms = self._matrix.vectors[rows], self._matrix.norms[rows]
+        vectors, norms = self._matrix.vectors.view(rows), self._matrix.norms[rows]
         eligible = self._eligible(rows)
         if not len(eligible):
             return eligible
@@ -113,7 +114,7 @@ class Scan:
             if start:
                 yield
             part = slice(start, start + self._exact_rows)
-            closeness[part] = self._similarity.closeness(matrix.vectors[positions[part]])
+            closeness[part] = self._similarity.closeness(matrix.vectors.view(rows)[offsets[part]])
         unchanged = matrix.keys[positions] == keys  # another document may have taken a row
         return keys[unchanged], closeness[unchanged]
 

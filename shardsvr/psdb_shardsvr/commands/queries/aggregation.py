@@ -153,7 +153,7 @@ def _check_local(
 
 def _check_score(pipeline: Pipeline) -> None:
     """Reject `$meta` scores, distances and sort keys that no earlier stage produces."""
-    if "$meta" not in repr(pipeline.spec) or pipeline.source_stage is not None:
+    if pipeline.source_stage is not None or "$meta" not in repr(pipeline.spec):
         return
     wanted, names = wanted_meta(pipeline.spec), {stage.name for stage in pipeline.stages}
     match = pipeline.leading().match
