@@ -90,7 +90,10 @@ class FieldSelector:
 
 def excerpt(raw: bytes, spans: Spans) -> bytes:
     """Return a document of only the given elements."""
-    elements = b"".join([raw[start:end] for start, end in spans])
+    if len(spans) == 1:
+        elements = raw[spans[0][0] : spans[0][1]]
+    else:
+        elements = b"".join([raw[start:end] for start, end in spans])
     return b"%b%b\0" % (_INT32.pack(len(elements) + 5), elements)
 
 

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import importlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import cache
 from typing import Any, Final, TypeVar
 
 from bson.decimal128 import Decimal128
@@ -169,10 +170,16 @@ def find_operator(name: str) -> Operator:
     if family == "":
         raise MongoError(Code.INVALID_PIPELINE_OPERATOR, f"Unrecognized expression '{name}'")
     if family is not None:
-        module = importlib.import_module(f"psdb_query.expressions.{family}")
-        rows: dict[str, Operator] = module.OPERATORS
-        return rows[name]
+        return _operators_of(family)[name]
     raise MongoError(Code.NOT_IMPLEMENTED, f"The expression '{name}' is not supported")
+
+
+@cache
+def _operators_of(family: str) -> dict[str, Operator]:
+    rows: dict[str, Operator] = importlib.import_module(
+        f"psdb_query.expressions.{family}"
+    ).OPERATORS
+    return rows
 
 
 def _compile_object(spec: dict[str, Any], ctx: CompileContext) -> Expr:

@@ -19,6 +19,10 @@ from psdb_query.filters.positions import NO_INDEX, Position, compile_position
 
 _REORDERED_BATCH_MIN: Final = 32
 """Below this batch size, compiling the conditions one by one costs more than it saves."""
+_ORDINARY_NODES: Final = frozenset(
+    (tree.And, tree.Compare, tree.Exists, tree.Nor, tree.Not, tree.Or)
+)
+"""The most common nodes, which `Filter._note_special` need not see."""
 
 
 class Filter:
@@ -61,13 +65,23 @@ class Filter:
         self.tree = node
         self._ctx = ctx
         self._conditions: list[Match] | None = None
+        self._position: Position | None = None
         self.paths: frozenset[str] = frozenset(_paths(node))
         self.is_trivial = _is_trivial(node)
-        nodes = list(walk(node))
-        can_fail = any(isinstance(found, tree.ExprNode) for found in nodes)
+        self.is_costly = self.is_scripted = False
+        self.guard: tree.GuardRule | None = None
+        self.near: Near | None = None
+        self.text: tree.Text | None = None
+        special = [found for found in walk(node) if type(found) not in _ORDINARY_NODES]
+        can_fail = tree.ExprNode in map(type, special)
         self.matches: Match = compile_match(_cheapest_first(node) if can_fail else node, ctx)
+        if special:
+            self._note_special(special)
+
+    def _note_special(self, nodes: list[tree.Node]) -> None:
+        """Set the attributes that depend on costly conditions, the guard, `$near` and `$text`."""
         self.is_costly = any(map(_is_costly, nodes))
-        self.is_scripted = ctx.javascript is not None and (
+        self.is_scripted = self._ctx.javascript is not None and (
             self.is_costly or any(map(_is_scripted, nodes))
         )
         nears = [found for found in nodes if isinstance(found, tree.Near)]
@@ -79,10 +93,9 @@ class Filter:
         if nears and texts:
             raise bad_value("text and geoNear not allowed in same query")
         guards = [found.rule for found in nodes if isinstance(found, tree.Guard)]
-        self.guard: tree.GuardRule | None = guards[0] if guards else None
-        self.near: Near | None = Near(nears[0]) if nears else None
-        self.text: tree.Text | None = texts[0] if texts else None
-        self._position: Position | None = None
+        self.guard = guards[0] if guards else None
+        self.near = Near(nears[0]) if nears else None
+        self.text = texts[0] if texts else None
 
     def batch(self, documents: list[Any], env: Env) -> list[Any]:
         """Return the documents that match, in order."""
@@ -191,16 +204,18 @@ def compile_filter(spec: Document, ctx: CompileContext) -> Filter:
 
 def walk(node: tree.Node) -> Iterator[tree.Node]:
     """Yield a node and its descendants in preorder."""
-    yield node
-    children: tuple[Any, ...]
-    if isinstance(node, (tree.And, tree.Or, tree.Nor, tree.ElemMatchValue)):
-        children = node.children
-    elif isinstance(node, (tree.Not, tree.ElemMatchObject)):
-        children = (node.child,)
-    else:
-        return
-    for child in children:
-        yield from walk(child)
+    pending: list[Any] = [node]
+    while pending:
+        found = pending.pop()
+        yield found
+        if type(found) in _WITH_CHILDREN:
+            pending += found.children[::-1]
+        elif type(found) in _WITH_CHILD:
+            pending.append(found.child)
+
+
+_WITH_CHILDREN: Final = frozenset((tree.And, tree.ElemMatchValue, tree.Nor, tree.Or))
+_WITH_CHILD: Final = frozenset((tree.ElemMatchObject, tree.Not))
 
 
 def conjuncts(node: tree.Node) -> list[tree.Node]:
@@ -232,11 +247,11 @@ _LOGICAL: Final = (tree.And, tree.Nor, tree.Not, tree.Or)
 
 
 def _is_costly(node: tree.Node) -> bool:
-    from psdb_query.regex.engine import compile_regex
-
     if isinstance(node, (tree.JsonSchema, tree.Where)):
         return True
     if isinstance(node, tree.Regex):
+        from psdb_query.regex.engine import compile_regex
+
         return not compile_regex(node.pattern, node.options).is_bounded
     return isinstance(node, tree.In) and any(map(_is_costly, node.regexes))
 

@@ -17,10 +17,12 @@ def has_operator(spec: Any, *names: str) -> bool:
     """Return whether a filter contains any of the named operators at any depth."""
     if type(spec) is list:
         return any(has_operator(item, *names) for item in paced(spec, 3))
-    return type(spec) is dict and any(
-        name in names or (name not in _OPAQUE_OPERANDS and has_operator(value, *names))
-        for name, value in spec.items()
-    )
+    if type(spec) is dict:
+        for name, value in spec.items():
+            is_nested = type(value) in (dict, list) and name not in _OPAQUE_OPERANDS
+            if name in names or (is_nested and has_operator(value, *names)):
+                return True
+    return False
 
 
 def reject_near(spec: Any) -> None:

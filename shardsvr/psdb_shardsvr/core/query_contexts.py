@@ -12,7 +12,7 @@ from bson.timestamp import Timestamp
 from psdb_base.bson_codec import encode
 from psdb_base.extjson import document_line
 from psdb_base.values import Document
-from psdb_query.context import CompileContext, Env, make_env
+from psdb_query.context import Collation, CompileContext, Env, make_env
 from psdb_server.auth.grants import user_roles
 from psdb_server.dispatch.operations import Operation
 from psdb_server.parameters import Parameters
@@ -24,6 +24,12 @@ if TYPE_CHECKING:
 
 def _append_line(file: DiskFile, document: Document) -> None:
     file.write(document_line(encode(document), document) + b"\n")
+
+
+def _parse_collation(spec: Document) -> Collation | None:
+    from psdb_query.collation import spec as collations
+
+    return collations.Collation.parse(spec)
 
 
 class QueryContexts:
@@ -60,10 +66,8 @@ class QueryContexts:
         scripts: bool = False,
     ) -> CompileContext:
         """Return the compile context of one command, with a script engine if `scripts` is set."""
-        from psdb_query.collation.spec import Collation
-
         return CompileContext(
-            collation=Collation.parse(collation) if collation else None,
+            collation=_parse_collation(collation) if collation else None,
             variables=frozenset(let or ()),
             random=self._random.random,
             identifiers=self._random,

@@ -30,10 +30,12 @@ from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.pipelines.column_source import ColumnSource, may_use_columns
 from psdb_shardsvr.pipelines.geo_near import geo_index
+from psdb_shardsvr.pipelines.pipeline_cache import PipelineCache
 from psdb_shardsvr.pipelines.source_planning import PlannedSource, plan_lazy_source
 from psdb_shardsvr.pipelines.spill import SpillFile
 from psdb_shardsvr.planning import Query, next_records, plan_query, scan_report
 from psdb_shardsvr.planning.indexes import same_collation
+from psdb_shardsvr.planning.lookups import KEYS_MAX, bind_lookup
 from psdb_shardsvr.reads import oplog
 from psdb_shardsvr.reads.metadata import record_meta
 from psdb_shardsvr.replication.oplog.local_collections import is_log
@@ -80,6 +82,7 @@ class PipelineRunner:
         self.collections = collections
         self.contexts = contexts
         self.versions = versions
+        self.compiled = PipelineCache()
         self._make_output = make_output
 
     @cached_property
@@ -250,9 +253,15 @@ class Foreign:
         if not any(_serves(index, path, collation) for index in collection.indexes.values()):
             scan_report.report(runner.contexts.context(), collection, {"join on": path})
             return None
-        context = CompileContext(collation=collation)
-        chosen = compile_filter({path: {"$in": values}}, context)
-        state = self._ports.state_of(collection)
+        spec, state = {path: {"$in": values}}, self._ports.state_of(collection)
+        if state is collection and collation is None and not collection.options:
+            lookup = bind_lookup(collection, spec) if len(values) <= KEYS_MAX else None
+            if lookup is not None and (records := lookup.records(KEYS_MAX + 1)) is not None:
+                lookup.count_access()
+                documents = documents_of(records)
+                await self._ports.checkpoint(len(values) + len(records))
+                return documents
+        chosen = compile_filter(spec, CompileContext(collation=collation))
         execution = plan_query(
             Query(state, chosen, runner.contexts.env(), collation=collation)
         ).open()

@@ -88,8 +88,7 @@ def plan_source(
     if leading.sort is None:
         return PlannedSource(plan, leading.after_match)
     if plan.sorted_by_index:
-        done = leading.after_match if leading.limit else leading.after_sort
-        return PlannedSource(plan, done)
+        return PlannedSource(plan, leading.after_sort)
     plain = plan_query(
         Query(state, chosen, env, hint=hint, collation=context.collation, projection=shown)
     )

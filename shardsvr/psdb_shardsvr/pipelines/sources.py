@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Any
+from functools import lru_cache
+from typing import Any, Final
 
 from psdb_base.paced_sort import paced_sorted
 from psdb_base.pausing import paced, pausable
-from psdb_query.context import Env
+from psdb_query.context import DEFAULT_CONTEXT, Env
 from psdb_query.filters import Filter
 from psdb_query.projection import Projection, compile_projection
 from psdb_query.stages.group import GroupStage
@@ -15,6 +16,8 @@ from psdb_shardsvr.planning import Plan, Query, plan_query
 from psdb_shardsvr.planning.nodes import DistinctScan, Node
 from psdb_store.indexes.index import Index
 from psdb_store.records.states import State
+
+_CACHED_CHARACTERS_MAX: Final = 512
 
 
 @pausable
@@ -26,6 +29,12 @@ def shown_fields(pipeline: Pipeline, at: int) -> Projection | None:
     needed = needed_paths(pipeline.stages[at:])
     if not needed:
         return None
+    is_short = sum(map(len, needed)) <= _CACHED_CHARACTERS_MAX
+    return _cached_inclusion(needed) if is_short else _inclusion(needed)
+
+
+@pausable
+def _inclusion(needed: frozenset[str]) -> Projection | None:
     paths = [path for path in paced(paced_sorted(needed)) if not _is_within(path, needed)]
     if any(
         part.isdigit() or part.startswith("$") for path in paced(paths) for part in path.split(".")
@@ -34,7 +43,10 @@ def shown_fields(pipeline: Pipeline, at: int) -> Projection | None:
     spec: dict[str, Any] = dict.fromkeys(paths, 1)
     if not any(path.partition(".")[0] == "_id" for path in paths):
         spec["_id"] = 0  # with a subfield of `_id` included, this would be a path collision
-    return compile_projection(spec, pipeline.context.expressions)
+    return compile_projection(spec, DEFAULT_CONTEXT)
+
+
+_cached_inclusion: Final = lru_cache(maxsize=256)(_inclusion)
 
 
 def _is_within(path: str, paths: frozenset[str]) -> bool:

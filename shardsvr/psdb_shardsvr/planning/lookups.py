@@ -191,7 +191,7 @@ def bind_lookup(collection: Collection, spec: Any, wanted: Order = ()) -> BoundL
 
     The collection must have no options. Raises MongoError if a residual condition is invalid.
     """
-    shape = _shape(spec) if type(spec) is dict else None
+    shape = filter_shape(spec) if type(spec) is dict else None
     if shape is None:
         return None
     lookup: IndexLookup | None = cache_of(collection).lookups(collection).get((shape, wanted))
@@ -222,7 +222,7 @@ def remember_lookup(query: Query, winner: nodes.Node, entry: Entry | None = None
         winner = winner.children[0]
     if not isinstance(winner, (nodes.IndexScan, nodes.CountScan)) or not _has_no_options(query):
         return
-    shape = _shape(query.filter.spec)
+    shape = filter_shape(query.filter.spec)
     if shape is None:
         return
     wanted = COUNT if query.count else ()
@@ -240,11 +240,11 @@ def _has_no_options(query: Query) -> bool:
     return (
         not query.collection.options
         and query.settings is None
-        and not any(option is not None for option in options)
+        and options.count(None) == len(options)
     )
 
 
-def _shape(spec: Document) -> _Shape | None:
+def filter_shape(spec: Document) -> _Shape | None:
     """Return the kind of condition on each path, or None if the filter has a top-level operator."""
     shape = []
     for path, value in spec.items():
@@ -261,6 +261,11 @@ def _shape(spec: Document) -> _Shape | None:
                 kind = _RANGE
         shape.append((path, kind))
     return tuple(shape)
+
+
+def has_only_constants(shape: _Shape) -> bool:
+    """Return whether all conditions of a shape are equalities, `$in` or ranges on scalars."""
+    return all(kind in (_EQUALITY, _IN, _RANGE) for _, kind in shape)
 
 
 def _are_scalars(values: Any) -> bool:

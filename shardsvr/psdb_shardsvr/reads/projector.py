@@ -8,8 +8,8 @@ from psdb_base import bson_codec
 from psdb_base.raw_fields import FieldSelector
 from psdb_query.context import Env
 from psdb_query.projection import Projection
-from psdb_shardsvr.planning.access_paths.index_only import is_simple
-from psdb_store.records.record import Record
+from psdb_query.projections import tree
+from psdb_store.records.record import NOT_PLAIN, Record
 
 _COPIED_FIELDS_MAX: Final = 6
 """For more fields than this, decoding and encoding a small document is faster."""
@@ -24,11 +24,12 @@ class Projector:
         self._projection = projection
         self._env = env
         self._selector = None
-        paths = projection.paths
-        if paths is not None and len(paths) <= _COPIED_FIELDS_MAX and is_simple(projection):
-            self._selector = FieldSelector(sorted(paths))
+        paths, leaves = projection.paths, projection.tree.children.values()
+        if paths is not None and len(paths) <= _COPIED_FIELDS_MAX:
+            if all(type(leaf) in (tree.Drop, tree.Keep) for leaf in leaves):
+                self._selector = FieldSelector(sorted(paths))
 
     def __call__(self, record: Record) -> bytes:
-        if self._selector is not None and record.is_plain:
+        if self._selector is not None and record.doc is not NOT_PLAIN:
             return self._selector.select(record.raw)
         return bson_codec.encode(self._projection.apply(record.document(), self._env))

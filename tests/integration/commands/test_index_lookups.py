@@ -137,3 +137,22 @@ def test_a_count_reads_only_the_index(things):
     documents, accesses = counters()
     assert [things.count_documents({"a": "a"}) for _ in range(20)] == [expected] * 20
     assert counters() == (documents, accesses + 20)
+
+
+def test_a_cached_pipeline_takes_the_constants_of_each_request(db):
+    db.c.insert_many({"_id": n, "k": n % 3, "v": n} for n in range(9))
+    db.names.insert_many({"_id": k, "name": f"n{k}"} for k in range(3))
+    join = {"$lookup": {"from": "names", "localField": "k", "foreignField": "_id", "as": "j"}}
+    for k in [0, 1, 2] * 2:
+        shown = {"$project": {"name": {"$first": "$j.name"}}}
+        joined = db.c.aggregate([{"$match": {"k": k}}, join, {"$limit": 1}, shown])
+        assert list(joined) == [{"_id": k, "name": f"n{k}"}]
+        # The optimizer merges these two filters.
+        merged = db.c.aggregate([{"$match": {"k": k}}, {"$match": {"v": {"$gt": 5}}}])
+        assert [one["v"] for one in merged] == [6 + k]
+
+
+def test_only_whole_fields_are_copied_without_decoding(db):
+    db.c.insert_one({"_id": 1, "a": [1, 2, 3], "b": {"a": 1}})
+    assert db.c.find_one({}, {"b": 1, "a": {"$slice": 1}}) == {"_id": 1, "a": [1], "b": {"a": 1}}
+    assert db.c.find_one({}, {"a": {"$elemMatch": {"$gt": 2}}}) == {"_id": 1, "a": [3]}

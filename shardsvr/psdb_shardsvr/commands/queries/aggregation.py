@@ -8,7 +8,6 @@ from typing import Any
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_query.context import Collation, Env
-from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.stages.diagnostics import check_read_concern
 from psdb_query.stages.meta import check_score_details, wanted_meta
 from psdb_query.stages.namespaces import foreign_names, stage_uses
@@ -98,20 +97,18 @@ class Aggregation:
         context = member.contexts.context(
             collation, args.get("let"), api_strict=request.generic.api_strict, scripts=True
         )
-        self.pipeline: Pipeline = compile_pipeline(
-            spec,
-            context,
-            database=request.db,
-            collection=compiled_name,
-            # The router has already validated the pipeline that this is a part of.
-            place="internal" if args.get("fromRouter") else "top",
+        # The router has already validated the pipeline that this is a part of.
+        place = "internal" if args.get("fromRouter") else "top"
+        self.pipeline = member.pipelines.compiled.compile(
+            spec, context, request.db, compiled_name, place
         )
         if request.generic.autocommit is not None:
             check_in_transaction(spec)
         check_read_concern(spec, request.generic.read_concern.get("level"))
         if not args.get("fromRouter"):
             _check_score(self.pipeline)
-            _check_joined_collations(request, given, context.collation)
+            if self.pipeline.foreign:
+                _check_joined_collations(request, given, context.collation)
         scope = member.versions.scope(request, name) if name is not None else None
         self.ports = ports_for(
             request, name, scope, validates=not args.get("bypassDocumentValidation", False)
@@ -197,11 +194,10 @@ def _reads_by_name(spec: list[Any]) -> bool:
 
 def _check_joined(request: Request[Member], spec: list[Any]) -> None:
     """Raise an error for the router if the pipeline joins a view over sharded collections."""
-    names = foreign_names(spec, request.db)
-    if not names or not (request.message.routed or request.generic.routed):
+    if not (request.message.routed or request.generic.routed):
         return
     member = request.node
-    for db, name in names:
+    for db, name in foreign_names(spec, request.db):
         collection = member.collections.latest(request.op, db, name)
         if collection is not None and collection.is_view and _reads_sharded(member, db, name):
             raise MongoError(

@@ -25,6 +25,7 @@ from psdb_shardsvr.planning import Query, SortOverflowError, next_records, plan_
 from psdb_shardsvr.reads import buckets
 from psdb_shardsvr.reads.field_copying import CopyFields, field_copier
 from psdb_shardsvr.reads.oplog import LogScan, OplogSource, direction_of
+from psdb_shardsvr.reads.projector import Projector
 from psdb_shardsvr.reads.tailing import TailSource, check_tailable
 from psdb_shardsvr.replication.oplog.local_collections import is_log
 from psdb_shardsvr.transactions.snapshot_reads import first_reply, held
@@ -47,7 +48,9 @@ class FindSource:
         spilled: Any = None,
         scripts: Any = None,
         copy: CopyFields | None = None,
+        projector: Projector | None = None,
     ) -> None:
+        self._projector = projector
         self._copy = copy
         self._scripts = scripts
         self._execution = execution
@@ -97,9 +100,9 @@ class FindSource:
 
     def _project_some(self, records: list[Any], result: list[bytes]) -> int:
         """Project records up to a size limit, buffer the rest, and return the projected bytes."""
-        size = 0
+        size, project = 0, self._projector or self._project
         for index, record in enumerate(records):
-            raw = self._project(record)
+            raw = project(record)
             result.append(raw)
             size += len(raw)
             if size > YIELD_BYTES:
@@ -271,7 +274,9 @@ def open_find(request: Request[Member], collection: Collection) -> FindSource:
         return FindSource(_opened(request, plan), key_reader(plan), show_record_id=False)
     shape = None if projection is None else partial(_projected, projection, env)
     execution = _opened(request, plan)
-    meta = None
+    meta = projector = None
+    if projection is not None and not (projection.added or projection.needs_meta or show_record_id):
+        projector = Projector(projection, env)
     if projection is not None and projection.needs_meta:
         from psdb_shardsvr.reads.metadata import meta_projection
 
@@ -296,6 +301,7 @@ def open_find(request: Request[Member], collection: Collection) -> FindSource:
         spilled=spilled,
         scripts=scripts if scripts is not None and scripts.used else None,
         copy=None if show_record_id else field_copier(plan.query),
+        projector=projector,
     )
 
 

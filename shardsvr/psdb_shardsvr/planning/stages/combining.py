@@ -12,7 +12,7 @@ from psdb_query.context import Env
 from psdb_query.sorting import Sorter
 from psdb_query.stages.meta import META
 from psdb_query.stages.spilling import memory_limit_error
-from psdb_shardsvr.planning.stages.scanning import Selector, Stage
+from psdb_shardsvr.planning.stages.scanning import Selector, Stage, first_occurrences, rid_of_entry
 from psdb_store.records.record import Record, documents_of
 from psdb_store.records.states import State
 
@@ -42,12 +42,9 @@ class Union(Stage):
         if child.done:
             self._child_index += 1
             self.done = self._child_index >= len(self.children)
-        seen, unseen = self._seen, []
-        for row in rows:
-            rid = row[1] if type(row) is tuple else row.rid
-            if rid not in seen:
-                seen.add(rid)
-                unseen.append(row)
+        are_entries = bool(rows) and type(rows[0]) is tuple
+        rids = list(map(rid_of_entry, rows)) if are_entries else [row.rid for row in rows]
+        unseen = first_occurrences(rows, rids, self._seen)
         self.works += max(len(rows), 1)
         self.dups_dropped += len(rows) - len(unseen)
         self.advanced += len(unseen)

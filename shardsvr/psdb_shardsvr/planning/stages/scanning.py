@@ -9,7 +9,8 @@ all other stages produce records.
 
 from __future__ import annotations
 
-from typing import Any
+from operator import itemgetter
+from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
@@ -17,8 +18,11 @@ from psdb_query.bounds.ranges import KeyRanges
 from psdb_query.context import Env
 from psdb_query.filters import Filter
 from psdb_store.indexes.index import IdIndex, Index
+from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record, documents_of
 from psdb_store.records.states import State
+
+rid_of_entry: Final = itemgetter(1)
 
 
 class Stage:
@@ -60,7 +64,10 @@ class Stage:
 
     def total(self, name: str) -> int:
         """Sum a counter over this stage and its descendants."""
-        return int(getattr(self, name)) + sum(child.total(name) for child in self.children)
+        total: int = getattr(self, name)
+        for child in self.children:
+            total += child.total(name)
+        return total
 
 
 def check_collection(collection: State) -> None:
@@ -74,6 +81,17 @@ def check_index(collection: State, index: Index) -> None:
     check_collection(collection)
     if collection.collection.indexes.get(index.name) is not index:
         raise MongoError(Code.QUERY_PLAN_KILLED, f"index '{index.name}' dropped")
+
+
+def first_occurrences(rows: list[Any], rids: list[int], seen: set[int]) -> list[Any]:
+    """Return the first row of each record that is not in `seen`, and add the records to it."""
+    first = dict(zip(rids, rows, strict=True))
+    if len(first) < len(rids):
+        first.update(zip(rids[::-1], rows[::-1], strict=True))
+    for rid in seen.intersection(first):
+        del first[rid]
+    seen.update(first)
+    return list(first.values())
 
 
 class Empty(Stage):
@@ -243,11 +261,7 @@ class IndexScan(Stage):
 
     def _deduplicate(self, pairs: list[tuple[bytes, int]]) -> list[tuple[bytes, int]]:
         """Drop the entries of records that were already returned under another key."""
-        seen, unseen = self._seen, []
-        for pair in pairs:
-            if pair[1] not in seen:
-                seen.add(pair[1])
-                unseen.append(pair)
+        unseen = first_occurrences(pairs, list(map(rid_of_entry, pairs)), self._seen)
         self.dups_dropped += len(pairs) - len(unseen)
         return unseen
 
@@ -349,7 +363,7 @@ class Fetch(Stage):
             multikey. If this is empty, the filter is always applied.
     """
 
-    __slots__ = ("_child", "_filter", "_get", "_trusted", "_warm")
+    __slots__ = ("_child", "_filter", "_state", "_trusted")
 
     def __init__(
         self,
@@ -360,17 +374,17 @@ class Fetch(Stage):
     ) -> None:
         super().__init__(child)
         self._child = child
-        self._get = collection.get
-        self._warm = collection.warm
+        self._state = collection
         self._filter = filter_
         self._trusted = trusted
 
     def pull(self, want: int) -> list[Record]:
-        get = self._get
-        found = [get(rid) for _key, rid in self._child.pull(want)]
+        found = self._child.pull(want)
         self.done = self._child.done
-        records = [record for record in found if record is not None]
-        self._warm(records)
+        state = self._state
+        get = state.records.get if type(state) is Collection else state.get
+        records = list(filter(None, map(get, map(rid_of_entry, found))))
+        state.warm(records)
         self.works += len(found)
         self.docs_examined += len(records)
         if self._filter is not None and records and not self._is_trusted():
