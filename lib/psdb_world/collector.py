@@ -59,6 +59,17 @@ def freezing() -> Iterator[None]:
 
 
 @contextmanager
+def permanent() -> Iterator[None]:
+    """Freeze all objects at the end of the block, without a collection. This is for startup.
+
+    Imported code is never garbage, and scanning it would take a seventh of the startup time.
+    """
+    with paused():
+        yield
+        gc.freeze()
+
+
+@contextmanager
 def paused() -> Iterator[None]:
     """Disable automatic collections while many long-lived objects are created."""
     collecting = gc.isenabled()

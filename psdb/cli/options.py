@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, NoReturn
 from psdb.cli import tls_options
 from psdb.cli.exit_codes import EXIT_BAD_OPTIONS
 from psdb.cli.passwords import without_passwords
-from psdb.cli.server_options import DEFAULT_PORTS, add_servers
+from psdb.cli.server_options import DEFAULT_PORTS, add_servers, add_up
 from psdb.cli.tool_options import add_tools
 from psdb.launch import first_user
 from psdb_base.limits import PROFILING_MODES
@@ -47,11 +47,18 @@ def build_parser() -> argparse.ArgumentParser:
     return parser
 
 
-def parse(argv: list[str]) -> argparse.Namespace:
+def build_up_parser() -> argparse.ArgumentParser:
+    """Return a parser of `psdb up` alone, which is several times faster to build."""
+    parser = Parser(prog="psdb", allow_abbrev=False)
+    add_up(parser.add_subparsers(dest="command"))
+    return parser
+
+
+def parse(argv: list[str], parser: argparse.ArgumentParser | None = None) -> argparse.Namespace:
     """Parse a command line and its configuration file. Exits with code 2 if either is invalid."""
     from psdb.cli.config_file import ConfigError, expanded
 
-    parser = build_parser()
+    parser = parser or build_parser()
     try:
         options = parser.parse_args(expanded(argv))
         if options.command == "up":

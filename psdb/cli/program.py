@@ -71,10 +71,9 @@ def _run_server(options: argparse.Namespace, arguments: list[str]) -> int:
             from psdb.launch.supervisor import supervise
 
             return supervise(options, shape, main)
-    from psdb_world import collector
+    from psdb.launch.imports import importing_server
 
-    # Imported code is never garbage, and scanning it would take a seventh of the startup time.
-    with collector.paused():
+    with importing_server():
         from psdb.launch.serve import serve
 
     return serve(options, as_document(options, arguments))

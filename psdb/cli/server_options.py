@@ -23,7 +23,7 @@ STORAGE_FLAGS: Final = (
 
 def add_servers(commands: Any) -> None:
     """Add the server subcommands to the result of `add_subparsers`."""
-    _add_up(commands)
+    add_up(commands)
     router = _add_server(commands, "router", "start a query router (like mongos)")
     router.add_argument(
         "--configdb",
@@ -59,7 +59,7 @@ def add_set_parameter(parser: Any) -> None:
     )
 
 
-def _add_up(commands: Any) -> None:
+def add_up(commands: Any) -> None:
     parser = _add_server(commands, "up", "start a complete cluster on this machine")
     _add_storage(parser, "psdb-data")
     group = parser.add_argument_group(

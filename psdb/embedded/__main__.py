@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 from psdb.embedded.directory import ENDPOINT, LOCK
-from psdb_world import collector
+from psdb.launch.imports import importing_server
 from psdb_world.file_lock import lock_file
 
 
@@ -20,7 +20,7 @@ def main(directory: Path, *, temporary: bool) -> int:
         return 0
     try:
         (directory / ENDPOINT).unlink(missing_ok=True)  # left by a server that was killed
-        with collector.paused():
+        with importing_server():
             from psdb.embedded.server import run
 
         return run(directory, temporary=temporary)

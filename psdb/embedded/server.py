@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from psdb.cli.options import as_document, parse
+from psdb.cli.options import as_document, build_up_parser, parse
 from psdb.embedded import directory as files
 from psdb.embedded.leases import Leases
 from psdb.launch.serve import serve
@@ -31,7 +31,7 @@ def run(directory: Path, *, temporary: bool) -> int:
     arguments += ["--setParameter", "enableLocalhostAuthBypass=false"]
     if temporary:  # the data does not outlive the process
         arguments += ["--durability", "none"]
-    options = parse(arguments)
+    options = parse(arguments, build_up_parser())
     return serve(options, as_document(options, arguments), partial(_serve_leases, directory))
 
 

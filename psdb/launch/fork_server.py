@@ -32,6 +32,7 @@ from pathlib import Path
 from typing import Any, Final, NoReturn, Protocol, TypeAlias
 
 from psdb.cli.options import build_parser
+from psdb.launch.imports import importing_server
 from psdb_world import collector
 
 Main: TypeAlias = Callable[[list[str]], int]
@@ -276,7 +277,7 @@ def _preload(roles: list[str]) -> None:
         wanted += _MODULES.get(role, ())
     if all(name in sys.modules for name in wanted):
         return
-    with collector.paused():  # collecting here costs 1/7 of the time and frees nothing
+    with importing_server():
         for name in wanted:
             with contextlib.suppress(ImportError):  # reported where the module is used
                 importlib.import_module(name)

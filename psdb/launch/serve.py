@@ -150,7 +150,7 @@ async def _serve(
     try:
         if options.command != "router":
             _prepare_directory(options)
-        with collector.paused():
+        with collector.permanent():
             servers = _create_servers(world, options, document)
     except (MongoError, ValueError) as error:
         sys.stderr.write(f"Error: {getattr(error, 'message', error)}\n")

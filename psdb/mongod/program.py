@@ -16,10 +16,10 @@ from psdb.cli.messages import print_error, print_line
 from psdb.cli.options import as_document
 from psdb.cli.passwords import hide_passwords, without_passwords
 from psdb.launch.build_info import build_info
+from psdb.launch.imports import importing_server
 from psdb.mongod import daemon
 from psdb.mongod.command_line import parse_process_flags, server_options
 from psdb_base.values import Document
-from psdb_world import collector
 
 if TYPE_CHECKING:
     import asyncio
@@ -79,7 +79,7 @@ def _run(process: argparse.Namespace, options: argparse.Namespace, document: Doc
     report_ready = daemon.fork() if process.fork else None
     if process.pidfilepath:
         Path(process.pidfilepath).write_text(f"{os.getpid()}\n", encoding="ascii")
-    with collector.paused():
+    with importing_server():
         from psdb.launch.serve import serve
 
     has_log = options.logpath and Path(options.logpath).is_file()

@@ -5,10 +5,8 @@ from __future__ import annotations
 import string
 import unicodedata
 from collections.abc import Callable, Iterator
-from functools import lru_cache
+from functools import cache, lru_cache
 from typing import Final
-
-import regex
 
 from psdb_base.pausing import pace, paced
 from psdb_query.text.languages import Language
@@ -24,29 +22,38 @@ _NEWER_DELIMITERS: Final = (
 )
 """Ranges that gained one of those properties after Unicode 8, the version that MongoDB uses."""
 _LETTER: Final = f"[[^{_DELIMITERS}]{_NEWER_DELIMITERS}]"
-_WORD: Callable[[str], list[str]] = regex.compile(f"(?V1){_LETTER}+").findall
-_ENGLISH_WORD: Callable[[str], list[str]] = regex.compile(f"(?V1)[{_LETTER}']+").findall
+_WORD: Final = f"(?V1){_LETTER}+"
+_ENGLISH_WORD: Final = f"(?V1)[{_LETTER}']+"
 """English words may contain apostrophes."""
 
 _ASCII_DELIMITERS: Final = r" \f\v\t\r\n~`!@#$%^&*()\-=+\[\]{}|\\;:\"<>,./?"
-_ASCII_WORD: Callable[[str], list[str]] = regex.compile(f"[^{_ASCII_DELIMITERS}']+").findall
-_ASCII_ENGLISH_WORD: Callable[[str], list[str]] = regex.compile(f"[^{_ASCII_DELIMITERS}]+").findall
+_ASCII_WORD: Final = f"[^{_ASCII_DELIMITERS}']+"
+_ASCII_ENGLISH_WORD: Final = f"[^{_ASCII_DELIMITERS}]+"
 _SLICE_CHARACTERS: Final = 16_384
 _ASCII_LOWER: Final = {ord(letter): letter.lower() for letter in string.ascii_uppercase}
+
+
+@cache
+def _finder(pattern: str) -> Callable[[str], list[str]]:
+    """Compile a pattern on first use, which keeps `regex` out of a server's startup."""
+    import regex
+
+    find: Callable[[str], list[str]] = regex.compile(pattern).findall
+    return find
 
 
 @lru_cache(maxsize=4096)
 def is_delimiter(character: str, version: int) -> bool:
     """Return whether a character separates words in every language."""
-    return not (_ASCII_ENGLISH_WORD if is_ascii_only(version) else _ENGLISH_WORD)(character)
+    return not _finder(_ASCII_ENGLISH_WORD if is_ascii_only(version) else _ENGLISH_WORD)(character)
 
 
 def words(text: str, language: Language) -> list[str]:
     """Split a string into words, without normalizing them."""
     if is_ascii_only(language.version):
-        find = _ASCII_ENGLISH_WORD if language.name == "english" else _ASCII_WORD
+        find = _finder(_ASCII_ENGLISH_WORD if language.name == "english" else _ASCII_WORD)
     else:
-        find = _ENGLISH_WORD if language.name == "english" else _WORD
+        find = _finder(_ENGLISH_WORD if language.name == "english" else _WORD)
     found: list[str] = []
     start = 0
     while (end := text.find(" ", start + _SLICE_CHARACTERS)) >= 0:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import errno
 import fcntl
 import os
@@ -12,9 +11,12 @@ import signal
 import socket
 import sys
 from collections.abc import Awaitable, Callable
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from psdb_base.limits import CONNECTIONS_MAX
+
+if TYPE_CHECKING:
+    import asyncio
 
 NO_FOLLOW: Final = os.O_NOFOLLOW
 """The flag of `open_file` that rejects a symbolic link."""
@@ -122,9 +124,15 @@ def is_pipe_readable(descriptor: int, timeout_seconds: float) -> bool:
     return bool(readable_sockets([descriptor], timeout_seconds))
 
 
+def _running_loop() -> asyncio.AbstractEventLoop:
+    import asyncio  # not at the top, because `psdb.open` starts its server before any slow import
+
+    return asyncio.get_running_loop()
+
+
 async def wait_for_data(sock: socket.socket) -> None:
     """Wait until a socket is readable or closed, without consuming its data."""
-    loop = asyncio.get_running_loop()
+    loop = _running_loop()
     ready: asyncio.Future[None] = loop.create_future()
     loop.add_reader(sock, lambda: None if ready.done() else ready.set_result(None))
     try:
@@ -140,6 +148,8 @@ async def listen_privately(
 
     `path` is an unused name in a private directory.
     """
+    import asyncio
+
     await asyncio.start_unix_server(handler, path)
     return path
 
@@ -171,17 +181,17 @@ def on_stop_signal(callback: Callable[[], None]) -> None:
     if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
         numbers.append(signal.SIGHUP)
     for number in numbers:
-        asyncio.get_running_loop().add_signal_handler(number, callback)
+        _running_loop().add_signal_handler(number, callback)
 
 
 def ignore_interrupts() -> None:
     """Stop reacting to Ctrl-C. Unlike SIG_IGN, this is not inherited by child processes."""
-    asyncio.get_running_loop().add_signal_handler(signal.SIGINT, lambda: None)
+    _running_loop().add_signal_handler(signal.SIGINT, lambda: None)
 
 
 def on_rotate_signal(callback: Callable[[], None]) -> None:
     """Run a callback on the running loop for each request to rotate the log (SIGUSR1)."""
-    asyncio.get_running_loop().add_signal_handler(signal.SIGUSR1, callback)
+    _running_loop().add_signal_handler(signal.SIGUSR1, callback)
 
 
 def bind_to_this_process(pid: int) -> None:
