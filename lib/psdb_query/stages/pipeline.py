@@ -53,23 +53,31 @@ class Pipeline(Struct, frozen=True):
         return bool(self.stages) and STAGES[self.stages[0].name].searches
 
     async def run(
-        self, source: AsyncIterator[Batch], run: Run, *, skip_stages: int = 0
+        self,
+        source: AsyncIterator[Batch],
+        run: Run,
+        *,
+        skip_stages: int = 0,
+        counts: list[int] | None = None,
     ) -> AsyncIterator[Batch]:
         """Run the pipeline, omitting the first `skip_stages` stages, which the source has applied.
 
         The source and all stages are closed when the result is exhausted, fails or is closed.
+        For `explain`, `counts` receives the number of documents that each stage returns, and the
+        final `$out` or `$merge` is omitted.
         """
         streams = [source]
-        stages = self.stages[skip_stages:]
+        stages = self.stages[skip_stages : -1 if counts is not None and self.writes else None]
         try:
             if stages and stages[0].binds_variables:
                 output, run = await stages[0].begin(source, run)
-                streams.append(output)
+                streams += _observed(output, counts)
                 stages = stages[1:]
             last_limit = max((at for at, s in enumerate(stages) if s.name == "$limit"), default=0)
             limited = replace(run, limited=True) if last_limit else run
             for at, stage in enumerate(stages):
-                streams.append(stage.run(streams[-1], limited if at < last_limit else run))
+                output = stage.run(streams[-1], limited if at < last_limit else run)
+                streams += _observed(output, counts)
             async for batch in streams[-1]:
                 yield batch
         finally:
@@ -148,3 +156,18 @@ def needed_paths(stages: Iterable[Stage]) -> frozenset[str] | None:
         if stage.reads_exhaustive:
             return frozenset(needed)
     return None
+
+
+def _observed(stream: AsyncIterator[Batch], counts: list[int] | None) -> list[AsyncIterator[Batch]]:
+    """Return a stage's output, followed by a stream that counts it if there are `counts`."""
+    if counts is None:
+        return [stream]
+    at = len(counts)
+    counts.append(0)
+
+    async def counting() -> AsyncIterator[Batch]:
+        async for batch in stream:
+            counts[at] += len(batch)
+            yield batch
+
+    return [stream, counting()]

@@ -7,6 +7,8 @@ from psdb_base.values import Document
 
 _TIMES = ("$clusterTime", "operationTime", "ok")
 
+_WRITES = ("delete", "update")
+
 
 def single_shard_explain(document: Document, shard: str, host: str) -> Document:
     """Wrap one shard's explain reply; `host` is the router's `host:port`."""
@@ -17,11 +19,14 @@ def single_shard_explain(document: Document, shard: str, host: str) -> Document:
             name: document[name] for name in ("serverInfo", "command") if name in document
         }
     server = document.get("serverInfo", {})
+    stage = (
+        "SHARD_WRITE" if next(iter(document.get("command", ())), "") in _WRITES else "SINGLE_SHARD"
+    )
     result: Document = {
         "explainVersion": document.get("explainVersion", "1"),
         "queryPlanner": {
             "winningPlan": {
-                "stage": "SINGLE_SHARD",
+                "stage": stage,
                 "shards": [
                     {
                         "explainVersion": document.get("explainVersion", "1"),
@@ -48,7 +53,7 @@ def single_shard_explain(document: Document, shard: str, host: str) -> Document:
         result["executionStats"] = {
             **totals,
             "executionStages": {
-                "stage": "SINGLE_SHARD",
+                "stage": stage,
                 **totals,
                 "shards": [{"shardName": shard, **statistics}],
             },
@@ -90,7 +95,9 @@ def merged(
     """
     many = len(parts) > 1
     stage = "SINGLE_SHARD"
-    if many:
+    if next(iter(command)) in _WRITES:
+        stage = "SHARD_WRITE"
+    elif many:
         stage = "SHARD_MERGE_SORT" if command.get("sort") else "SHARD_MERGE"
     planners = []
     for shard, part in parts.items():

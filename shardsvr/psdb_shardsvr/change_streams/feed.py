@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 from psdb_base.errors import Code, MongoError
 from psdb_base.resume_tokens import history_lost
 from psdb_server.dispatch.operations import Operation
+from psdb_shardsvr.catalog.settings import OPLOG_NOTE
 from psdb_shardsvr.change_streams.events import Change, changes_of
 from psdb_store.log.entry import LogEntry
 from psdb_store.transactions.prepared import KINDS
@@ -36,6 +37,8 @@ _READ_BYTES: Final = 2 * 1024 * 1024
 _OBJECT_BYTES: Final = 200
 _VALUE_BYTES: Final = 40
 _CHANGE_BYTES: Final = 1000
+_NOTE: Final = f'"ns":"config.{OPLOG_NOTE[0]}"'.encode()
+"""Identifies the entry of `appendOplogNote`, whose purpose is to advance idle streams."""
 _MARKS: Final = "$marks"
 """A pseudo-scope for streams that must also wake when only the cluster time advances."""
 
@@ -57,7 +60,7 @@ class ParsedEntry:
     def __init__(self, entry: LogEntry) -> None:
         self.index = entry.index
         self.time = timestamp_to_int(entry.time)
-        self.is_mark = entry.kind in ("abort", "commit", "noop")
+        self.is_mark = entry.kind in ("abort", "commit", "noop") or _NOTE in entry.line
         self.transaction: Any = None
         self.prepares: frozenset[str] = frozenset()
         if entry.kind in KINDS:

@@ -244,6 +244,7 @@ def examined_counts(op: Operation) -> Document:
 def execution_fields(op: Operation) -> Document:
     """Return the summary and the stage statistics of the operation's last plan."""
     from psdb_shardsvr.planning.explain import shape_hashes, stage_statistics
+    from psdb_shardsvr.planning.express import express_index
     from psdb_shardsvr.planning.summary import has_stage, plan_summary
 
     execution = op.execution
@@ -251,10 +252,13 @@ def execution_fields(op: Operation) -> Document:
         if op.counted:
             return {"planSummary": "RECORD_STORE_FAST_COUNT"}
         return {"planSummary": "EXPRESS_IXSCAN { _id: 1 }"} if op.by_id else {}
+    summary = plan_summary(execution.node)
+    if op.name == "find" and express_index(execution.query, execution.node) is not None:
+        summary = f"EXPRESS_{summary}"
     return {
         **({"hasSortStage": True} if has_stage(execution.node, "SORT") else {}),
         **shape_hashes(execution.query),
-        "planSummary": plan_summary(execution.node),
+        "planSummary": summary,
         "execStats": stage_statistics(execution.node, execution.root),
     }
 

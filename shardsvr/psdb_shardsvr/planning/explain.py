@@ -16,6 +16,7 @@ from psdb_shardsvr.planning.stages.scanning import Stage
 
 _WITHOUT_STAGE: Final = (Count, Project, Subplan, TextMatch)
 """Nodes that share their child's execution stage."""
+_COMMON_FIELDS: Final = ("isCached", "stage", "nReturned", "works", "advanced", "needTime", "isEOF")
 
 
 def shape_hashes(query: Query) -> Document:
@@ -113,3 +114,21 @@ def _inputs(node: Node, stage: Stage) -> list[Any]:
         return [stage_statistics(node.children[0], stage)]
     pairs = zip(node.children, stage.children, strict=True)
     return [stage_statistics(child, child_stage) for child, child_stage in pairs]
+
+
+def add_shard_filter(document: Document) -> None:
+    """Show the check for orphaned documents, which is part of the filter, as a stage of its own."""
+    planner, statistics = document["queryPlanner"], document.get("executionStats")
+    planner["winningPlan"] = _with_shard_filter(planner["winningPlan"])
+    if statistics is not None:
+        statistics["executionStages"] = _with_shard_filter(statistics["executionStages"])
+
+
+def _with_shard_filter(stage: Document) -> Document:
+    if stage["stage"] in ("COLLSCAN", "FETCH"):
+        shared = {name: value for name, value in stage.items() if name in _COMMON_FIELDS}
+        inner = {name: value for name, value in stage.items() if name != "isCached"}
+        return {**shared, "stage": "SHARDING_FILTER", "inputStage": inner}
+    if "inputStage" not in stage:
+        return stage
+    return {**stage, "inputStage": _with_shard_filter(stage["inputStage"])}

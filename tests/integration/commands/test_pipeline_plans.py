@@ -72,7 +72,7 @@ def test_a_covered_pipeline(db: Db) -> None:
     assert "FETCH" not in plan(db, [match, group])
     assert len(both(db, [match, group])) == 3
     other = {"$group": {"_id": "$b", "n": {"$sum": "$c"}}}
-    assert "PROJECTION_SIMPLE" in plan(db, [match, other])
+    assert "FETCH" in plan(db, [match, other])
     both(db, [match, other])
     ordered = [match, {"$sort": {"a": -1, "b": -1}}, {"$limit": 5}]
     both(db, [*ordered, {"$project": {"_id": 0, "a": 1}}])
@@ -123,7 +123,7 @@ def test_a_pipeline_that_a_find_could_do_is_explained_as_one_plan(
         {"$project": {"x": "$a"}},
         {"$unset": "a"},
         {"$count": "n"},
-        {"$group": {"_id": "$b"}},
+        {"$group": {"_id": "$b", "m": {"$median": {"input": "$b", "method": "approximate"}}}},
         {"$sort": {"x": {"$meta": "textScore"}}},
     ],
 )
@@ -138,10 +138,49 @@ def test_other_pipelines_are_explained_by_stages(member_db: Db, stage: dict[str,
 
 def test_a_router_shows_a_pipeline_on_one_shard_as_the_shard_does(db: Db) -> None:
     db.things.insert_one({"a": 1})
-    for stage, shown in (({"$limit": 1}, "queryPlanner"), ({"$count": "n"}, "stages")):
+    for stage, shown in (({"$limit": 1}, "queryPlanner"), ({"$unwind": "$a"}, "stages")):
         command = {"aggregate": "things", "pipeline": [stage], "cursor": {}}
         explanation = db.command("explain", command, verbosity="queryPlanner")
         explained_inline = db.command("aggregate", "things", pipeline=[stage], explain=True)
         assert shown in explanation
         assert shown in explained_inline
         assert explanation.get("queryPlanner") == explained_inline.get("queryPlanner")
+
+
+def test_a_leading_group_is_part_of_the_plan(member_db: Db) -> None:
+    member_db.things.insert_many([{"a": n % 3, "l": [1, 2]} for n in range(9)])
+
+    def explain(*pipeline: Any) -> Any:
+        command = {"aggregate": "things", "pipeline": list(pipeline), "cursor": {}}
+        return member_db.command("explain", command, verbosity="executionStats")
+
+    reply = explain({"$group": {"_id": "$a"}})
+    plan = reply["queryPlanner"]["winningPlan"]["queryPlan"]
+    assert (reply["explainVersion"], plan["stage"]) == ("2", "GROUP")
+    assert plan["inputStage"]["stage"] == "COLLSCAN"
+    statistics = reply["executionStats"]
+    assert (statistics["nReturned"], statistics["totalDocsExamined"]) == (3, 9)
+    reply = explain({"$unwind": "$l"}, {"$group": {"_id": "$l"}}, {"$out": "unwritten"})
+    assert reply["explainVersion"] == "1"
+    assert [stage.get("nReturned") for stage in reply["stages"]] == [9, 18, 2, None]
+    assert member_db.list_collection_names() == ["things"]
+
+
+@pytest.mark.parametrize(
+    ("options", "stage"),
+    [
+        ({"filter": {"u": 1}}, "EXPRESS_IXSCAN"),
+        ({"filter": {"a": 1}, "limit": 1}, "EXPRESS_IXSCAN"),
+        ({"filter": {"a": 1}}, "FETCH"),
+        ({"filter": {"u": None}}, "FETCH"),
+        ({"filter": {"u": 1, "z": 1}}, "FETCH"),
+        ({"filter": {"u": 1}, "hint": "u_1"}, "FETCH"),
+    ],
+)
+def test_an_equality_with_one_result_is_express(member_db: Db, options: Any, stage: str) -> None:
+    member_db.things.create_index("u", unique=True)
+    member_db.things.create_index([("a", 1), ("b", -1)])
+    member_db.things.insert_one({"u": 1, "a": 1})
+    reply = member_db.command("explain", {"find": "things", **options})
+    assert reply["queryPlanner"]["winningPlan"]["stage"] == stage
+    assert reply["executionStats"]["executionStages"]["stage"] == stage

@@ -19,7 +19,8 @@ def planner(db: Db, command: dict[str, Any]) -> dict[str, Any]:
     """Return a shard's `queryPlanner` of a command."""
     explained = db.command("explain", command, verbosity="queryPlanner")
     plan = explained["queryPlanner"]["winningPlan"]
-    assert plan["stage"] == "SINGLE_SHARD"
+    is_write = next(iter(command)) in ("delete", "update")
+    assert plan["stage"] == ("SHARD_WRITE" if is_write else "SINGLE_SHARD")
     shard: dict[str, Any] = plan["shards"][0]
     return shard
 

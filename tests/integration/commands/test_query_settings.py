@@ -87,7 +87,7 @@ def planner(client: Client, command: dict[str, Any]) -> dict[str, Any]:
     found: dict[str, Any] | None = section(explained)
     assert found is not None, explained
     winning = found["winningPlan"]
-    return winning["shards"][0] if winning["stage"] == "SINGLE_SHARD" else found
+    return winning["shards"][0] if "shards" in winning else found
 
 
 def section(explained: Any) -> Any:

@@ -470,3 +470,17 @@ def test_now_is_one_time_on_all_shards(db: Any) -> None:
         assert (len(db.c.distinct("now")), len(db.c.distinct("time"))) == (1, 1)
         found = list(db.c.aggregate([{"$project": {"now": "$$NOW"}}]))
         assert len({doc["now"] for doc in found}) == 1
+
+
+def test_explain_shows_the_stages_of_sharding(client, db):
+    client.admin.command("shardCollection", f"{db.name}.c", key={"_id": "hashed"})
+    db.c.insert_many([{"_id": n} for n in range(9)])
+    plan = db.command("explain", {"find": "c"})["queryPlanner"]["winningPlan"]
+    stages = [shard["winningPlan"] for shard in plan["shards"]]
+    assert {(one["stage"], one["inputStage"]["stage"]) for one in stages} == {
+        ("SHARDING_FILTER", "COLLSCAN")
+    }
+    delete = {"delete": "c", "deletes": [{"q": {}, "limit": 0}]}
+    plan = db.command("explain", delete)["queryPlanner"]["winningPlan"]
+    assert plan["stage"] == "SHARD_WRITE"
+    assert {shard["winningPlan"]["stage"] for shard in plan["shards"]} == {"BATCHED_DELETE"}

@@ -18,12 +18,16 @@ from psdb_server.dispatch.nested import explained_request
 from psdb_shardsvr.catalog.query_settings import KINDS, apply_query_settings
 from psdb_shardsvr.commands.queries import count_distinct, explain_writes, find
 from psdb_shardsvr.commands.queries.aggregation import Aggregation
-from psdb_shardsvr.commands.queries.explain_pipeline import as_find
+from psdb_shardsvr.commands.queries.explain_pipeline import as_find, with_stages
 from psdb_shardsvr.commands.targets import find_collection, name_of
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.pipelines.column_source import ColumnSource, may_use_columns
+from psdb_shardsvr.pipelines.ports import scan
 from psdb_shardsvr.pipelines.source_planning import PlannedSource, plan_source
-from psdb_shardsvr.planning import bypass_plan_cache, fast_count_plan, next_records
+from psdb_shardsvr.planning import Plan, bypass_plan_cache, fast_count_plan, next_records
+from psdb_shardsvr.planning.explain import add_shard_filter
+from psdb_shardsvr.planning.express import as_express, express_index
+from psdb_shardsvr.reads.metadata import record_meta
 from psdb_store.records.collection import Collection
 
 VERBOSITIES: Final = ("allPlansExecution", "executionStats", "queryPlanner")
@@ -71,8 +75,25 @@ async def _explain_plan(
     else:
         with bypass_plan_cache():
             plan = planner(request, collection)
-        document = plan.explain(verbosity, await _execution(request, plan, verbosity))
+        document = await _explained(request, plan, verbosity)
     return _finish(request, document)
+
+
+async def _explained(request: Request[Member], plan: Any, verbosity: str) -> Document:
+    """Return the sections of one plan, under the stage names that MongoDB gives it."""
+    document: Document = plan.explain(verbosity, await _execution(request, plan, verbosity))
+    if request.command.name in ("aggregate", "find") and isinstance(plan, Plan):
+        index = express_index(plan.query, plan.winner)
+        if index is not None:
+            as_express(document, index)
+    if not request.command.writes:
+        _show_shard_filter(request, document)
+    return document
+
+
+def _show_shard_filter(request: Request[Member], document: Document) -> None:
+    if request.node.versions.scope(request, request.target).ownership is not None:
+        add_shard_filter(document)
 
 
 async def _execution(
@@ -195,6 +216,7 @@ async def explain_aggregate(request: Request[Member], args: Document, verbosity:
     if pipeline.source_stage is not None:
         return _finish(request, {"stages": stages})
     vectorized: list[Document] = []
+    counts: list[int] = []
     found_as = as_find(stages) if collection is not None and collection.name == name else None
     if collection is None:
         document, done = _nothing(request, verbosity), 0
@@ -202,40 +224,53 @@ async def explain_aggregate(request: Request[Member], args: Document, verbosity:
         shared: Document = {option: args[option] for option in _SHARED if option in args}
         with bypass_plan_cache():
             plan = _plan_find(replace(request, args={**found_as, **shared}), collection)
-        document, done = plan.explain(verbosity, await _execution(request, plan, verbosity)), None
+        document, done = await _explained(request, plan, verbosity), None
     else:
         with bypass_plan_cache():
             found = plan_source(
                 collection, pipeline, aggregation.env, args.get("hint"), aggregation.ports.scope
             )
         done = found.done
-        vectorized, execution = await _vectorized_stages(aggregation, found, verbosity)
+        execution = None if verbosity == "queryPlanner" else found.plan.open()
+        vectorized, counts = await _run_stages(aggregation, found, execution)
         execution = await _execution(request, found.plan, verbosity, execution)
         document = found.plan.explain(verbosity, execution)
+        _show_shard_filter(request, document)
     if done is not None and done < len(stages):
-        document = {"stages": [{"$cursor": document}, *stages[done:]]}
+        document = with_stages(document, stages[done:], counts)
     return _finish(request, document | ({"vectorizedStages": vectorized} if vectorized else {}))
 
 
-async def _vectorized_stages(
-    aggregation: Aggregation, found: PlannedSource, verbosity: str
-) -> tuple[list[Document], Any]:
-    """Describe the stages that run on columns. Also return the execution, if they were run."""
-    if not may_use_columns(aggregation.pipeline, found):
-        return [], None
-    from psdb_query.columnar.pipeline import ColumnPipeline
+async def _run_stages(
+    aggregation: Aggregation, found: PlannedSource, execution: Any
+) -> tuple[list[Document], list[int]]:
+    """Run the stages after the plan, unless `execution` is None, and without writing.
 
-    columns = ColumnPipeline(aggregation.pipeline, found.done)
-    if verbosity == "queryPlanner":
-        return columns.explain(with_statistics=False), None
-    execution, op = found.plan.open(), aggregation.ports.op
-    source = ColumnSource(found.plan.query, execution)
-    if not await source.is_large(op):
-        return [], execution
-    run = aggregation.ports.start(aggregation.pipeline, aggregation.env, allow_disk_use=True)
-    async for _ in columns.run_vectorized(source.batches(lambda: op), run):
-        pass
-    return columns.explain(with_statistics=True), execution
+    Return the description of those that use columns, and the known counts for `with_stages`.
+    """
+    pipeline, ports, read_ahead = aggregation.pipeline, aggregation.ports, None
+    run = ports.start(pipeline, aggregation.env, allow_disk_use=True)
+    if may_use_columns(pipeline, found):
+        from psdb_query.columnar.pipeline import ColumnPipeline
+
+        columns = ColumnPipeline(pipeline, found.done)
+        if execution is None:
+            return columns.explain(with_statistics=False), []
+        source = ColumnSource(found.plan.query, execution)
+        if await source.is_large(ports.op):
+            results = columns.run_vectorized(source.batches(lambda: ports.op), run)
+            count = sum([len(batch) async for batch in results])
+            return columns.explain(with_statistics=True), [count] * (len(columns.stages) == 1)
+        read_ahead = source.read_ahead
+    counts: list[int] = []
+    if execution is not None:
+        if found.near is not None:
+            run = replace(run, nearest_first=(found.near.path, found.near.condition))
+        meta = record_meta(found.plan, execution, found.wanted) if found.wanted else None
+        rows = scan(ports, execution, needs_fields=True, meta=meta, read_ahead=read_ahead)
+        async for _ in pipeline.run(rows, run, skip_stages=found.done, counts=counts):
+            pass
+    return [], counts
 
 
 _SHARED: Final = ("collation", "hint", "let")

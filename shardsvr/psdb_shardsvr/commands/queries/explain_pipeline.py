@@ -1,12 +1,15 @@
-"""Conversion of a simple pipeline to a `find`, which `explain` shows as one plan like MongoDB."""
+"""How `explain` divides a pipeline into a query plan and the stages after it, like MongoDB."""
 
 from __future__ import annotations
 
 from typing import Any, Final
 
+from bson.int64 import Int64
+
 from psdb_base.values import Document
 
 LIMIT_MAX: Final = 2**63 - 1
+_NOT_IN_PLANS: Final = frozenset({"$accumulator", "$median", "$percentile"})
 
 
 def as_find(stages: list[Document]) -> Document | None:
@@ -51,3 +54,48 @@ def _includes(spec: dict[str, Any]) -> bool:
         and all(value is True or value == 1 for value in kept)
         and (type(spec.get("_id", True)) in (bool, int, float))
     )
+
+
+def with_stages(cursor: Document, stages: list[Document], counts: list[int]) -> Document:
+    """Return the reply for a query plan and the stages that follow it.
+
+    `counts` holds the number of documents that each stage returned, as far as that is known.
+    """
+    version = "1"
+    if _is_part_of_plan(stages[0]):
+        version = "2"
+        _add_group(cursor, counts[0] if counts else None)
+        stages, counts = stages[1:], counts[1:]
+    if not stages:
+        return {"explainVersion": version, **cursor}
+    first: Document = {"$cursor": cursor}
+    if "executionStats" in cursor:
+        first["nReturned"] = Int64(cursor["executionStats"]["nReturned"])
+    counted = [stage | {"nReturned": Int64(n)} for stage, n in zip(stages, counts, strict=False)]
+    return {"explainVersion": version, "stages": [first, *counted, *stages[len(counted) :]]}
+
+
+def _is_part_of_plan(stage: Document) -> bool:
+    """Return whether MongoDB shows a stage that follows the query plan as that plan's root."""
+    accumulators = [spec for name, spec in stage.get("$group", {}).items() if name[0] != "$"][1:]
+    return "$group" in stage and all(_NOT_IN_PLANS.isdisjoint(spec) for spec in accumulators)
+
+
+def _add_group(cursor: Document, groups: int | None) -> None:
+    planner, statistics = cursor["queryPlanner"], cursor.get("executionStats")
+    plan = _unprojected(planner["winningPlan"])
+    is_cached = planner["winningPlan"].pop("isCached", False)
+    planner["winningPlan"] = {
+        "isCached": is_cached,
+        "queryPlan": {"stage": "GROUP", "inputStage": plan},
+    }
+    if statistics is not None and groups is not None:
+        below = statistics["executionStages"]
+        statistics["nReturned"] = groups
+        statistics["executionStages"] = {"stage": "group", "nReturned": groups, "inputStage": below}
+
+
+def _unprojected(plan: Document) -> Document:
+    """Omit the projection of the fields that a `$group` reads, unless an index covers it."""
+    is_implied = plan["stage"] in ("PROJECTION_DEFAULT", "PROJECTION_SIMPLE")
+    return plan["inputStage"] if is_implied else plan

@@ -25,14 +25,18 @@ from psdb_shardsvr.writes.update_outcomes import Outcomes
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
 
-_EXPRESS: Final = {"DELETE": "EXPRESS_DELETE", "UPDATE": "EXPRESS_UPDATE"}
+_EXPRESS: Final = {
+    "BATCHED_DELETE": "EXPRESS_DELETE",
+    "DELETE": "EXPRESS_DELETE",
+    "UPDATE": "EXPRESS_UPDATE",
+}
 
 
 class WritePlan:
     """A query plan combined with the write that would be applied to its results.
 
     Args:
-        stage: `UPDATE` or `DELETE`.
+        stage: `UPDATE`, `DELETE` or `BATCHED_DELETE`.
         update: The compiled update, or None for a delete.
         upsert: The update inserts a document if nothing matches.
     """
@@ -181,7 +185,9 @@ def plan_update(request: Request[Member], collection: Collection) -> WritePlan:
 def plan_delete(request: Request[Member], collection: Collection) -> WritePlan:
     """Plan a delete command of one statement."""
     statement = DELETE_STATEMENT.parse(_single(request, "deletes"))
-    return _plan(request, collection, statement, "DELETE", statement["limit"])
+    is_batched = not (statement["limit"] or collection.is_capped)
+    stage = "BATCHED_DELETE" if is_batched else "DELETE"
+    return _plan(request, collection, statement, stage, statement["limit"])
 
 
 def plan_find_and_modify(request: Request[Member], collection: Collection) -> WritePlan:
