@@ -86,6 +86,13 @@ def pace(steps: int) -> None:
                 check(0)
 
 
+def raise_if_interrupted() -> None:
+    """Raise if the operation must stop. Call it before ignoring an error that a pause may raise."""
+    check = CHECK.get()
+    if check is not None:
+        check(1)
+
+
 def pace_bytes(size: int) -> None:
     """Count a library call on one large document."""
     LargeDocuments.seen = True

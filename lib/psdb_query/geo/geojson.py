@@ -15,7 +15,7 @@ from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import paced
+from psdb_base.pausing import paced, raise_if_interrupted
 from psdb_base.values import Document
 from psdb_query.describe import text_of
 from psdb_query.geo import sphere
@@ -357,6 +357,7 @@ def parse_stored(value: Any) -> Geometry | None:
             return parse_geometry(value)
         return legacy_point(value, more=True)
     except MongoError:
+        raise_if_interrupted()
         return None
 
 

@@ -17,6 +17,8 @@ from psdb_query.updates.nodes import ArrayNode, ElementTest, Leaf, Node, ObjectN
 from psdb_query.updates.state import dotted, element_text
 from psdb_query.updates.table import MODIFIERS, Modifier
 
+_PATH_PARTS_MAX: Final = 255
+
 
 def parse_operators(
     spec: Document, ctx: CompileContext, array_filters: list[Document] | None
@@ -80,9 +82,15 @@ def _add(
 
 
 def split_update_path(field: str) -> Path:
-    """Split a path. Raises EmptyFieldName (56), or BadValue (2) for a misplaced `$`."""
+    """Split a path.
+
+    Raises EmptyFieldName (56), BadValue (2) for a misplaced `$`, or Location10396001 if it is too
+    long.
+    """
     if not field:
         raise MongoError(Code.EMPTY_FIELD_NAME, "An empty update path is not valid.")
+    if field.count(".") >= _PATH_PARTS_MAX:
+        raise MongoError(10396001, f"Field paths cannot contain more than {_PATH_PARTS_MAX} '.'")
     path = tuple(field.split("."))
     if "" in path:
         raise MongoError(

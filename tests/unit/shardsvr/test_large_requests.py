@@ -46,3 +46,14 @@ def test_an_oversized_batch_is_neither_split_nor_decoded(monkeypatch: pytest.Mon
 
     on_deployment(scenario)
     assert len(frames.parse(message_of(deletes(50))).sequences[0][1]) == 50
+
+
+@pytest.mark.parametrize(("parts", "code"), [(255, None), (256, 10396001), (100_000, 10396001)])
+def test_an_overlong_update_path_is_rejected_at_once(parts: int, code: int | None) -> None:
+    async def scenario(server: Deployment) -> None:
+        statement = {"q": {}, "u": {"$unset": {".".join("a" * parts): 1}}}
+        work, reply = await server.measure({"update": "c", "updates": [statement]})
+        assert reply.get("writeErrors", [{}])[0].get("code") == code
+        assert work.total < 50_000
+
+    on_deployment(scenario)

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import pausable
 from psdb_base.values import Document
 from psdb_query.context import Collation, Env
 from psdb_query.stages.diagnostics import check_read_concern
@@ -53,6 +54,7 @@ class Aggregation:
 
     """
 
+    @pausable
     def __init__(
         self, request: Request[Member], name: str | None, spec: list[Any], args: Document
     ) -> None:
@@ -114,6 +116,7 @@ class Aggregation:
             request, name, scope, validates=not args.get("bypassDocumentValidation", False)
         )
 
+    @pausable
     def run(self) -> AsyncIterator[Batch]:
         """Start the pipeline."""
         return run_over(
@@ -148,6 +151,7 @@ def _check_local(
     )
 
 
+@pausable
 def _check_score(pipeline: Pipeline) -> None:
     """Reject `$meta` scores, distances and sort keys that no earlier stage produces."""
     if pipeline.source_stage is not None or "$meta" not in repr(pipeline.spec):
