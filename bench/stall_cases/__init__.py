@@ -1,0 +1,1 @@
+"""The cases of `bench/stalls.py`: at least one for each command, operator and stage."""

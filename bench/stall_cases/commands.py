@@ -1,0 +1,343 @@
+"""Cases for commands, and requests that exceed a limit.
+
+The runner replaces the strings `CURSOR` and `LOADED` with the id of the last cursor and the cluster
+time before the data was loaded, and runs commands with `autocommit` in one transaction.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from bson import MaxKey, MinKey
+
+from stall_cases.model import (
+    ARRAY,
+    BATCH_MAX,
+    ELEMENTS_MAX,
+    EMPTY,
+    INDEXED,
+    NESTED,
+    POLYGON,
+    ROWS,
+    SEARCHED,
+    SUBDOCUMENTS_MAX,
+    TEXT,
+    Case,
+    Commands,
+    Data,
+    Document,
+    aggregate,
+    find,
+    items,
+    numbers,
+    operand,
+    update,
+)
+
+_ADMIN = {"$db": "admin"}
+_IN_TRANSACTION = {"autocommit": False}
+_USER = {"createUser": "u", "pwd": "secret", "roles": []}
+_ROLE = {"createRole": "r", "privileges": [], "roles": []}
+_PRIVILEGES = [{"resource": {"db": "stalls", "collection": ""}, "actions": ["find"]}]
+_SHAPE = {"find": "c", "filter": {"n": 1}, "$db": "stalls"}
+_WITHOUT_ARGUMENTS = (
+    "buildInfo connPoolStats connectionStatus currentOp features fsync getCmdLineOpts "
+    "getDefaultRWConcern getDiagnosticData hello hostInfo invalidateUserCache isMaster ismaster "
+    "listCommands listDatabases lockInfo logRotate logout ping replSetGetConfig replSetGetStatus "
+    "serverStatus shardingState startSession top whatsmyuri"
+)
+_READS: dict[str, Commands] = {
+    **{name: {name: 1, **_ADMIN} for name in _WITHOUT_ARGUMENTS.split()},
+    **{name: {name: 1} for name in ("dbHash", "dbStats", "listCollections")},
+    **{name: {name: 1} for name in ("rolesInfo", "usersInfo")},
+    **{
+        name: {name: "c"}
+        for name in (
+            "collStats", "listIndexes", "planCacheClear", "planCacheClearFilters",
+            "planCacheListFilters", "validate",
+        )
+    },
+    **{
+        name: {name: [], **_ADMIN}
+        for name in (
+            "endSessions", "killAllSessions", "killAllSessionsByPattern", "killSessions",
+            "refreshSessions",
+        )
+    },
+    "aggregate": {
+        "aggregate": "c", "pipeline": [{"$set": {"z": 1}}], "cursor": {"batchSize": 10**6},
+    },
+    "appendOplogNote": {"appendOplogNote": 1, "data": {"n": 1}, **_ADMIN},
+    "compact": {"compact": "c", "force": True},
+    "count": {"count": "c", "query": {"g": 1}},
+    "dataSize": {"dataSize": "stalls.c"},
+    "distinct": {"distinct": "c", "key": "n"},
+    "dropConnections": {"dropConnections": 1, "hostAndPort": [], **_ADMIN},
+    "explain": {"explain": find({"n": {"$gt": 0}, "g": 1})},
+    "filemd5": {"filemd5": 1, "root": "fs"},
+    "find": find({}, sort={"x": 1}, projection={"o": 0}),
+    "fsyncUnlock": [{"fsync": 1, "lock": True, **_ADMIN}, {"fsyncUnlock": 1, **_ADMIN}],
+    "getClusterParameter": {"getClusterParameter": "*", **_ADMIN},
+    "getLog": {"getLog": "global", **_ADMIN},
+    "getMore": [find({}, batchSize=1), {"getMore": "CURSOR", "collection": "c"}],
+    "getParameter": {"getParameter": "*", **_ADMIN},
+    "killCursors": [find({}, batchSize=1), {"killCursors": "c", "cursors": ["CURSOR"]}],
+    "killOp": {"killOp": 1, "op": 2**30, **_ADMIN},
+    "mapReduce": {
+        "mapReduce": "c",
+        "map": "function () { emit(this.g, 1) }",
+        "reduce": "function (key, values) { return Array.sum(values) }",
+        "out": {"inline": 1},
+    },
+    "planCacheSetFilter": [
+        {"planCacheSetFilter": "c", "query": {"n": 1}, "indexes": [{"n": 1}]},
+        {"planCacheClearFilters": "c"},
+    ],
+    "profile": {"profile": -1},
+    "replSetResizeOplog": {"replSetResizeOplog": 1, "size": 2000.0, **_ADMIN},
+    "setDefaultRWConcern": {"setDefaultRWConcern": 1, "defaultReadConcern": {}, **_ADMIN},
+    "setParameter": {"setParameter": 1, "notablescan": False, **_ADMIN},
+    "setUserWriteBlockMode": {"setUserWriteBlockMode": 1, "global": False, **_ADMIN},
+    "validateDBMetadata": {"validateDBMetadata": 1, "apiParameters": {"version": "1"}, **_ADMIN},
+    "splitVector": {"splitVector": "stalls.c", "keyPattern": {"n": 1}, "maxChunkSize": 1},
+}  # fmt: skip
+_SEQUENCES: list[list[Document]] = [
+    [
+        _USER,
+        {"updateUser": "u", "customData": {}},
+        {"grantRolesToUser": "u", "roles": ["read"]},
+        {"revokeRolesFromUser": "u", "roles": ["read"]},
+        {"dropUser": "u"},
+        {"dropAllUsersFromDatabase": 1},
+    ],
+    [
+        _ROLE,
+        {"updateRole": "r", "roles": []},
+        {"grantPrivilegesToRole": "r", "privileges": _PRIVILEGES},
+        {"revokePrivilegesFromRole": "r", "privileges": _PRIVILEGES},
+        {"grantRolesToRole": "r", "roles": ["read"]},
+        {"revokeRolesFromRole": "r", "roles": ["read"]},
+        {"dropRole": "r"},
+        {"dropAllRolesFromDatabase": 1},
+    ],
+    [
+        {"setQuerySettings": _SHAPE, "settings": {"queryFramework": "classic"}, **_ADMIN},
+        {"removeQuerySettings": _SHAPE, **_ADMIN},
+    ],
+]
+"""Commands that depend on each other. Each sequence is one case."""
+_WRITES: dict[str, Commands] = {
+    "cloneCollectionAsCapped": {"cloneCollectionAsCapped": "c", "toCollection": "d", "size": 10**8},
+    "collMod": {"collMod": "c", "validator": {"n": {"$gte": 0}}},
+    "convertToCapped": {"convertToCapped": "c", "size": 10**8},
+    "create": {"create": "d"},
+    "createIndexes": {"createIndexes": "c", "indexes": [{"key": {"a": 1}, "name": "a"}]},
+    "delete": {"delete": "c", "deletes": [{"q": {}, "limit": 0}]},
+    "deleteIndexes": {"deleteIndexes": "c", "index": "*"},
+    "drop": {"drop": "c"},
+    "dropDatabase": {"dropDatabase": 1},
+    "dropIndexes": {"dropIndexes": "c", "index": "*"},
+    "findAndModify": {"findAndModify": "c", "sort": {"x": 1}, "update": {"$set": {"z": 1}}},
+    "renameCollection": {"renameCollection": "stalls.c", "to": "stalls.d", **_ADMIN},
+    "update": update({"$inc": {"z": 1}}, multi=True),
+}
+_KEYED = ROWS._replace(name="keyed", indexes=({"n": 1}, {"n": 1, "g": 1}))
+_NAMESPACE = "stalls.c"
+_SHARD = {"shardCollection": _NAMESPACE, "key": {"n": 1}}
+_ZONE = {"updateZoneKeyRange": _NAMESPACE, "min": {"n": 0}, "max": {"n": 5}}
+_ON_ROUTER: list[list[Document]] = [
+    [{name: 1} for name in ("balancerStop", "balancerStart", "balancerStatus")],
+    [{"isdbgrid": 1}, {"listShards": 1}, {"enableSharding": "stalls"}],
+    [
+        _SHARD,
+        {"split": _NAMESPACE, "middle": {"n": 5}},
+        {"mergeChunks": _NAMESPACE, "bounds": [{"n": MinKey()}, {"n": MaxKey()}]},
+        {"mergeAllChunksOnShard": _NAMESPACE, "shard": "shard0"},
+        {"balancerCollectionStatus": _NAMESPACE},
+        {"configureCollectionBalancing": _NAMESPACE, "chunkSize": 1},
+        {"setAllowMigrations": _NAMESPACE, "allowMigrations": True},
+        {"getShardVersion": _NAMESPACE},
+        {"checkMetadataConsistency": 1},
+        {"refineCollectionShardKey": _NAMESPACE, "key": {"n": 1, "g": 1}},
+    ],
+    [
+        _SHARD,
+        {"addShardToZone": "shard0", "zone": "z"},
+        {**_ZONE, "zone": "z"},
+        {**_ZONE, "zone": None},
+        {"removeShardFromZone": "shard0", "zone": "z"},
+    ],
+    [
+        _SHARD,
+        {"reshardCollection": _NAMESPACE, "key": {"_id": 1}, "numInitialChunks": 1},
+        {"unshardCollection": _NAMESPACE, "toShard": "shard0"},
+    ],
+]
+_ON_LARGE_DOCUMENTS = (
+    "aggregate",
+    "dbHash",
+    "find",
+    "validate",
+    "delete",
+    "findAndModify",
+    "update",
+)
+
+
+def _insert(documents: list[Document], **options: Any) -> Document:
+    return {"insert": "c", "documents": documents, **options}
+
+
+def _small(count: int) -> list[Document]:
+    return [{"_id": number, "n": number, "name": "Ada"} for number in range(count)]
+
+
+def _end(name: str) -> Document:
+    return {name: 1, **_IN_TRANSACTION, **_ADMIN}
+
+
+def _batches() -> Iterator[Case]:
+    small = Data("small documents", _small, BATCH_MAX, ({"n": 1},))
+    indexed = EMPTY._replace(name="indexed", indexes=({"n": 1},))
+    change = {"$inc": {"n": 1}}
+    batches: list[tuple[str, str, Data, Callable[[int], Commands]]] = [
+        ("insert", "batch", indexed, lambda n: _insert(_small(n))),
+        ("update", "batch", small, lambda n: {
+            "update": "c", "updates": [{"q": {"_id": v}, "u": change} for v in range(n)]}),
+        ("delete", "batch", small, lambda n: {
+            "delete": "c", "deletes": [{"q": {"_id": v}, "limit": 1} for v in range(n)]}),
+        ("bulkWrite", "batch", indexed, lambda n: {
+            "bulkWrite": 1, "nsInfo": [{"ns": "stalls.c"}], **_ADMIN,
+            "ops": [{"insert": 0, "document": document} for document in _small(n)]}),
+        ("applyOps", "batch", indexed, lambda n: {
+            "applyOps": [{"op": "i", "ns": "stalls.c", "o": document} for document in _small(n)],
+            **_ADMIN}),
+        ("abortTransaction", "inserts", indexed, lambda n: [
+            _insert(_small(n), **_IN_TRANSACTION), _end("abortTransaction")]),
+        ("commitTransaction", "inserts", indexed, lambda n: [
+            _insert(_small(n), **_IN_TRANSACTION), _end("commitTransaction")]),
+        ("commitTransaction", "updates", small, lambda _: [
+            {**update(change, multi=True), **_IN_TRANSACTION}, _end("commitTransaction")]),
+        ("commitTransaction", "deletes", small, lambda _: [
+            {**_WRITES["delete"], **_IN_TRANSACTION}, _end("commitTransaction")]),
+        ("update", "under a snapshot", small, lambda _: [
+            find({"_id": 0}, **_IN_TRANSACTION), update(change, multi=True),
+            _end("abortTransaction")]),
+    ]  # fmt: skip
+    for name, variant, data, commands in batches:
+        yield Case("command", name, data, commands, variant, limit=BATCH_MAX, modifies=True)
+
+
+def _large_documents() -> Iterator[Case]:
+    def case(name: str, variant: str, data: Data, commands: Any, limit: int | None) -> Case:
+        return Case("command", name, data, commands, variant, limit=limit, modifies=True)
+
+    for name in _ON_LARGE_DOCUMENTS:
+        command = (_READS | _WRITES)[name]
+        yield case(name, NESTED.name, NESTED, lambda _, c=command: c, None)._replace(
+            modifies=name in _WRITES
+        )
+    for data, key in (
+        (NESTED, None),
+        (ARRAY, {"a": 1}),
+        (TEXT, {"s": "text"}),
+        (POLYGON, {"at": "2dsphere"}),
+    ):
+        target = EMPTY._replace(name=f"index {key}", indexes=(key,) if key else ())
+        variant = f"indexed {data.name}" if key else data.name
+        yield case("insert", variant, target, lambda n, d=data: _insert(d.documents(n)), data.limit)
+    yield case("createIndexes", ARRAY.name, ARRAY, lambda _: _WRITES["createIndexes"], None)
+    yield Case("command", "distinct", ARRAY, lambda _: {"distinct": "c", "key": "a"}, ARRAY.name)
+    yield case(
+        "update", "upsert", EMPTY, lambda n: update({"a": items(n)}, upsert=True), SUBDOCUMENTS_MAX
+    )
+    yield case(
+        "commitTransaction",
+        NESTED.name,
+        EMPTY,
+        lambda n: [_insert(NESTED.documents(n), **_IN_TRANSACTION), _end("commitTransaction")],
+        SUBDOCUMENTS_MAX,
+    )
+    yield case(
+        "commitTransaction",
+        "48 documents",
+        EMPTY,
+        lambda n: [*[_insert([{"s": "x" * n}], **_IN_TRANSACTION)] * 48, _end("commitTransaction")],
+        1_000_000,
+    )
+    yield operand("command", "ping", lambda n: {"ping": 1, "comment": numbers(n)}, ELEMENTS_MAX)
+
+
+def cases() -> Iterator[Case]:
+    for name, commands in _READS.items():
+        yield Case("command", name, INDEXED, lambda _, c=commands: c)
+    for sequence in _SEQUENCES:
+        names = tuple(next(iter(command)) for command in sequence)
+        yield Case("command", names[0], ROWS, lambda _, s=sequence: s, usual=1, also=names)
+    for name, commands in _WRITES.items():
+        yield Case("command", name, _KEYED, lambda _, c=commands: c, modifies=True)
+    for sequence in _ON_ROUTER:
+        names = tuple(next(iter(command)) for command in sequence)
+        steps = [{**command, **_ADMIN} for command in sequence]
+        case = Case("command", names[1], _KEYED, lambda _, s=steps: s, also=names)
+        yield case._replace(modifies=True, on_router=True)
+    yield Case("command", "listSearchIndexes", SEARCHED, lambda _: {"listSearchIndexes": "c"})
+    definition = {"definition": {"mappings": {"dynamic": True}}, "name": "other"}
+    search = [
+        {"createSearchIndexes": "c", "indexes": [definition]},
+        {"updateSearchIndex": "c", **definition},
+        {"dropSearchIndex": "c", "name": "other"},
+    ]
+    names = tuple(next(iter(command)) for command in search)
+    yield Case("command", names[0], SEARCHED, lambda _: search, also=names)
+    yield from _batches()
+    yield from _large_documents()
+
+
+def _nested(levels: int) -> Document:
+    document: Document = {}
+    for _ in range(levels):
+        document = {"a": document}
+    return document
+
+
+def _computed(expression: Any) -> Document:
+    pipeline = [{"$documents": [{"n": 1}]}, {"$project": {"r": expression}}]
+    return {"aggregate": 1, "pipeline": pipeline, "cursor": {}}
+
+
+def _doubled(operator: str, start: Any) -> Document:
+    twice = {operator: ["$$value", "$$value"]}
+    return _computed(
+        {"$reduce": {"input": {"$range": [0, 60]}, "initialValue": start, "in": twice}}
+    )
+
+
+PAST_LIMITS: dict[str, Callable[[], Document]] = {
+    "document of 17 MB": lambda: _insert([{"a": items(400_000)}]),
+    "message of 49 MB": lambda: _insert([{"s": "x" * 7_000_000}] * 7),
+    "100,001 inserts": lambda: _insert(_small(BATCH_MAX + 1)),
+    "100,001 updates": lambda: {"update": "c", "updates": [{"q": {}, "u": {}}] * (BATCH_MAX + 1)},
+    "2,000,000 deletes": lambda: {"delete": "c", "deletes": [{"q": {}}] * 2_000_000},
+    "250 levels of nesting": lambda: _insert([_nested(250)]),
+    "500,000 stages": lambda: aggregate(*[{"$skip": 1}] * 500_000),
+    "100,000 index fields": lambda: {
+        "createIndexes": "c",
+        "indexes": [{"key": {f"f{n}": 1 for n in range(100_000)}, "name": "wide"}],
+    },
+    "10,000 indexes": lambda: {
+        "createIndexes": "c",
+        "indexes": [{"key": {f"f{n}": 1}, "name": f"f{n}"} for n in range(10_000)],
+    },
+    "path of 1,000,000 parts": lambda: update({"$set": {".".join("a" * 10**6): 1}}, upsert=True),
+    "array index of 2 billion": lambda: update({"$set": {"a.2000000000": 1}}),
+    "regular expression of 1 MB": lambda: find({"s": {"$regex": "a?" * 500_000}}),
+    "$range of 2 billion": lambda: _computed({"$range": [0, 2 * 10**9]}),
+    "$concat doubled 60 times": lambda: _doubled("$concat", "x"),
+    "$concatArrays doubled 60 times": lambda: _doubled("$concatArrays", [1]),
+    "$densify of a billion steps": lambda: aggregate(
+        {"$densify": {"field": "n", "range": {"step": 1, "bounds": [0, 10**9]}}}
+    ),
+}
+"""Requests that must fail. The collection holds the documents of `ROWS`."""

@@ -1,0 +1,221 @@
+"""A server under measurement: loads a case's data, sends its commands, and pings meanwhile."""
+
+from __future__ import annotations
+
+import json
+import re
+import select
+import socket
+import struct
+import subprocess
+import sys
+import time
+import uuid
+from pathlib import Path
+from typing import Any, NamedTuple, Self
+
+import bson
+from bson.raw_bson import RawBSONDocument
+
+from stall_cases.model import Case, Data, Document
+from support.sources import ROOT
+from support.waiting import wait_until
+
+REPLICA_SET = ["--replSet", "stalls"]
+MEMBER = [sys.executable, "-m", "psdb", "shardsvr", *REPLICA_SET]
+ROUTER = [sys.executable, "-m", "psdb", "up"]
+_PING_SECONDS = 0.005
+_SEQUENCES = {"insert": "documents", "update": "updates", "delete": "deletes", "bulkWrite": "ops"}
+_INTERNAL_ERROR = 1
+_SMALL = 10
+"""The size of the data when only the request grows."""
+
+
+class Cost(NamedTuple):
+    """The result of one run. `cause` is the innermost functions of PSDB's longest logged stall."""
+
+    stall: float
+    seconds: float
+    megabytes: float
+    error: str
+    is_crash: bool
+    cause: str
+
+    def __str__(self) -> str:
+        return f"stall {self.stall:.2f} s, CPU {self.seconds:.2f} s {self.error} {self.cause}"
+
+
+def _message(command: Document) -> bytes:
+    """Encode an OP_MSG, with the statements of a write as a document sequence, as drivers do."""
+    body, sequence = {**command, "$db": command.get("$db", "stalls")}, b""
+    if name := _SEQUENCES.get(next(iter(body))):
+        payload = name.encode() + b"\0" + b"".join(map(bson.encode, body.pop(name)))
+        sequence = b"\1" + struct.pack("<i", 4 + len(payload)) + payload
+    sections = b"\0" + bson.encode(body) + sequence
+    return struct.pack("<iiiiI", 20 + len(sections), 1, 0, 2013, 0) + sections
+
+
+def _receive(connection: socket.socket) -> RawBSONDocument:
+    def read(size: int) -> bytes:
+        data = connection.recv(size, socket.MSG_WAITALL)
+        if len(data) < size:
+            raise ConnectionResetError("the server closed the connection")
+        return data
+
+    return RawBSONDocument(read(struct.unpack("<i", read(4))[0] - 4)[17:])
+
+
+def _substituted(value: Any, values: Document) -> Any:
+    """Replace the placeholders in the small parts of a command."""
+    if type(value) is dict and len(value) < 10:
+        return {name: _substituted(item, values) for name, item in value.items()}
+    if type(value) is list and len(value) < 10:
+        return [_substituted(item, values) for item in value]
+    return values.get(value, value) if type(value) is str else value
+
+
+_PING = _message({"ping": 1})
+
+
+class Probe:
+    """A server process: `program` is a one-member replica set, or `ROUTER`."""
+
+    def __init__(self, directory: Path, program: list[str], cpu_seconds_max: float) -> None:
+        self._directory = directory
+        self._program = program
+        self._cpu_seconds_max = cpu_seconds_max
+        self._starts = 0
+        self._values: Document = {}
+
+    def __enter__(self) -> Self:
+        self._starts += 1
+        dbpath = self._directory / str(self._starts)
+        dbpath.mkdir(parents=True)
+        self._log = dbpath.with_suffix(".log")
+        with socket.create_server(("127.0.0.1", 0)) as free:
+            self._address = free.getsockname()
+        flags = ["--port", str(self._address[1]), "--dbpath", str(dbpath)]
+        with self._log.open("wb") as log:
+            self._process = subprocess.Popen(
+                [*self._program, *flags], stdout=log, stderr=log, cwd=ROOT
+            )
+        self.pid = self._process.pid
+        self._loaded: tuple[str, int] | None = None
+        self._client, self._pinger = wait_until(self._connect, interval=0.1), self._connect()
+        if self._program != ROUTER:
+            members = [{"_id": 0, "host": f"127.0.0.1:{self._address[1]}"}]
+            self._command(
+                {"replSetInitiate": {"_id": "stalls", "members": members}, "$db": "admin"}
+            )
+        wait_until(lambda: self._command({"hello": 1})["isWritablePrimary"], interval=0.1)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._client.close()
+        self._pinger.close()
+        self._process.kill()
+        self._process.wait()
+
+    @staticmethod
+    def parts(command: Document) -> list[Document]:
+        """Return the first of each kind of BSON document in a command's message."""
+        name = _SEQUENCES.get(next(iter(command)))
+        return command[name][:1] if name else [command]
+
+    def _connect(self) -> socket.socket:
+        connection = socket.create_connection(self._address)
+        connection.sendall(_message({"hello": 1}))
+        _receive(connection)
+        return connection
+
+    def _command(self, command: Document) -> RawBSONDocument:
+        self._client.sendall(_message(command))
+        reply = _receive(self._client)
+        if not reply["ok"] or "writeErrors" in reply:
+            raise RuntimeError(dict(reply))
+        return reply
+
+    def _cpu_seconds(self) -> float:
+        return time.clock_gettime(~self.pid << 3 | 2)  # what clock_getcpuclockid(3) returns
+
+    def _megabytes(self, field: str) -> float:
+        status = Path(f"/proc/{self.pid}/status").read_text(encoding="ascii")
+        found = re.search(rf"{field}:\s+(\d+)", status)
+        return int(found[1]) / 1024 if found else 0
+
+    def _load(self, data: Data, size: int) -> None:
+        if self._loaded == (data.name, size):
+            return
+        self._command({"dropDatabase": 1})
+        self._values["LOADED"] = self._command({"create": "c"})["operationTime"]
+        for number, key in enumerate(data.indexes):
+            self._command({"createIndexes": "c", "indexes": [{"key": key, "name": f"i{number}"}]})
+        if documents := data.documents(size):
+            self._command({"insert": "c", "documents": documents})
+        if data.search_indexes:
+            self._command({"createSearchIndexes": "c", "indexes": data.search_indexes})
+        self._loaded = data.name, size
+
+    def run(self, case: Case, size: int) -> Cost:
+        """Run a case at one size. A server that crashes or takes too long is replaced."""
+        self._load(case.data, size if case.scales_data else _SMALL)
+        if case.modifies:
+            self._loaded = None
+        sent = case.commands(size)
+        Path(f"/proc/{self.pid}/clear_refs").write_text("5", encoding="ascii")  # resets the peak
+        resident, logged = self._megabytes("VmRSS"), self._log.stat().st_size
+        self._began = self._last = self._cpu_seconds()
+        self._stall, error, is_crash, is_lost = 0.0, "", False, False
+        try:
+            error, is_crash = self._send_all([sent] if isinstance(sent, dict) else sent)
+        except OSError as failure:
+            error, is_lost = str(failure), True
+            is_crash = isinstance(failure, TimeoutError) or self._process.poll() is not None
+        megabytes = max(0, self._megabytes("VmHWM") - resident)
+        cause = self._cause(logged) if self._stall > 0.25 else ""
+        cost = Cost(self._stall, self._last - self._began, megabytes, error, is_crash, cause)
+        if is_lost:
+            self.__exit__()
+            self.__enter__()
+        return cost
+
+    def _send_all(self, commands: list[Document]) -> tuple[str, bool]:
+        """Return the first error, if any, and whether it is an internal error."""
+        session = {"lsid": {"id": bson.Binary.from_uuid(uuid.uuid4())}, "txnNumber": bson.Int64(1)}
+        first: Document = {"startTransaction": True}
+        for command in commands:
+            if "autocommit" in command:
+                command, first = command | session | first, {}
+            self._client.sendall(_message(_substituted(command, self._values)))
+            while not select.select([self._client], [], [], _PING_SECONDS)[0]:
+                self._ping()
+            reply = _receive(self._client)
+            self._ping()  # work may remain after the reply
+            failure = reply.get("writeErrors", [None if reply["ok"] else reply])[0]
+            if failure is not None:
+                code = failure.get("code")
+                return f"{failure['errmsg'][:70]} ({code})", code == _INTERNAL_ERROR
+            if len(commands) > 1 and "cursor" in reply:
+                self._values["CURSOR"] = reply["cursor"]["id"]
+        return "", False
+
+    def _ping(self) -> None:
+        before, is_answered = self._cpu_seconds(), False
+        self._pinger.sendall(_PING)
+        while not is_answered:
+            is_answered = bool(select.select([self._pinger], [], [], 0.5)[0])
+            self._last = self._cpu_seconds()
+            self._stall = max(self._stall, self._last - before)
+            if self._last - self._began > self._cpu_seconds_max:
+                raise TimeoutError("abandoned")
+        _receive(self._pinger)
+
+    def _cause(self, offset: int) -> str:
+        time.sleep(0.1)  # a thread writes the log
+        with self._log.open("rb") as log:
+            log.seek(offset)
+            stalls = [json.loads(line)["attr"] for line in log if b"Event loop stalled" in line]
+        worst = max(stalls, key=lambda stall: stall["cpuMillis"], default={"stack": []})
+        return " < ".join(
+            ".".join(name.replace(".<locals>", "").split(".")[-2:]) for name in worst["stack"]
+        )
