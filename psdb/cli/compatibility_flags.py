@@ -26,6 +26,14 @@ WITHOUT_EFFECT: Final[dict[str, tuple[str | None, str]]] = {
         "--wiredTigerCollectionBlockCompressor=",
         "data files are uncompressed JSON lines",
     ),
+    "storage.wiredTiger.engineConfig.cacheSizePct": (
+        "--wiredTigerCacheSizePct=",
+        "use --cacheSizeMB or --wiredTigerCacheSizeGB",
+    ),
+    "storage.wiredTiger.engineConfig.configString": (
+        "--wiredTigerEngineConfigString=",
+        "PSDB does not use WiredTiger",
+    ),
     "storage.wiredTiger.engineConfig.directoryForIndexes": (
         "--wiredTigerDirectoryForIndexes",
         "indexes are kept in memory",

@@ -7,17 +7,17 @@ import shutil
 import sys
 from pathlib import Path
 
-from psdb.embedded.directory import ENDPOINT, LOCK
+from psdb.embedded.directory import ENDPOINT, EXIT_ALREADY_SERVED, LOCK
 from psdb.launch.imports import importing_server
 from psdb_world.file_lock import lock_file
 
 
 def main(directory: Path, *, temporary: bool) -> int:
-    """Serve a directory. Returns 0 at once if it already has an embedded server."""
+    """Serve a directory unless it already has an embedded server, and return the exit code."""
     try:
         unlock = lock_file(str(directory / LOCK))
     except BlockingIOError:
-        return 0
+        return EXIT_ALREADY_SERVED
     try:
         (directory / ENDPOINT).unlink(missing_ok=True)  # left by a server that was killed
         with importing_server():

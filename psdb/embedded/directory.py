@@ -17,6 +17,8 @@ HOST: Final = "127.0.0.1"
 USER: Final = "__psdb_owner"
 USER_DATABASE: Final = "admin"
 
+EXIT_ALREADY_SERVED: Final = 75
+"""The exit code of a server that lost the race for `LOCK`."""
 READY: Final = b"ready\n"
 """The last output of a server that has started. Any other output is an error message."""
 RELEASE: Final = b"r"

@@ -16,7 +16,15 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from psdb import OpenError
-from psdb.embedded.directory import HOST, LOCK, READY, RELEASE, STOPPING, Endpoint
+from psdb.embedded.directory import (
+    EXIT_ALREADY_SERVED,
+    HOST,
+    LOCK,
+    READY,
+    RELEASE,
+    STOPPING,
+    Endpoint,
+)
 from psdb.launch.environment import server_environment
 from psdb_world.detached import start_detached
 from psdb_world.file_lock import lock_file
@@ -31,6 +39,8 @@ _POLL_SECONDS: Final = 0.01
 
 _children: dict[int, subprocess.Popen[bytes]] = {}
 """The running servers that this process started, by process id."""
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_children.clear)
 
 
 class Lease:
@@ -76,6 +86,8 @@ def acquire(path: StrPath | None, meanwhile: Callable[[], object] = lambda: None
     """
     if path is not None and not os.fspath(path):
         raise OpenError("the path is empty; omit it to open a temporary database")
+    if not sys.executable or getattr(sys, "frozen", False):
+        raise OpenError("the server needs a Python interpreter, and sys.executable is not one")
     try:
         directory = Path(tempfile.mkdtemp(prefix="psdb-") if path is None else path).absolute()
         directory.mkdir(0o700, parents=True, exist_ok=True)
@@ -147,7 +159,7 @@ def _start(directory: Path, meanwhile: Callable[[], object], *, temporary: bool)
                     child.stdin.write(RELEASE)  # a forked process may keep the pipe open
                 return lease
             lines.append(line.decode(errors="replace").strip())
-    if child.wait() == 0:
+    if child.wait() == EXIT_ALREADY_SERVED:
         return None
     reason = "\n".join(lines).removeprefix("psdb: ").removeprefix("Error: ")
     raise OpenError(f"cannot open {directory}: {reason or f'exit code {child.returncode}'}")

@@ -83,6 +83,8 @@ def server_options(program: str, flags: list[str], *, ipv6: bool) -> argparse.Na
     if config_file.implies_auth(flags) and not {"--transitionToAuth", "--noauth"} & {*flags}:
         defaults.append("--auth")
     options = parse([command, *defaults, *flags])
+    if f"--{command}" in flags and not options.replSet:
+        _parser(program).error(f"--{command} requires --replSet")
     if ipv6 and options.bind_ip_all:
         options.bind_ip_all, options.bind_ip = False, "0.0.0.0,::"
     elif ipv6 and flag_value(flags, "--bind_ip") in (None, "localhost"):

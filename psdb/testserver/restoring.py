@@ -101,9 +101,13 @@ async def _read_logs(client: Client, positions: dict[str, int]) -> dict[str, _Lo
 
 async def _undo(client: Client, snapshot: Snapshot, changed: dict[str, _Changes]) -> None:
     saved = snapshot.collections
+    added = {ns: ns.partition(".")[0] for ns in changed if snapshot.covers(ns) and ns not in saved}
+    new_databases = set(added.values()) - {ns.partition(".")[0] for ns in saved}
     # Drops come first, because a new database or view may conflict with a saved one.
-    for ns in changed:
-        if snapshot.covers(ns) and ns not in saved:
+    for db in new_databases:
+        await client.run(db, {"dropDatabase": 1})
+    for ns, db in added.items():
+        if db not in new_databases:
             await _Target(client, ns).drop()
     await _run_all(
         _Target(client, ns).restore(saved[ns], changed[ns]) for ns in changed if ns in saved

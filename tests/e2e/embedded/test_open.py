@@ -224,6 +224,24 @@ def test_a_client_that_is_dropped_or_misconfigured_releases_its_lease(tmp_path: 
     wait_until(lambda: gc.collect() >= 0 and not is_running(pid))
 
 
+FORKS = """
+import os, psdb, sys
+with psdb.open(sys.argv[1]) as parent:
+    parent.shop.items.insert_one({"_id": "before"})
+    if not (child := os.fork()):
+        parent.shop.items.insert_one({"_id": "child"})
+        sys.exit()  # closes the inherited client
+    assert os.waitpid(child, 0)[1] == 0
+    print(*parent.shop.items.distinct("_id"))
+"""
+
+
+@pytest.mark.long
+def test_a_forked_process_does_not_end_the_lease_of_its_parent(tmp_path: Path) -> None:
+    output = subprocess.check_output([sys.executable, "-c", FORKS, tmp_path], text=True)
+    assert output == "before child\n"
+
+
 def resources() -> tuple[int, int]:
     gc.collect()
     return len(os.listdir("/proc/self/fd")), threading.active_count()

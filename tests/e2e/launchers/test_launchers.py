@@ -86,7 +86,10 @@ def test_the_version_text(program: str, name: str, capsys: pytest.CaptureFixture
     [
         ("mongod", {"command": "shardsvr", "port": 27017, "dbpath": "/data/db", "auth": False}),
         ("mongod --shardsvr --replSetName a", {"port": 27018, "replSet": "a"}),
-        ("mongod --configsvr", {"command": "configsvr", "port": 27019, "dbpath": "/data/configdb"}),
+        (
+            "mongod --configsvr --replSet a",
+            {"command": "configsvr", "port": 27019, "dbpath": "/data/configdb"},
+        ),
         ("mongos --configdb c/h:1 --nounixsocket", {"command": "router", "port": 27017}),
         ("mongod --keyFile k", {"auth": True}),
         ("mongod --keyFile k --transitionToAuth", {"auth": False}),
@@ -108,6 +111,7 @@ def test_flags_override_the_configuration_file(tmp_path: Path) -> None:
         "processManagement: {fork: true, pidFilePath: /run/pid}\n"
         "systemLog: {destination: file, path: /log, logAppend: false}\n"
         "net: {port: 1, unixDomainSocket: {enabled: false}}\n"
+        "replication: {replSetName: a}\n"
         "sharding: {clusterRole: configsvr}\n"
     )
     process, _ = parse_process_flags("mongod", ["-f", str(file)])
@@ -128,7 +132,15 @@ def test_storage_engine_tuning_is_accepted_with_a_notice(
 
 @pytest.mark.parametrize(
     "flags",
-    ["--fork", "--noauth --auth", "--storageEngine mmapv1", "--syslog", "--nojournal", "--x"],
+    [
+        "--fork",
+        "--noauth --auth",
+        "--storageEngine mmapv1",
+        "--syslog",
+        "--nojournal",
+        "--shardsvr",
+        "--x",
+    ],
 )
 def test_other_flags_are_rejected_by_name(flags: str, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as caught:

@@ -110,6 +110,19 @@ def test_time_zones_and_invalid_arguments(standalone: Standalone) -> None:
     assert is_real(clock.now())
 
 
+def test_servers_ignore_a_frozen_test_process(monkeypatch: pytest.MonkeyPatch) -> None:
+    with monkeypatch.context() as frozen:  # as freezegun does
+        for name in ("time", "monotonic"):
+            frozen.setattr(f"time.{name}", lambda: 86_400.0)
+        with Standalone() as server:
+            db = server.client().shop
+            before = now_of(db)
+            server.clock.advance(HOUR / 2)
+            after = now_of(db)
+    assert is_real(before)
+    assert HOUR / 2 <= after - before < HOUR
+
+
 @pytest.mark.long
 def test_other_servers_refuse_the_command(server: Server) -> None:
     with MongoClient[Any](server.uri) as client:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import random
 from collections.abc import Callable, Iterator
 from datetime import datetime
@@ -16,6 +17,8 @@ from pymongo.errors import OperationFailure
 
 from psdb.testing import DeploymentError, ReplicaSet, ShardedCluster, Standalone
 from psdb.testing.deployments import Deployment
+from psdb.testserver import restoring, snapshots
+from psdb_base.errors import Code, MongoError
 
 pytestmark = pytest.mark.slow
 Client = MongoClient[Any]
@@ -60,6 +63,7 @@ def contents(client: Client) -> dict[str, Any]:
             indexes = {} if row["type"] == "view" else collection.index_information()
             documents = [document.raw for document in collection.find()]
             found[collection.full_name] = row["options"], indexes, documents
+    found["databases"] = set(client.list_database_names()) - {"admin", "config", "local"}
     found["search"] = [row["latestDefinition"] for row in client.shop.vectors.list_search_indexes()]
     return found
 
@@ -162,6 +166,50 @@ def test_only_the_changed_documents_are_read_and_written(standalone: Standalone)
     standalone.reset()
 
 
+@pytest.mark.long
+def test_large_documents_and_many_changes(standalone: Standalone) -> None:
+    client = standalone.client()
+    seed(client)
+    large, many = client.shop.large, client.shop.many
+    large.insert_many({"_id": n, "text": "x" * (2**24 - 30 if n == 0 else 1)} for n in range(2))
+    many.insert_many({"_id": number, "$odd": {"a.b": 0}} for number in range(3000))
+    snapshot, seeded = standalone.snapshot(), contents(client)
+    large.update_one({"_id": 0}, {"$set": {"text": ""}})
+    for number in range(1200):  # more log entries than one page has
+        many.update_one({"_id": number}, {"$set": {"n": 1}})
+    many.insert_many({} for _ in range(12_000))
+    standalone.restore(snapshot)
+    assert contents(client) == seeded
+    standalone.reset()
+
+
+class Forgetful(snapshots.Client):
+    """A client of a server that no longer has the log entries since the snapshot."""
+
+    def __init__(self, client: Client) -> None:
+        self._driver, self.primaries, self._is_sharded = client, {"standalone": ""}, False
+
+    async def run(self, db: str, command: dict[str, Any]) -> dict[str, Any]:
+        return self._driver[db].command(command)
+
+    async def changes(self, replica_set: str, **arguments: int) -> dict[str, Any]:
+        if arguments:
+            raise MongoError(Code.CAPPED_POSITION_LOST, "the log begins later")
+        return await self.run("admin", {"_psdbChanges": 1})
+
+
+@pytest.mark.long
+def test_everything_is_restored_if_the_log_is_lost(standalone: Standalone) -> None:
+    client = standalone.client(datetime_conversion="DATETIME_MS")
+    seed(client)
+    snapshot, seeded = asyncio.run(snapshots.take(Forgetful(client), [])), contents(client)
+    for name in ("update", "create a database", "$out"):
+        CHANGES[name](client)
+    asyncio.run(restoring.restore(Forgetful(client), snapshot))
+    assert contents(client) == seeded
+    standalone.reset()
+
+
 def test_a_snapshot_of_named_databases_leaves_the_others(standalone: Standalone) -> None:
     client = standalone.client()
     snapshot = standalone.snapshot("mine")
@@ -208,6 +256,8 @@ def test_sharded_collections(cluster: ShardedCluster) -> None:
         client.admin.command("moveChunk", "shop.orders", find={"k": key}, to=shard)
     orders.insert_many({"_id": number, "k": number} for number in range(20))
     plain.insert_one({"_id": 1})
+    client.admin.command("shardCollection", "shop.hashed", key={"k": "hashed"})
+    client.shop.hashed.insert_many({"_id": number, "k": number} for number in range(20))
 
     def state() -> tuple[Any, ...]:
         keys = {
@@ -230,8 +280,9 @@ def test_sharded_collections(cluster: ShardedCluster) -> None:
         client.admin.command("shardCollection", "shop.plain", key={"_id": 1})
         cluster.restore(snapshot)
         assert state() == seeded
-    orders.drop()
+    client.drop_database("shop")
     cluster.restore(snapshot)
     assert state() == seeded
+    assert client.shop.hashed.count_documents({}) == 20
     assert placement() == {"shard0": 10, "shard1": 10}
     cluster.reset()
