@@ -93,6 +93,10 @@ def compile_pipeline(
         cast("SearchStage", stages[0]).precede(stages[1:], elements[1:])
     _enable_expansion_checks(stages, depth)
     _enable_metadata(stages, elements)
+    if len(stages) > 1:
+        from psdb_query.stages import field_order
+
+        field_order.emulate(stages)
     return Pipeline(tuple(stages), tuple(elements), needed_paths(stages), context)
 
 

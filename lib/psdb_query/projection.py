@@ -49,9 +49,11 @@ class Projection:
         "tree",
     )
 
-    def __init__(self, parsed: tree.Parsed, ctx: CompileContext, filter_: Filter | None) -> None:
+    def __init__(
+        self, spec: Document, parsed: tree.Parsed, ctx: CompileContext, filter_: Filter | None
+    ) -> None:
         self.tree = parsed.root
-        self.spec: Document = {}
+        self.spec = spec
         self.kind = parsed.kind
         self.needs_meta = parsed.meta
         leaves = list(_leaves(parsed.root, ""))
@@ -73,8 +75,7 @@ def compile_projection(
     inclusion and exclusion (31253, 31254) or its paths collide (31249, 31250).
     """
     parsed = parse_projection(spec, ctx, find=True, has_filter=filter_ is not None)
-    projection = Projection(parsed, ctx, filter_)
-    projection.spec = spec
+    projection = Projection(spec, parsed, ctx, filter_)
     if projection.needs_position and filter_ is not None:
         reject_special(filter_.tree)
     return projection
@@ -88,7 +89,9 @@ def compile_project(spec: Any, ctx: CompileContext, stage: str = "$project") -> 
     def build() -> Projection:
         if not spec:
             raise MongoError(51272, "projection specification must have at least one field")
-        return Projection(parse_projection(spec, ctx, find=False, has_filter=False), ctx, None)
+        return Projection(
+            spec, parse_projection(spec, ctx, find=False, has_filter=False), ctx, None
+        )
 
     return _prefixed(stage, build)
 
@@ -98,7 +101,7 @@ def compile_add_fields(spec: Any, ctx: CompileContext, stage: str = "$addFields"
     if spec.__class__ is not dict:
         message = f"{stage} specification stage must be an object, got {type_name(spec)}"
         raise MongoError(40272, message)
-    return _prefixed(stage, lambda: Projection(parse_additions(spec, ctx), ctx, None))
+    return _prefixed(stage, lambda: Projection(spec, parse_additions(spec, ctx), ctx, None))
 
 
 def compile_unset(spec: Any, ctx: CompileContext, stage: str = "$unset") -> Projection:
@@ -119,7 +122,9 @@ def compile_unset(spec: Any, ctx: CompileContext, stage: str = "$unset") -> Proj
         root = tree.Fields()
         for name in names:
             add_at(root, split_path(name), tree.Drop())
-        return Projection(tree.Parsed(root, "exclusion", frozenset()), ctx, None)
+        return Projection(
+            dict.fromkeys(names, 0), tree.Parsed(root, "exclusion", frozenset()), ctx, None
+        )
 
     return _prefixed(stage, build)
 

@@ -431,7 +431,7 @@ def _expand_into(entries: list[tuple[Any, ...]], fields: list[_PathCursor]) -> N
             if array is None:
                 array, array_path = pending.value, pending.traversed
             elif array_path != pending.traversed:
-                raise MongoError(Code.BAD_VALUE, "cannot sort with keys that are parallel arrays")
+                raise _parallel_arrays()
             traversing.append(at)
     if array is None:
         entries.append(tuple(_entry_value(p.value) for p in fields))
@@ -440,7 +440,21 @@ def _expand_into(entries: list[tuple[Any, ...]], fields: list[_PathCursor]) -> N
         branch = [_PathCursor(p.value, p.rest, p.path) for p in fields]
         for at in traversing:
             branch[at] = _enter(array, element, fields[at])
+        if len(traversing) > 1 and _selects_several_arrays(fields, branch, traversing):
+            raise _parallel_arrays()
         _expand_into(entries, branch)
+
+
+def _selects_several_arrays(
+    fields: list[_PathCursor], branch: list[_PathCursor], traversing: list[int]
+) -> bool:
+    """Return whether different positions of one array, such as `a.0` and `a.1`, hold arrays."""
+    positional = (at for at in traversing if fields[at].rest and _is_final(branch[at]))
+    return len({fields[at].rest for at in positional if type(branch[at].value) is list}) > 1
+
+
+def _parallel_arrays() -> MongoError:
+    return MongoError(Code.BAD_VALUE, "cannot sort with keys that are parallel arrays")
 
 
 _EMPTY: Final = object()

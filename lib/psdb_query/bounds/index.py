@@ -107,6 +107,10 @@ class Predicates:
                     covers = whole and part is node
                     self._add(prefix + path, _Predicate(part, number, scopes, covers))
 
+    def on_path(self, path: str) -> list[tree.Node | ExprComparison]:
+        """Return the conditions that the filter implies for a path."""
+        return [predicate.node for predicate in self.by_path.get(path, ())]
+
     def has_positive(self, path: str) -> bool:
         """Return whether a path has a predicate that MongoDB can answer from a sparse index."""
         return any(_is_positive(predicate.node) for predicate in self.by_path.get(path, ()))

@@ -76,7 +76,7 @@ class ColumnPipeline:
 
 def _vectorized(stage: Stage, later: Sequence[Stage]) -> ColumnStage[Any] | None:
     module = STAGES[stage.name].vectorized
-    if module is None:
+    if module is None or stage.placeholders:
         return None
     forms = importlib.import_module(f"psdb_query.columnar.stages.{module}").STAGES
     vectorized: ColumnStage[Any] = forms[stage.name](stage, later)

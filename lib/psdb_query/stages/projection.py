@@ -13,8 +13,10 @@ from psdb_query.describe import text_of, type_name
 from psdb_query.expressions.core import Expr, compile_expression
 from psdb_query.projection import Projection, compile_add_fields, compile_project, compile_unset
 from psdb_query.projections import tree
+from psdb_query.projections.placeholders import with_placeholders
 from psdb_query.stages.model import (
     EVERYTHING,
+    NOTHING,
     REPLACED,
     ModifiedPaths,
     Stage,
@@ -25,7 +27,13 @@ from psdb_query.stages.ports import Batch
 
 
 class ProjectionStage(Transform):
-    """`$project`, `$addFields`, `$set` or `$unset`."""
+    """`$project`, `$addFields`, `$set` or `$unset`.
+
+    Attributes:
+        appended: The top-level fields that it adds at the end even if the input has them.
+    """
+
+    appended: frozenset[str] = NOTHING
 
     def __init__(self, name: str, spec: Any, projection: Projection) -> None:
         self.name = name
@@ -45,7 +53,16 @@ class ProjectionStage(Transform):
         self._modified = _modified(projection, leaves)
         self._top_level_projection = _top_level_projection(projection, leaves)
 
+    def leave_placeholders(self, names: frozenset[str]) -> None:
+        """Set `placeholders`. Only the compiler may call this method."""
+        if names:
+            apply = with_placeholders(self.projection, names)
+            self.placeholders = names
+            self._top_level_projection = lambda batch, env: [apply(doc, env) for doc in batch]
+
     def transform(self, batch: Batch, env: Env) -> Batch:
+        for name in self.appended:
+            batch = [_without(doc, name) if name in doc else doc for doc in batch]
         if self._top_level_projection is not None:
             return self._top_level_projection(batch, env)
         apply = self.projection.apply
@@ -60,6 +77,10 @@ class ProjectionStage(Transform):
 
     def serialize(self) -> Document:
         return {self.name: self.spec}
+
+
+def _without(document: Document, name: str) -> Document:
+    return {other: value for other, value in document.items() if other != name}
 
 
 def tree_leaves(fields: tree.Fields, prefix: str) -> list[tuple[str, tree.Leaf]]:

@@ -63,6 +63,8 @@ class UnwindStage(Transform):
             if type(value) is list:
                 if value:
                     result += [{**doc, name: element} for element in paced(value)]
+                elif self.placeholders:
+                    result.append({**doc, name: MISSING})
                 elif self.preserve:
                     result.append({key: kept for key, kept in doc.items() if key != name})
             elif value is None or value is MISSING or value is UNDEFINED:

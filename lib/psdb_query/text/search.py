@@ -2,8 +2,8 @@
 
 A document must contain at least one of the terms. Words in quotation marks form a phrase, which
 must occur verbatim; its words also count as terms. A hyphen negates the following word or phrase if
-it is at the start of the string or follows whitespace. The negation lasts until the next whitespace,
-so it covers every part of a hyphenated word.
+it is at the start of the string or follows whitespace. The negation lasts until the next
+whitespace, so it covers every part of a hyphenated word.
 """
 
 from __future__ import annotations

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_query.context import CompileContext, Env
 from psdb_query.describe import type_name, value_text
 from psdb_query.expressions.core import compile_expression
+from psdb_query.sizes import GUARDED_STAGES
+
+if TYPE_CHECKING:
+    from psdb_query.projection import Projection
 
 Stage: TypeAlias = Callable[[Document, Env], Document]
-MakeStage: TypeAlias = Callable[[Any, CompileContext], Stage]
+MakeStage: TypeAlias = Callable[[Any, CompileContext], "Stage | Projection"]
 
 
 def compile_stages(specs: list[Any], ctx: CompileContext) -> list[Stage]:
@@ -36,7 +40,24 @@ def compile_stages(specs: list[Any], ctx: CompileContext) -> list[Stage]:
         if make is None:
             raise _stage_error(name)
         stages.append(make(operand, ctx))
-    return stages
+    return [_function_of(stages, at) for at in range(len(stages))]
+
+
+def _function_of(stages: list[Stage | Projection], at: int) -> Stage:
+    """Return the function of a stage. A field keeps its position if the next stage restores it."""
+    stage = stages[at]
+    if callable(stage):
+        return stage
+    following = stages[at + 1] if at + 1 < len(stages) else None
+    # The size checks of a long pipeline would find the placeholders.
+    if following is None or callable(following) or len(stages) > GUARDED_STAGES:
+        return stage.apply
+    from psdb_query.projections import placeholders
+
+    after_changes = any(callable(each) or each.kind != "exclusion" for each in stages[:at])
+    names = placeholders.removable_names(stage, after_changes=after_changes)
+    names &= placeholders.overwritten_names(following)
+    return placeholders.with_placeholders(stage, names) if names else stage.apply
 
 
 def _stage_error(name: str) -> MongoError:
@@ -49,22 +70,22 @@ def _stage_error(name: str) -> MongoError:
     return MongoError(40324, f"Unrecognized pipeline stage name: '{name}'")
 
 
-def _add_fields(spec: Any, ctx: CompileContext) -> Stage:
+def _add_fields(spec: Any, ctx: CompileContext) -> Projection:
     from psdb_query.projection import compile_add_fields
 
-    return compile_add_fields(spec, ctx).apply
+    return compile_add_fields(spec, ctx)
 
 
-def _project(spec: Any, ctx: CompileContext) -> Stage:
+def _project(spec: Any, ctx: CompileContext) -> Projection:
     from psdb_query.projection import compile_project
 
-    return compile_project(spec, ctx).apply
+    return compile_project(spec, ctx)
 
 
-def _unset(spec: Any, ctx: CompileContext) -> Stage:
+def _unset(spec: Any, ctx: CompileContext) -> Projection:
     from psdb_query.projection import compile_unset
 
-    return compile_unset(spec, ctx).apply
+    return compile_unset(spec, ctx)
 
 
 def _replace_root(spec: Any, ctx: CompileContext) -> Stage:
@@ -106,7 +127,7 @@ def _replacing(spec: Any, subject: str, ctx: CompileContext) -> Stage:
     return replace
 
 
-def _fill(spec: Any, ctx: CompileContext) -> Stage:
+def _fill(spec: Any, ctx: CompileContext) -> Projection:
     from psdb_query.stages.fill import parse_spec
 
     windows, values = parse_spec(spec)

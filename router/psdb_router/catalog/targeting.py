@@ -18,7 +18,8 @@ from psdb_base.values import MISSING, Document, RawRegex
 from psdb_query.bounds.index import IndexField, Predicates, index_bounds
 from psdb_query.bounds.intervals import ALL, FieldBounds, Interval
 from psdb_query.context import CompileContext, Env
-from psdb_query.filters import compile_filter
+from psdb_query.filters import compile_filter, tree
+from psdb_query.filters.normalization import fold_constants
 from psdb_query.updates.upserts import initial_document
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.query_context import QueryContexts
@@ -96,6 +97,8 @@ def key_ranges(
     if not spec:
         return EVERYTHING
     compiled = compile_filter(spec, context)
+    if fold_constants(compiled.tree) == tree.Always(value=False):
+        return []
     fields = [IndexField(name, points_only=name == pattern.hashed) for name in pattern.names]
     bounds = index_bounds(Predicates(compiled.tree, env), fields)
     found = list(bounds.fields)

@@ -248,11 +248,14 @@ class Foreign:
         """Fetch documents through an index that starts with `path`, or return None if none does."""
         runner = self._ports.runner
         collection = runner.collections.get(self._ports.op, self._db, self._name)
-        if collection is None or collection.is_view:
+        if collection is None:
             return None
         if not any(_serves(index, path, collation) for index in collection.indexes.values()):
-            scan_report.report(runner.contexts.context(), collection, {"join on": path})
-            return None
+            if not runner.parameters["notablescan"]:
+                if not collection.is_view:
+                    scan_report.report(runner.contexts.context(), collection, {"join on": path})
+                return None
+            return await self._planned_lookup(path, values, collation)
         spec, state = {path: {"$in": values}}, self._ports.state_of(collection)
         if state is collection and collation is None and not collection.options:
             lookup = bind_lookup(collection, spec) if len(values) <= KEYS_MAX else None
@@ -270,6 +273,16 @@ class Foreign:
             found += [record.document() for record in execution.next_batch(YIELD_DOCUMENTS)]
             await self._ports.checkpoint(YIELD_DOCUMENTS)
         return found
+
+    async def _planned_lookup(
+        self, path: str, values: list[Any], collation: Collation | None
+    ) -> Batch:
+        """Fetch documents by a query, which `notablescan` rejects unless some index supports it."""
+        contexts = self._ports.runner.contexts
+        context = contexts.context(None if collation is None else collation.document())
+        spec = [{"$match": {path: {"$in": values}}}]
+        pipeline = compile_pipeline(spec, context, database=self._db, collection=self._name)
+        return [doc async for batch in self.run(pipeline, contexts.env()) for doc in batch]
 
 
 def _serves(index: Any, path: str, collation: Collation | None) -> bool:

@@ -14,12 +14,13 @@ from psdb_base import order
 from psdb_base.errors import Code, MongoError
 from psdb_query.bounds import intervals as bounds
 from psdb_query.bounds.index import IndexBounds, IndexField, Predicates, index_bounds
-from psdb_query.bounds.intervals import FieldBounds, Interval
+from psdb_query.bounds.intervals import FieldBounds
 from psdb_query.bounds.ranges import FieldEncoding, KeyRanges, key_ranges
 from psdb_query.context import Collation
 from psdb_query.numeric import as_integer
 from psdb_server.arguments.numbers import is_number
 from psdb_shardsvr.planning import nodes
+from psdb_shardsvr.planning.eligibility import is_eligible
 from psdb_shardsvr.planning.implication import implies
 from psdb_shardsvr.planning.query import Query
 from psdb_store.indexes.index import Index
@@ -45,6 +46,7 @@ class Access(Struct, frozen=True):
         exact: Whether every entry within the bounds belongs to a matching document.
         same_collation: Whether the index orders strings as the query does.
         pattern: The key pattern for `explain`; for a wildcard index it names the queried path.
+        eligible: Whether MongoDB would consider the index for the filter.
     """
 
     index: Index
@@ -54,11 +56,13 @@ class Access(Struct, frozen=True):
     exact: bool
     same_collation: bool
     pattern: dict[str, Any]
+    eligible: bool = True
 
     @property
     def is_useful(self) -> bool:
         """Whether the leading field is bounded or a sparse index omits only non-matches."""
-        return self.bounds.is_useful or (self.index.sparse and self.bounds.present)
+        narrows = self.bounds.is_useful or (self.index.sparse and self.bounds.present)
+        return narrows and self.eligible
 
     @property
     def is_unique_lookup(self) -> bool:
@@ -120,9 +124,16 @@ def access_of(
         if not same or not implies(predicates, index.partial.tree, query.collation):
             return None
     fields = fields_of(index)
+    eligible = (
+        forced
+        or index.kind in GEO_KINDS
+        or is_eligible(predicates, index, fields[0], same_collation=same)
+    )
+    if index.sparse and not eligible and not query.filter.context.skip_scans:
+        return None
     found = index_bounds(predicates, fields, index.collation)
     if not same:
-        found = _without_collated_bounds(found)
+        found = without_collated_bounds(found)
     if (
         not forced
         and (index.sparse or index.kind in GEO_KINDS)
@@ -132,7 +143,7 @@ def access_of(
     columns = layout_of(index).columns
     exact = len(found.answered) == len(predicates.conjuncts)
     ranges = key_ranges(found.fields, columns)
-    return Access(index, found, ranges, columns, exact, same, index.key_pattern)
+    return Access(index, found, ranges, columns, exact, same, index.key_pattern, eligible)
 
 
 def _indexes_all_matches(fields: Sequence[IndexField], found: IndexBounds) -> bool:
@@ -146,24 +157,24 @@ def same_collation(left: Collation | None, right: Collation | None) -> bool:
     return left is right or (left is not None and left == right)
 
 
-_COLLATABLE: Final = (
-    Interval(
-        (order.bracket(order.RANK_STRING)[0], 0),
-        (order.bracket(order.RANK_ARRAY)[1], 0),
-        None,
-        None,
-    ),
+_COLLATABLE: Final = tuple(
+    (bounds.of_rank(rank),) for rank in (order.RANK_STRING, order.RANK_OBJECT, order.RANK_ARRAY)
 )
 """The values that a collation affects: strings, and the objects and arrays that may hold them."""
 
 
-def _without_collated_bounds(found: IndexBounds) -> IndexBounds:
+def without_collated_bounds(found: IndexBounds) -> IndexBounds:
     """Drop the bounds that depend on a collation that the index does not have."""
-    parts = tuple(
-        bounds.UNBOUNDED if bounds.intersect(part.intervals, _COLLATABLE) else part
-        for part in found.fields
-    )
+    parts = tuple(bounds.UNBOUNDED if _splits_collatable(part) else part for part in found.fields)
     return IndexBounds(parts, frozenset(), found.present)
+
+
+def _splits_collatable(part: FieldBounds) -> bool:
+    """Return whether bounds hold some values of a type that a collation orders, but not all."""
+    return any(
+        bounds.intersect(part.intervals, whole) and not bounds.is_within(whole, part.intervals)
+        for whole in _COLLATABLE
+    )
 
 
 class IndexLayout(Struct, frozen=True):

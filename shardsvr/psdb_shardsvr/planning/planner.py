@@ -137,6 +137,8 @@ def _candidates(query: Query, predicates: Predicates) -> tuple[list[Candidate], 
     for candidate in found:
         if candidate.access is not None and candidate.access.is_unique_lookup:
             return [candidate], False
+    if not found and _never_matches(query):
+        return [Candidate(nodes.Eof(), sorted=True)], False
     if not found and _forbids_table_scan(query):
         found = enumeration.whole_index_candidates(query, predicates)
         if not found:
@@ -154,9 +156,12 @@ def _forbids_table_scan(query: Query) -> bool:
     """Return whether `notablescan` applies. It exempts empty filters and internal namespaces."""
     if query.filter.context.table_scans or query.filter.spec.keys() <= {"$comment"}:
         return False
-    if fold_constants(query.filter.tree) == tree.Always(value=False):
-        return False
-    return not is_internal(query.collection)
+    return not _never_matches(query) and not is_internal(query.collection)
+
+
+def _never_matches(query: Query) -> bool:
+    """Return whether the filter is false whatever the documents are, as `$in: []` is."""
+    return fold_constants(query.filter.tree) == tree.Always(value=False)
 
 
 def _table_scan_error() -> MongoError:

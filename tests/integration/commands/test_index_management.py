@@ -156,7 +156,8 @@ def test_commit_quorum(db: Db, quorum: Any, code: int) -> None:
 
 
 DROPS = [("a_1", ["b_1", "c_1"]), ({"b": 1}, ["a_1", "c_1"]), (["a_1", "c_1"], ["b_1"]),
-         ("*", [])]  # fmt: skip
+         ("*", []), (["*", "a_1"], []), (["a_1", "none", "a_1"], ["b_1", "c_1"]),
+         ("none", ["a_1", "b_1", "c_1"]), ({"x": 1}, ["a_1", "b_1", "c_1"])]  # fmt: skip
 
 
 @pytest.mark.parametrize(("target", "left"), DROPS)
@@ -166,8 +167,7 @@ def test_dropping(db: Db, target: Any, left: list[str]) -> None:
     assert sorted(db.c.index_information()) == sorted(["_id_", *left])
 
 
-BAD_DROPS = [("none", 27), ({"x": 1}, 27), (["a_1", "none"], 27), ("_id_", 72), ({"_id": 1}, 72),
-             (5, 14), (["a_1", 5], 14)]  # fmt: skip
+BAD_DROPS = [("_id_", 72), ({"_id": 1}, 72), (["a_1", "_id_"], 72), (5, 14), (["a_1", 5], 14)]
 
 
 @pytest.mark.parametrize(("target", "code"), BAD_DROPS)

@@ -15,6 +15,7 @@ from typing import Any, Final
 import pytest
 from bson import json_util
 from bson.int64 import Int64
+from bson.max_key import MaxKey
 
 from integration.behaviour import in_process
 
@@ -82,3 +83,23 @@ def test_replies_match_mongodb(name: str, request: pytest.FixtureRequest) -> Non
         db, _, command = text.partition("{")
         (reply,) = client.ask([(db.strip() or "t", json_util.loads("{" + command))])
         assert as_json(summary(reply)) == expected, (row, reply)
+
+
+def test_a_document_whose_shard_key_is_max_key_migrates(router: in_process.Target) -> None:
+    """MongoDB leaves this document behind, so there is no recorded answer."""
+    client = router.client(0)
+    _, listed = client.ask([("t", {"dropDatabase": 1}), ("admin", {"listShards": 1})])
+    first, second = (shard["_id"] for shard in listed["shards"])
+    documents = [{"_id": 0, "k": 1}, {"_id": 1, "k": MaxKey(), "x": 1}]
+    for db, command in [
+        ("admin", {"enableSharding": "t", "primaryShard": first}),
+        ("t", {"createIndexes": "c", "indexes": [{"key": {"k": 1, "x": -1}, "name": "i"}]}),
+        ("t", {"insert": "c", "documents": documents}),
+        ("admin", {"shardCollection": "t.c", "key": {"k": 1}}),
+        ("admin", {"split": "t.c", "middle": {"k": 5}}),
+        ("admin", {"moveChunk": "t.c", "find": {"k": MaxKey()}, "to": second}),
+        ("t", {"find": "c", "sort": {"_id": 1}}),
+    ]:
+        (reply,) = client.ask([(db, command)])
+        assert reply["ok"], reply
+    assert summary(reply) == documents

@@ -29,6 +29,9 @@ class Project(ColumnTransform[ProjectionStage]):
         )
 
     def transform(self, batch: Column, env: Env) -> Column:
+        if self.stage.appended:
+            absent = dict.fromkeys(self.stage.appended, Column.filled(MISSING, len(batch)))
+            batch = with_fields(batch, absent, None)
         return self._reshaped(batch, self.stage.projection.tree, Scope(batch, env))
 
     def _reshaped(self, objects: Column, fields: tree.Fields, scope: Scope) -> Column:

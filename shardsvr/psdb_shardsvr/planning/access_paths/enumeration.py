@@ -135,9 +135,9 @@ def whole_index_candidates(query: Query, predicates: Predicates) -> list[Candida
     return [
         _candidate(access, access.scan(), predicates, is_sorted=False)
         for index in usable_indexes(query)
-        if index.kind == "btree"
-        and predicates.has_positive(layout_of(index).leading)
+        if index.kind in ("btree", "hashed")
         and (access := access_of(query, index, predicates)) is not None
+        and access.eligible
     ]
 
 

@@ -10,6 +10,8 @@ from psdb_query.bounds import intervals
 from psdb_query.bounds.index import IndexBounds, Predicates
 from psdb_query.bounds.intervals import FieldBounds
 from psdb_query.bounds.ranges import KeyRanges
+from psdb_query.filters import tree
+from psdb_query.filters.normalization import fold_constants
 from psdb_shardsvr.planning import nodes
 from psdb_shardsvr.planning.access_paths import enumeration, index_only
 from psdb_shardsvr.planning.access_paths.enumeration import Candidate
@@ -53,6 +55,8 @@ def candidates(query: Query, predicates: Predicates) -> list[Candidate] | None:
         union = enumeration.or_candidate(query, predicates, index)
         if union is not None:
             return [union]
+        if fold_constants(query.filter.tree) == tree.Always(value=False):
+            return [Candidate(nodes.Eof(), sorted=True)]
     found = access_of(query, index, predicates, forced=True)
     if found is None:
         raise MongoError(Code.NO_QUERY_EXECUTION_PLANS, PLANNER_ERROR_PREFIX + "No query solutions")

@@ -19,7 +19,13 @@ from psdb_query.bounds import intervals as bounds
 from psdb_query.bounds.index import IndexBounds, IndexField, Predicates, index_bounds
 from psdb_query.bounds.intervals import FieldBounds, Interval
 from psdb_query.bounds.ranges import FieldEncoding, key_ranges
-from psdb_shardsvr.planning.indexes import Access, same_collation
+from psdb_shardsvr.planning.eligibility import is_eligible
+from psdb_shardsvr.planning.indexes import (
+    Access,
+    same_collation,
+    satisfies_partial_filter,
+    without_collated_bounds,
+)
 from psdb_shardsvr.planning.query import Query
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import is_descending
@@ -36,26 +42,32 @@ _OBJECTS: Final = (
 
 def accesses(query: Query, index: Index, predicates: Predicates) -> Iterator[Access]:
     """Yield one index access for each queried path that the wildcard index covers."""
-    if index.partial is not None or not same_collation(index.collation, query.collation):
+    same = same_collation(index.collation, query.collation)
+    if index.partial is not None and not (
+        same and satisfies_partial_filter(query, index, predicates)
+    ):
         return
     names = list(index.key_pattern)
     wildcard_position = next(
         n for n, name in enumerate(names) if name == "$**" or name.endswith(".$**")
     )
-    if wildcard_position and names[0] not in predicates.by_path:
+    if wildcard_position and not is_eligible(
+        predicates, index, IndexField(names[0]), same_collation=same
+    ):
         return
     is_served = False
     for path in predicates.by_path:
         root = _without_positions(path)
-        if not predicates.has_positive(path):
+        field = IndexField(path, mask=int(index.multikey))
+        if not is_eligible(predicates, index, field, same_collation=same):
             continue
         if path not in names and root and covers(index.spec, names[wildcard_position], root):
-            found = _access(index, predicates, names, wildcard_position, path)
+            found = _access(index, predicates, names, wildcard_position, path, same=same)
             if found is not None:
                 is_served = True
                 yield found
     if wildcard_position and not is_served:
-        yield _prefix_access(index, predicates, names, wildcard_position)
+        yield _prefix_access(index, predicates, names, wildcard_position, same=same)
 
 
 def _without_positions(path: str) -> str:
@@ -66,8 +78,15 @@ def _without_positions(path: str) -> str:
 
 
 def _access(
-    index: Index, predicates: Predicates, names: list[str], wildcard_position: int, path: str
+    index: Index,
+    predicates: Predicates,
+    names: list[str],
+    wildcard_position: int,
+    path: str,
+    *,
+    same: bool,
 ) -> Access | None:
+    """Return the access for one path. `same` is whether the index has the query's collation."""
     multikey_mask = -1 if index.multikey else 0
     fields = [
         IndexField(
@@ -79,6 +98,8 @@ def _access(
     if index.multikey:
         fields[wildcard_position] = IndexField(path, (1 << (path.count(".") + 1)) - 1)
     found = index_bounds(predicates, fields, index.collation)
+    if not same:
+        found = without_collated_bounds(found)
     value = found.fields[wildcard_position]
     root = _without_positions(path)
     objects = bounds.intersect(value.intervals, _OBJECTS)
@@ -114,7 +135,7 @@ def _subtree(path: str) -> FieldBounds:
 
 
 def _prefix_access(
-    index: Index, predicates: Predicates, names: list[str], wildcard_position: int
+    index: Index, predicates: Predicates, names: list[str], wildcard_position: int, *, same: bool
 ) -> Access:
     """Return an access that is bounded only by the fields preceding the wildcard."""
     multikey_mask = -1 if index.multikey else 0
@@ -122,7 +143,8 @@ def _prefix_access(
         IndexField(name, multikey_mask & ((1 << (name.count(".") + 1)) - 1))
         for name in names[:wildcard_position]
     ]
-    prefix_bounds = index_bounds(predicates, fields, index.collation).fields
+    found = index_bounds(predicates, fields, index.collation)
+    prefix_bounds = (found if same else without_collated_bounds(found)).fields
     parts = (*prefix_bounds, *[bounds.UNBOUNDED] * (len(names) - wildcard_position + 1))
     return _build_access(index, parts, names, wildcard_position, names[wildcard_position])
 

@@ -1,0 +1,80 @@
+"""Keeps the position of a field that one projection removes and the next one sets again.
+
+MongoDB only marks such a field as missing, so it reappears where it was. Here the first projection
+leaves MISSING as the field's value, which the second always overwrites or removes.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+from psdb_base.values import MISSING, Document
+from psdb_query.context import Env
+from psdb_query.projections import tree
+from psdb_query.projections.execute import Apply, has_computed
+
+if TYPE_CHECKING:
+    from psdb_query.projection import Projection
+
+_MAY_RETURN_MISSING: Final = frozenset(
+    ("$arrayElemAt", "$cond", "$first", "$getField", "$ifNull", "$last", "$let", "$switch")
+)
+
+
+def overwritten_names(projection: Projection) -> frozenset[str]:
+    """Return the top-level fields that a `$set` writes, or none if it would see placeholders."""
+    if projection.kind != "addition" or _reads_root(projection.tree):
+        return frozenset()
+    return frozenset(projection.tree.children)
+
+
+def _reads_root(node: tree.Fields | tree.Leaf) -> bool:
+    if isinstance(node, tree.Fields):
+        return any(map(_reads_root, node.children.values()))
+    return isinstance(node, tree.Compute) and "" in node.expression.paths
+
+
+def removable_names(projection: Projection, *, after_changes: bool) -> frozenset[str]:
+    """Return the top-level fields whose position MongoDB remembers if the projection removes them.
+
+    Args:
+        after_changes: Whether an earlier stage has modified the documents. Otherwise, MongoDB
+            applies an exclusion to their BSON and remembers nothing.
+    """
+    return frozenset(
+        name
+        for name, child in projection.tree.children.items()
+        if (isinstance(child, tree.Compute) and _may_be_missing(projection.spec.get(name)))
+        or (isinstance(child, tree.Drop) and after_changes and projection.kind == "exclusion")
+    )
+
+
+def _may_be_missing(spec: Any) -> bool:
+    if type(spec) is dict:
+        return not _MAY_RETURN_MISSING.isdisjoint(spec)
+    return type(spec) is str and spec.startswith("$")
+
+
+def with_placeholders(projection: Projection, names: frozenset[str]) -> Apply:
+    """Return a variant of `projection.apply` that leaves placeholders for the fields `names`."""
+    apply, children = projection.apply, projection.tree.children
+    computed = [
+        name
+        for name, child in children.items()
+        if isinstance(child, tree.Compute)
+        or (isinstance(child, tree.Fields) and has_computed(child))
+    ]
+    # An inclusion puts a computed field after the kept ones, even if the input has that field.
+    moved = {name for name in computed if isinstance(children[name], tree.Compute)}
+    moved = moved if projection.kind == "inclusion" else set()
+
+    def apply_with_placeholders(document: Document, env: Env) -> Document:
+        result = apply(document, env)
+        if result.keys() >= names:
+            return result
+        order = [*(name for name in document if name not in moved), *computed]
+        return {
+            name: result.get(name, MISSING) for name in order if name in result or name in names
+        }
+
+    return apply_with_placeholders
