@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from pymongo.errors import OperationFailure
 
 from psdb.sync.deployment import Deployment
-from psdb.sync.errors import rejection
+from psdb.sync.errors import CreationError, rejection
 from psdb_base import bson_codec, collection_definitions
 from psdb_base.collection_definitions import INTERNAL_DATABASES, Definition
 from psdb_base.errors import Code
@@ -70,7 +70,7 @@ def alter(source: Deployment, target: Deployment, ns: str, wanted: Definition) -
     """Give a namespace of the target a definition, creating it if necessary.
 
     Returns the remaining differences, preceded by the target's reasons for rejecting any change.
-    Raises OperationFailure if the target rejects the creation of a collection.
+    Raises CreationError if the target rejects the creation of a collection.
     """
     db = ns.partition(".")[0]
     reasons = []
@@ -83,8 +83,9 @@ def alter(source: Deployment, target: Deployment, ns: str, wanted: Definition) -
 
     present = read(target, ns)
     if present is None:
-        run = attempt if wanted.is_view else target.write
-        run(db, collection_definitions.create_command(wanted))
+        attempt(db, collection_definitions.create_command(wanted))
+        if reasons and not wanted.is_view:
+            raise CreationError(ns, reasons[0])
         present = read(target, ns)
     if present is not None and collection_definitions.can_alter(wanted, present):
         present = _without_shard_key_index(target, ns, present, wanted)

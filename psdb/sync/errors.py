@@ -51,6 +51,16 @@ def is_transient(error: PyMongoError) -> bool:
     return isinstance(error, ConnectionFailure)
 
 
+class CreationError(SyncError):
+    """The target rejects the creation of a collection."""
+
+    def __init__(self, ns: str, reason: str) -> None:
+        super().__init__(
+            f"the target cannot create {ns} ({reason}): change or drop it on the source, and resume"
+        )
+        self.reason = reason
+
+
 def rejection(error: OperationFailure) -> str:
     """Return the server's message for a permanent error. A transient error is raised again."""
     if is_transient(error):

@@ -16,7 +16,7 @@ from psdb.cli.messages import error_summary
 from psdb.sync import accounts, catalog, type_probe
 from psdb.sync.cutover import Cutover
 from psdb.sync.deployment import Deployment
-from psdb.sync.errors import SyncError, is_transient, rejection
+from psdb.sync.errors import CreationError, SyncError, is_transient, rejection
 from psdb.sync.follower import Follower
 from psdb.sync.job import (
     COMMIT,
@@ -123,6 +123,8 @@ class Runner:
                 reason = type_probe.find_unsupported(transfer, ns, kinds) if kinds else None
                 if reason := reason or next(iter(transfer.define(ns)), None):
                     rejected[ns] = reason
+            except CreationError as error:
+                rejected[ns] = error.reason
             except OperationFailure as error:
                 rejected[ns] = rejection(error)
         if rejected and not job.without_refused:

@@ -78,6 +78,22 @@ def test_the_target_expires_nothing_before_the_commit(pair):
     assert pair.target.clustered.options()["expireAfterSeconds"] == 60
 
 
+def test_a_collection_that_the_target_cannot_create_is_named(make_pair):
+    pair = make_pair("psdb-psdb")
+    pair.source.c.insert_one({})
+    pair.sync.copy_and_stop()
+    pair.source.odd.insert_one({})
+    refusal = {"failCommands": ["create"], "errorCode": 72}
+    pair.target.client.admin.command(
+        "configureFailPoint", "failCommand", mode={"times": 1}, data=refusal
+    )
+    code, output = pair.sync.run("commit")
+    assert code == 1
+    assert f"the target cannot create {pair.source.name}.odd" in output
+    pair.sync.commit()
+    assert pair.target.odd.count_documents({}) == 1
+
+
 def test_commit_fails_if_the_target_cannot_build_an_index(make_pair):
     pair = make_pair("psdb-psdb")
     pair.source.c.insert_many([{"k": 1}, {"k": 2}])

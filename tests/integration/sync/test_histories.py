@@ -162,10 +162,11 @@ class History:
             self.create(name)
 
     def replace_contents(self, name):
-        if self.pick(True, False):
-            self.db.command("convertToCapped", "other", size=8192)
-        else:
+        if not self.pick(True, False):
             self.db.a.aggregate([{"$out": "other"}])
+        # MongoDB would keep it clustered, with options that no server's `create` accepts.
+        elif "clusteredIndex" not in self.db.other.options():
+            self.db.command("convertToCapped", "other", size=8192)
 
     def store_function(self, _name):
         function = {"value": Code(f"function () {{ return {self.pick(1, 2, 3)}; }}")}

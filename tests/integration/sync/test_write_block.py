@@ -41,17 +41,19 @@ def test_commit_names_the_users_who_bypass_the_block(make_pair):
 
 def test_a_write_during_or_after_the_commit_is_detected(make_pair):
     pair = make_pair("psdb-psdb")
-    db, admin = pair.source, pair.target.client.admin
+    db, admin = pair.source, pair.source.client.admin
     db.c.insert_one({"_id": 1, "n": 0})
     pair.sync.copy_and_stop()
-    # Hold the commit at its count of the target's documents.
-    hold = {"failCommands": ["aggregate"], "blockConnection": True, "blockTimeMS": 1500}
-    count = admin.command("configureFailPoint", "failCommand", mode={"times": 1}, data=hold)[
+    # Hold the commit at its last check of the source. Two no-ops mark the start of the switch, and
+    # two more its first check.
+    hold = {"failCommands": ["appendOplogNote"], "closeConnection": True}
+    before = admin.command("configureFailPoint", "failCommand", mode={"skip": 4}, data=hold)[
         "count"
     ]
     pair.sync.start("commit", "--writesStopped")
-    admin.command("waitForFailPoint", "failCommand", timesEntered=count + 1, maxTimeMS=60_000)
+    admin.command("waitForFailPoint", "failCommand", timesEntered=before + 1, maxTimeMS=60_000)
     db.c.update_one({}, {"$inc": {"n": 1}})
+    admin.command("configureFailPoint", "failCommand", mode="off")
     assert pair.sync.process.wait(60) == 1
     assert f"after they were declared stopped (1 to {db.name}.c)" in pair.sync.succeed("status")
 
