@@ -3,8 +3,8 @@ PYTHON ?= python3.11
 VENV := .venv
 BIN := $(VENV)/bin
 STAMP := $(VENV)/.installed
-# One more worker than a two-core machine has, because tests of servers spend much time waiting.
-WORKERS ?= 3
+# More workers than a two-core machine has, because tests of servers spend much time waiting.
+WORKERS ?= 4
 SEED ?= 0
 PYTEST_FLAGS = -q --numprocesses $(WORKERS) --dist loadfile --no-loadscope-reorder
 PYTEST = $(BIN)/python -m pytest $(PYTEST_FLAGS)

@@ -13,6 +13,7 @@ from hypothesis import HealthCheck, is_hypothesis_test, settings
 from hypothesis.internal.conjecture import providers
 
 from support.budget import Budget
+from support.scratch import MemoryScratch
 from support.server_bugs import LOGS
 from support.servers import Server
 from support.slices import WHOLE, examples, is_in_slice
@@ -55,6 +56,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    if not WHOLE and MemoryScratch.is_available():
+        config.pluginmanager.register(MemoryScratch())
     config.pluginmanager.register(Summary(show_times=config.option.directory_times))
     if config.option.quick:
         config.pluginmanager.register(Budget())
@@ -95,6 +98,7 @@ def pytest_collection() -> Generator[None, object, object]:
         return (yield)
     finally:
         gc.freeze()
+        gc.set_threshold(50_000)  # simulations allocate heavily; this saves a sixth of their time
         gc.enable()
 
 

@@ -162,7 +162,9 @@ def test_passwords_are_redacted_in_every_spelling(argument: str, redacted: str) 
 
 
 def test_the_process_title_has_no_password(server: Server) -> None:
-    with Dashboard(f"{server.uri}?tlsCertificateKeyFilePassword=hush", "-uada", "-phush") as tool:
+    with Dashboard(
+        f"{server.uri}?tlsCertificateKeyFilePassword=hush", "-uada", "-phush", cold=True
+    ) as tool:
         title = Path(f"/proc/{tool.pid}/cmdline").read_bytes()
     assert b"dashboard" in title
     assert b"hush" not in title

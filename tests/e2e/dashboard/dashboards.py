@@ -4,27 +4,34 @@ from __future__ import annotations
 
 import http.client
 import json
-import subprocess
-import sys
+import tempfile
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
-ROOT = Path(__file__).resolve().parents[3]
+from support.forking import PSDB, start_psdb
+from support.waiting import wait_until
 
 
 class Dashboard:
-    """`psdb dashboard` for one cluster, on a free port."""
+    """`psdb dashboard` for one cluster, on a free port. `cold` starts a new interpreter."""
 
-    def __init__(self, uri: str, *flags: str) -> None:
-        self._command = [sys.executable, "-m", "psdb", "dashboard", uri, "--port", "0", *flags]
+    def __init__(self, uri: str, *flags: str, cold: bool = False) -> None:
+        self._arguments = ["dashboard", uri, "--port", "0", *flags]
+        self._program = ("-u", *PSDB) if cold else PSDB
 
     def __enter__(self) -> Self:
-        self._process = subprocess.Popen(self._command, stdout=subprocess.PIPE, text=True, cwd=ROOT)
-        assert self._process.stdout is not None
+        self._directory = tempfile.TemporaryDirectory()
+        stdout, stderr = (Path(self._directory.name, name) for name in ("stdout", "stderr"))
+        self._process = start_psdb(self._arguments, stdout, stderr, program=self._program)
         self.pid = self._process.pid
-        self.url = self._process.stdout.readline().removeprefix("Dashboard: ").strip()
-        self.edit_url = self._process.stdout.readline().split()[-1]
+
+        def has_printed_its_addresses() -> bool:
+            assert self._process.poll() is None, stderr.read_text()
+            return stdout.read_text().count("\n") >= 2
+
+        wait_until(has_printed_its_addresses)
+        self.url, self.edit_url = (line.split()[-1] for line in stdout.read_text().splitlines()[:2])
         self.token = self.edit_url.removeprefix(f"{self.url}#token=")
         self.port = int(self.url.rpartition(":")[2].strip("/"))
         self.headers = {"Origin": self.url.rstrip("/"), "Content-Type": "application/json"}
@@ -38,8 +45,7 @@ class Dashboard:
     ) -> None:
         self._process.terminate()
         assert self._process.wait(20) == 0
-        assert self._process.stdout is not None
-        self._process.stdout.close()
+        self._directory.cleanup()
 
     def send(
         self, method: str, path: str, body: bytes = b"", **headers: str | None

@@ -14,8 +14,9 @@ from psdb_server.auth.builtin_roles import OF_ADMIN, OF_EVERY_DATABASE
 from psdb_server.auth.rules import INTERNAL, PUBLIC
 from psdb_server.dispatch.aliases import ALIASES
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
+from support.slices import long
 
-guarded = deployments("up", "replica set")
+guarded = deployments(long("up"), "replica set")
 ROWS = matrix.read_rows()
 ABSENT = {Code.COMMAND_NOT_FOUND, Code.NOT_IMPLEMENTED}
 

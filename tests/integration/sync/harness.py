@@ -5,13 +5,12 @@ from __future__ import annotations
 import contextlib
 import io
 import json
-import subprocess
-import sys
 
 from bson import CodecOptions, json_util
 from bson.raw_bson import RawBSONDocument
 
 from psdb.cli import main
+from support.forking import start_psdb
 from support.waiting import wait_until
 
 RAW = CodecOptions(document_class=RawBSONDocument)
@@ -23,6 +22,7 @@ class Sync:
     def __init__(self, directory, source_uri, target_uri, *options):
         self.directory = directory
         self.arguments = ["--from", source_uri, "--to", target_uri, *options]
+        self.output = directory.with_suffix(".out")
         self.process = None
 
     def run(self, *arguments):
@@ -39,8 +39,8 @@ class Sync:
 
     def start(self, *arguments):
         """Start the tool in the background: a new sync by default."""
-        command = [sys.executable, "-m", "psdb", "sync", *(arguments or self.arguments)]
-        self.process = subprocess.Popen([*command, "--state", str(self.directory)])
+        command = ["sync", *(arguments or self.arguments), "--state", str(self.directory)]
+        self.process = start_psdb(command, self.output, self.output)
 
     def kill(self):
         if self.process is not None:
@@ -51,7 +51,7 @@ class Sync:
         """Wait until a condition holds for the result of `status --json`."""
 
         def holds():
-            assert self.process.poll() is None, "the sync has exited"
+            assert self.process.poll() is None, f"the sync has exited: {self.output.read_text()}"
             code, output = self.run("status", "--json")
             return code == 0 and condition(json.loads(output))
 
