@@ -31,10 +31,11 @@ NOISES = [[ABSENT, None], [ABSENT, None, *EDGES], [ABSENT, *PLAIN], [ABSENT, *ED
 NUMBERS = ["i", "l", "d", "n", "o.x"]
 SCALARS = [*NUMBERS, "s", "t", "b", "r", "o.y", "none"]
 ARRAYS = ["a", "w", "e", "e.q", "o.v"]
-PATHS = [*SCALARS, *ARRAYS, "o", "e.p", "e.v", "_id", "a.0"]
+PATHS = [*SCALARS, *ARRAYS, "o", "e.p", "e.v", "_id", "a.0", "e.1.q", "e.0.v.1"]
 COMPARISONS = ["$eq", "$ne", "$gt", "$gte", "$lt", "$lte"]
-PATTERNS = ["^a", "b", "l.*l", "z$"]
+PATTERNS = ["^a", "b", "l.*l", "z$", ".*a.*b"]
 PICKS = ["$first", "$last", "$min", "$max"]
+UNITS = ["year", "quarter", "month", "week", "day", "hour", "minute", "second", "millisecond"]
 ZONES = ["UTC", "+05:45", "America/New_York", "Australia/Lord_Howe"]
 
 
@@ -145,6 +146,7 @@ class Generator(random.Random):
             return self.number(depth - self.randint(1, 2))
 
         unary = ["$abs", "$ceil", "$floor", "$sqrt", "$toInt", "$toLong", "$toDouble", "$round"]
+        unit = {"unit": self.choice(UNITS)}
         fold = {"input": "$a", "initialValue": 0}
         folds = ["$sum", "$avg", "$min", "$max"]
         parts = ["$year", "$month", "$dayOfMonth", "$dayOfWeek", "$dayOfYear", "$hour", "$minute"]
@@ -155,14 +157,16 @@ class Generator(random.Random):
             lambda: {self.choice(["$add", "$multiply", *folds]): self._some(inner, 2)},
             lambda: {self.choice(["$subtract", "$divide", "$mod", "$ifNull"]): [inner(), inner()]},
             lambda: {self.choice(unary): inner()},
+            lambda: {"$round": [inner(), self.choice([0, 1, 2, 2, -1, "$i"])]},
             lambda: {self.choice([*folds, "$size", "$first", "$last"]): [self.array(depth - 1)]},
             lambda: {"$arrayElemAt": [self.array(depth - 1), self.choice([-2, 1, "$i"])]},
             lambda: {"$cond": [self.condition(depth - 1), inner(), inner()]},
             lambda: {self.choice(parts): {"date": self.date(depth - 1), **self._zone()}},
             lambda: {"$subtract": [self.date(depth - 1), "$t"]},
+            lambda: {"$dateDiff": {"startDate": self.date(1), "endDate": self._date(), **unit}},
             lambda: {"$cmp": [self.anything(depth - 1), self.anything(0)]},
             lambda: {"$let": {"vars": {"v": inner()}, "in": self._with(["$$v"], inner)}},
-            lambda: {"$reduce": {**fold, "in": self._with(["$$value"], inner)}},
+            lambda: {"$reduce": {**fold, "in": self._with(["$$value", "$$this"], inner)}},
         )  # fmt: skip
 
     def _with(self, variables: list[str], make: Any) -> Any:
@@ -176,11 +180,13 @@ class Generator(random.Random):
     def date(self, depth: int) -> Any:
         if depth <= 0:
             return "$t"
-        unit = self.choice(["year", "quarter", "month", "week", "day", "hour", "minute", "second"])
+        unit = self.choice(UNITS)
+        shift = {"unit": unit, "amount": self.choice(["$i", "$l", "$n", 40])}
         bins = {"unit": unit, "binSize": self.choice([1, 1, 7]), **self._zone()}
         return self._one_of(
             lambda: {self.choice(["$add", "$subtract"]): ["$t", self.number(depth - 1)]},
             lambda: {"$dateTrunc": {"date": self.date(depth - 1), **bins}},
+            lambda: {self.choice(["$dateAdd", "$dateSubtract"]): {**shift, "startDate": "$t"}},
         )
 
     def array(self, depth: int) -> Any:
@@ -206,6 +212,8 @@ class Generator(random.Random):
             lambda: {self.choice(["$and", "$or"]): self._some(lambda: self.condition(depth - 1))},
             lambda: {self.choice(["$not", "$isArray", "$isNumber"]): [self.anything(depth - 1)]},
             lambda: {"$in": [self.anything(0), self.choice(["$w", "$a", [1, "a"]])]},
+            lambda: {self.choice(["$anyElementTrue", "$allElementsTrue"]): [self.array(depth - 1)]},
+            lambda: {self.choice(COMPARISONS): [self.anything(0), self.choice([[], None, "$a"])]},
         )
 
     def anything(self, depth: int = 2) -> Any:
@@ -229,6 +237,8 @@ class Generator(random.Random):
             lambda: {"$ifNull": self._some(inner, 2)},
             lambda: {"$cond": [self.condition(depth - 1), inner(), self.choice(["$$REMOVE", "x"])]},
             lambda: {"x": inner(), "y": inner()},
+            lambda: {"$mergeObjects": ["$o", {"y": inner(), "z": self.number(0)}]},
+            lambda: {"$type": [inner()]},
         )  # fmt: skip
 
     # Stages
@@ -239,7 +249,15 @@ class Generator(random.Random):
 
     def fields(self) -> list[str]:
         """Return paths of which none is a prefix of another."""
-        choices = [["i"], ["d"], ["s"], ["new"], ["o", "o.x", "o.z"], ["e", "e.q"], ["n", "n.k.k"]]
+        choices = [
+            ["i"],
+            ["d"],
+            ["s"],
+            ["new"],
+            ["o", "o.x", "o.z"],
+            ["e", "e.q", "e.v.k"],
+            ["n", "n.k.k"],
+        ]
         return [self.choice(paths) for paths in self.sample(choices, self.randint(1, 4))]
 
     def projection(self) -> dict[str, Any]:

@@ -6,6 +6,7 @@ import functools
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
+from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 
 from psdb_base import order
@@ -24,6 +25,8 @@ def _plain_kind(values: list[Any], collation: Collation | None) -> str:
     kinds = set(map(type, values))
     if kinds == {str}:
         return "text" if collation is None else ""
+    if kinds == {DatetimeMS}:
+        return "date"
     if kinds <= _NUMBERS:
         return "" if float in kinds and may_hold_nan(values) else "number"
     return ""

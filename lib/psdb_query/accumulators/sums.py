@@ -244,9 +244,13 @@ class SumColumn(Column):
             total = self._integers[slot]
             if -0x80000000 <= total <= 0x7FFFFFFF:
                 return total
-        elif self._doubles and self._doubles[slot] and not (self._integers[slot] or self._others):
-            return exact_sum(self._doubles[slot])
-        return self.total(slot).result()
+        doubles = self._only_doubles(slot)
+        return exact_sum(doubles) if doubles else self.total(slot).result()
+
+    def _only_doubles(self, slot: int) -> list[float] | None:
+        """Return the doubles of a group if they alone make up its sum."""
+        is_mixed = self._integers[slot] or self._others
+        return None if self._doubles is None or is_mixed else self._doubles[slot]
 
     def partial(self, slot: int) -> Any:
         return self.total(slot).partial()
@@ -337,6 +341,8 @@ class AvgColumn(SumColumn):
 
     def finish(self, slot: int) -> Any:
         count = self._counts[slot]
+        if doubles := self._only_doubles(slot):
+            return exact_sum(doubles) / count
         return self.total(slot).average(count) if count else None
 
     def partial(self, slot: int) -> Any:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import cached_property
+from itertools import count
 from typing import Final
 
 from msgspec import Struct
@@ -59,6 +60,8 @@ _HIGH_BITS: Final = np.uint64(0x8080808080808080)
 _BYTE_MASKS: Final = np.array([(1 << 8 * count) - 1 for count in range(9)], np.uint64)
 _SHORT_STRING_BYTES: Final = 24
 """Strings up to this length are deduplicated as integers before any of them is decoded."""
+_MOSTLY_DISTINCT: Final = 0.9
+"""Above this share of distinct strings, removing the duplicates gains nothing."""
 _PADDING: Final = bytes(32)
 
 
@@ -72,9 +75,13 @@ class Buffer:
         self.int32 = np.ndarray(len(self.raw) - 3, "<i4", self.raw, strides=(1,))
         self.words = np.ndarray(len(self.raw) - 7, "<u8", self.raw, strides=(1,))
 
-    def string_ends(self, starts: Ints) -> Ints:
-        """Return the offset after the NUL that ends each C string."""
-        ends = starts + (lengths := _leading_nonzero_bytes(self.words[starts]))
+    def string_ends(self, starts: Ints, words: Array | None = None) -> Ints:
+        """Return the offset after the NUL that ends each C string. `words` begin them."""
+        words = self.words[starts] if words is None else words
+        size = int(words[0]).to_bytes(8, "little").find(0) + 1
+        if size and not ((words ^ words[0]) & _BYTE_MASKS[size]).any():  # all are the same
+            return starts + size
+        ends = starts + (lengths := _leading_nonzero_bytes(words))
         unfinished = np.flatnonzero(lengths == 8)
         for _ in range(_NAME_WORDS_MAX):
             if not len(unfinished):
@@ -110,19 +117,25 @@ class Step(Struct, frozen=True):
     Attributes:
         rows: The containers.
         types: The BSON type of each element.
+        heads: The first eight bytes at each element's name.
         starts, values, ends: The offsets of the element, of its value, and after it.
     """
 
     rows: Ints
     types: Array
+    heads: Array
     starts: Ints
     values: Ints
     ends: Ints
 
     def named(self, name: bytes, buffer: Buffer) -> Ints:
         """Return the positions in this step of the elements with a name."""
-        found = np.flatnonzero(self.values - self.starts == len(name) + 2)
-        for at in range(0, len(name) if len(found) else 0, 8):
+        name += b"\0"
+        head = name[:8]
+        (found,) = (
+            (self.heads & _BYTE_MASKS[len(head)]) == int.from_bytes(head, "little")
+        ).nonzero()
+        for at in range(8, len(name), 8):
             piece = name[at : at + 8]
             words = buffer.words[self.starts[found] + (at + 1)] & _BYTE_MASKS[len(piece)]
             found = found[words == int.from_bytes(piece, "little")]
@@ -167,8 +180,9 @@ class BsonValues:
             if not len(rows):
                 return
             require(len(steps) < _STEPS_MAX)
-            values = buffer.string_ends(starts + 1)
-            steps.append(Step(rows, types, starts, values, buffer.value_ends(types, values)))
+            heads = buffer.words[names := starts + 1]
+            values = buffer.string_ends(names, heads)
+            steps.append(Step(rows, types, heads, starts, values, buffer.value_ends(types, values)))
             yield steps[-1]
 
     def field(self, name: str) -> BsonValues:
@@ -177,7 +191,8 @@ class BsonValues:
             found, encoded = self._missing(len(self)), name.encode()
             remaining = np.count_nonzero(self.types == BSON_OBJECT)
             for step in self.walk(BSON_OBJECT):
-                at = step.named(encoded, self.buffer)
+                if not len(at := step.named(encoded, self.buffer)):
+                    continue
                 rows = step.rows[at]
                 found.types[rows], found.offsets[rows] = step.types[at], step.values[at]
                 remaining -= len(at)
@@ -212,8 +227,11 @@ class BsonValues:
             rows: slice | Mask = slice(None) if len(column.kinds) == 1 else column.tags == tag
             offsets = self.offsets[rows]
             if tag in tags.IN_DICTIONARY:
-                read = _read_strings if tag == tags.STRING else _read_object_ids
-                codes, texts = read(self.buffer, offsets)
+                if tag == tags.OTHER:
+                    codes, texts = _read_rare(self.buffer, self.types[rows], offsets)
+                else:
+                    read = _read_strings if tag == tags.STRING else _read_object_ids
+                    codes, texts = read(self.buffer, offsets)
                 data[rows] = codes + len(strings)
                 strings += texts
             elif tag == tags.INT:
@@ -231,9 +249,22 @@ def _read_strings(buffer: Buffer, offsets: Ints) -> tuple[Ints, list[str]]:
     if lengths.max() <= _SHORT_STRING_BYTES:
         codes, first = _deduplicate(buffer, starts, lengths)
         return codes, _decode(buffer, starts[first], lengths[first])
-    numbers: dict[str, int] = {}
-    texts = _decode(buffer, starts, lengths)
-    return np.array([numbers.setdefault(text, len(numbers)) for text in texts]), list(numbers)
+    return _encoded(_decode(buffer, starts, lengths))
+
+
+def _read_rare(buffer: Buffer, types: Array, offsets: Ints) -> tuple[Ints, list[str]]:
+    spans = zip(
+        types.tolist(), offsets.tolist(), buffer.value_ends(types, offsets).tolist(), strict=True
+    )
+    return _encoded([f"{code:02x}{buffer.raw[start:end].hex()}" for code, start, end in spans])
+
+
+def _encoded(texts: list[str]) -> tuple[Ints, list[str]]:
+    codes = dict(zip(texts, count()))
+    if len(codes) > len(texts) * _MOSTLY_DISTINCT:
+        return np.arange(len(texts)), texts
+    codes = dict(zip(codes, count()))
+    return np.fromiter(map(codes.__getitem__, texts), np.int64), list(codes)
 
 
 def _read_object_ids(buffer: Buffer, offsets: Ints) -> tuple[Ints, list[str]]:
@@ -245,7 +276,9 @@ def _read_object_ids(buffer: Buffer, offsets: Ints) -> tuple[Ints, list[str]]:
 def _deduplicate(buffer: Buffer, starts: Ints, lengths: Ints) -> tuple[Ints, Ints]:
     """Group equal short byte strings; see `factorize`."""
     words = [
-        (buffer.words[starts + at] & _BYTE_MASKS[np.clip(lengths - at, 0, 8)]).view(np.int64)
+        (buffer.words[starts + at] & _BYTE_MASKS[np.maximum(np.minimum(lengths - at, 8), 0)]).view(
+            np.int64
+        )
         for at in range(0, int(lengths.max()), 8)
     ]
     return factorize([lengths, *words], len(starts))

@@ -7,8 +7,10 @@ A column is a tagged union. Each row has a type tag and a 64-bit payload:
 | `MISSING`, `NULL` | 0 |
 | `INT`, `LONG`, `BOOL`, `DATE` | The value |
 | `DOUBLE` | Its bits |
-| `STRING`, `OBJECT_ID` | An index into `strings`, which holds an ObjectId in hexadecimal |
-| `OBJECT`, `ARRAY`, `OTHER` | A slot of `heap` |
+| `STRING` | An index into the dictionary, `strings` |
+| `OBJECT_ID` | The same; the entry is its bytes in hexadecimal |
+| `OTHER` | The same; the entry is its BSON type and encoded value in hexadecimal |
+| `OBJECT`, `ARRAY` | A slot of `heap` |
 
 Selecting rows therefore copies two small arrays and shares everything else. A batch of documents is
 a column of objects. Columns and heaps are immutable.
@@ -26,6 +28,7 @@ from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 from bson.objectid import ObjectId
 
+from psdb_base import bson_codec
 from psdb_base import values as bson_values
 from psdb_base.numpy_import import np
 from psdb_base.values import Document
@@ -39,8 +42,8 @@ MISSING, NULL, INT, LONG, DOUBLE, STRING, OBJECT, ARRAY, OBJECT_ID, BOOL, DATE, 
 NULLISH: Final = frozenset((MISSING, NULL))
 INTEGERS: Final = frozenset((INT, LONG))
 NUMBERS: Final = INTEGERS | {DOUBLE}
-IN_DICTIONARY: Final = frozenset((STRING, OBJECT_ID))
-IN_HEAP: Final = frozenset((OBJECT, ARRAY, OTHER))
+IN_DICTIONARY: Final = frozenset((STRING, OBJECT_ID, OTHER))
+IN_HEAP: Final = frozenset((OBJECT, ARRAY))
 
 ELEMENTS_MAX: Final = 1 << 21
 """The most array elements that one vectorized step may expand."""
@@ -50,7 +53,7 @@ Names: TypeAlias = frozenset[str] | None
 
 
 class Heap:
-    """The objects, arrays and rare values of a column, addressed by slot.
+    """The objects and arrays of a column, addressed by slot.
 
     Heaps are lazy: a field or a Python value is computed only when it is requested.
 
@@ -228,6 +231,12 @@ class Column:
         tags = np.where(mask, np.uint8(tag), self.tags)
         return Column(tags, np.where(mask, 0, self.data), self.strings, self.heap)
 
+    def replaced(self, rows: Ints, values: Column) -> Column:
+        """Return a copy with other values in some rows, which must be in ascending order."""
+        if len(rows) in (0, len(self)):
+            return values if len(rows) else self
+        return Column.scatter([(np.arange(len(self)), self), (rows, values)], len(self))
+
     def null_if_missing(self) -> Column:
         return self.blank(self.tags == MISSING, NULL) if MISSING in self.kinds else self
 
@@ -273,6 +282,9 @@ class Column:
         if tag in NULLISH:
             return [None if tag == NULL else bson_values.MISSING] * len(data)
         found: list[Any] = (data.view(np.float64) if tag == DOUBLE else data).tolist()
+        if tag == OTHER:
+            decoded = {code: _decode_rare(self.strings[code]) for code in set(found)}
+            return list(map(decoded.__getitem__, found))
         if tag in IN_DICTIONARY:
             found = list(map(self.strings.__getitem__, found))
         return list(map(_WRAPPERS[tag], found)) if tag in _WRAPPERS else found
@@ -302,11 +314,30 @@ _WRAPPERS: Final[dict[int, Callable[[Any], Any]]] = {
 def _payloads(tag: int, values: list[Any], codes: dict[str, int]) -> Array | list[int]:
     """Convert scalars of one type, adding strings to the dictionary `codes`."""
     if tag in IN_DICTIONARY:
-        texts = values if tag == STRING else map(str, values)
+        texts = values if tag == STRING else map(_encode_rare if tag == OTHER else str, values)
         return [codes.setdefault(text, len(codes)) for text in texts]
     if tag == DOUBLE:
         return np.array(values, np.float64).view(np.int64)
     return np.array(list(map(int, values)) if tag == DATE else values, np.int64)
+
+
+def _encode_rare(value: Any) -> str:
+    raw = bson_codec.encode({"": value})
+    return (raw[4:5] + raw[6:-1]).hex()
+
+
+def _decode_rare(text: str) -> Any:
+    typed = bytes.fromhex(text)
+    size = (len(typed) + 6).to_bytes(4, "little")
+    return bson_codec.decode(b"%b%b\0%b\0" % (size, typed[:1], typed[1:]))[""]
+
+
+def used_strings(strings: Sequence[str], codes: Ints) -> tuple[Sequence[str], Ints]:
+    """Drop the unused entries of a dictionary if they are many. Return the new codes too."""
+    if len(strings) <= len(codes):
+        return strings, codes
+    used, codes = np.unique(codes, return_inverse=True)
+    return list(map(strings.__getitem__, used.tolist())), codes
 
 
 def widened(tags: Array, data: Ints) -> Array:

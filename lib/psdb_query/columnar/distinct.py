@@ -7,14 +7,17 @@ from typing import Any
 
 from psdb_query.columnar.column import ARRAY, MISSING, Column
 from psdb_query.columnar.fallback import require
-from psdb_query.columnar.filters import follow
 from psdb_query.columnar.nested import distinct_values, flattened
 
 
 def values_in(documents: Column, parts: Sequence[str]) -> list[Any]:
     """Return the values at a path in order of first appearance. Equal ones may recur."""
     require(not any(part.isdigit() for part in parts[1:]))
-    values, _ = follow(documents, parts)
+    values = documents
+    for name in parts:
+        if ARRAY in values.kinds:
+            values, _ = flattened(values)
+        values = values.field(name)
     if ARRAY in values.kinds:
         values, _ = flattened(values)
     return distinct_values(values.take(values.tags != MISSING))[1]

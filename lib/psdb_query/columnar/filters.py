@@ -6,12 +6,15 @@ called once for each distinct value, which also covers regular expressions and c
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from itertools import takewhile
+from itertools import repeat, takewhile
+from operator import contains
 from typing import Any, Final, TypeAlias
 
 from bson.datetime_ms import DatetimeMS
+from bson.objectid import ObjectId
+from msgspec import Struct
 
 from psdb_base.numpy_import import np
 from psdb_base.paths import array_index
@@ -22,17 +25,19 @@ from psdb_query.columnar.column import (
     MISSING,
     NUMBERS,
     OBJECT,
+    OBJECT_ID,
     STRING,
     Column,
+    used_strings,
 )
 from psdb_query.columnar.expressions.core import Scope, evaluate, is_vectorizable, truth
-from psdb_query.columnar.nested import distinct_values, flattened, pruned
+from psdb_query.columnar.nested import distinct_values, pruned
 from psdb_query.columnar.ordering import EXACT_BITS
 from psdb_query.columnar.segments import Ints, Mask, owners_of
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import tree
 from psdb_query.filters.build import compile_test, is_leaf, looks_at_elements
-from psdb_query.filters.filter import Filter, conjuncts, walk
+from psdb_query.filters.filter import Filter, conjuncts, is_costly, walk
 from psdb_query.filters.predicates import PLAIN_NUMBERS, RELATIONS
 from psdb_query.filters.traverse import Test
 
@@ -81,9 +86,7 @@ def _is_supported(root: tree.Node, ctx: CompileContext) -> bool:
             if ctx.collation is not None or not is_vectorizable(node.expression):
                 return False
         elif is_leaf(node):
-            parts = node.path.split(".")  # type: ignore[union-attr]
-            has_position = any(array_index(part) is not None for part in parts[1:])
-            if has_position or isinstance(node, _GEOSPATIAL):
+            if isinstance(node, _GEOSPATIAL) or is_costly(node):
                 return False
         elif not isinstance(node, (tree.Always, tree.And, tree.Nor, tree.Not, tree.Or)):
             return False
@@ -123,43 +126,62 @@ def _all_of(matches: Sequence[Match]) -> Match:
     def match_all(documents: Column, env: Env) -> Mask:
         mask = np.ones(len(documents), bool)
         for match in matches:
-            rows = np.flatnonzero(mask)
-            if len(rows) == len(mask):
-                mask = match(documents, env)
-            elif len(rows):
-                mask[rows] = match(documents.take(rows), env)
+            mask = _where(documents, mask, lambda some: match(some, env))  # noqa: B023
         return mask
 
     return match_all
 
 
 def _on_path(node: Any, ctx: CompileContext) -> Match:
-    parts, test = node.path.split("."), _compile_test(node, ctx)
-    expands = looks_at_elements(node)
-
-    def match_path(documents: Column, _env: Env) -> Mask:
-        values, owners = follow(documents, parts)
-        passed = test(values)
-        if expands and ARRAY in values.kinds:
-            passed |= _any_element(values, test)
-        return passed if owners is None else _marked(owners[passed], len(documents))
-
-    return match_path
+    path = _PathTest(_compile_test(node, ctx), expands=looks_at_elements(node))
+    parts = node.path.split(".")
+    return lambda documents, _env: path.in_objects(documents, parts)
 
 
-def follow(documents: Column, parts: Sequence[str]) -> tuple[Column, Ints | None]:
-    """Return the values at a path by the rules of `psdb_query.filters.traverse`.
+class _PathTest(Struct, frozen=True):
+    """Applies a test to the values at a path, by the rules of `psdb_query.filters.traverse`."""
 
-    The second result is the document of each value, or None if each has exactly one. The values are
-    in document order, and an array at the end of the path is not expanded.
-    """
-    values, owners = documents.field(parts[0]), None
-    for name in parts[1:]:
-        if ARRAY in values.kinds:
-            values, rows = flattened(values, only=OBJECT)
-            owners = rows if owners is None else owners[rows]
-        values = values.field(name)
-    return values, owners
+    test: ColumnTest
+    expands: bool
+
+    def in_objects(self, objects: Column, parts: Sequence[str]) -> Mask:
+        values, rest = objects.field(parts[0]), parts[1:]
+        if ARRAY not in values.kinds:
+            return self.in_objects(values, rest) if rest else self.test(values)
+        if not rest:
+            passed = self.test(values)
+            return passed | _any_element(values, self.test) if self.expands else passed
+        passed = self._in_arrays(values, rest)
+        return passed | _where(values, values.tags != ARRAY, partial(self.in_objects, parts=rest))
+
+    def _in_arrays(self, arrays: Column, parts: Sequence[str]) -> Mask:
+        passed = _any_element(arrays, partial(self._if_object, parts=parts))
+        position = array_index(parts[0])
+        if position is not None:
+            starts, lengths, elements = arrays.spans()
+            rows = np.flatnonzero(lengths > position)
+            if len(rows):
+                passed[rows] |= self._in_element(elements.take(starts[rows] + position), parts[1:])
+        return passed
+
+    def _if_object(self, values: Column, parts: Sequence[str]) -> Mask:
+        return _where(values, values.tags == OBJECT, partial(self.in_objects, parts=parts))
+
+    def _in_element(self, values: Column, parts: Sequence[str]) -> Mask:
+        """Continue from the element that an array index selected."""
+        if not parts:
+            return self.test(values)
+        return self._if_object(values, parts) | self._in_arrays(values, parts)
+
+
+def _where(values: Column, eligible: Mask, test: ColumnTest) -> Mask:
+    """Test the eligible values. The others do not pass."""
+    if not eligible.any():
+        return eligible
+    if eligible.all():
+        return test(values)
+    rows = np.flatnonzero(eligible)
+    return _marked(rows[test(values.take(rows))], len(values))
 
 
 def _marked(rows: Ints, size: int) -> Mask:
@@ -193,6 +215,8 @@ def _compile_test(node: Any, ctx: CompileContext) -> ColumnTest:
             return _elem_match_object(_compile(node.child, ctx), row_test)
     operands = node.values if isinstance(node, tree.In) else (getattr(node, "value", None),)
     kernel = _KERNELS[type(node)](node) if type(node) in _KERNELS else None
+    if ctx.collation is not None and str in set(map(type, operands)):
+        kernel = None
     return _by_type(row_test, kernel, frozenset(map(type, operands)))
 
 
@@ -213,8 +237,8 @@ def _elem_match_object(match: Match, row_test: Test) -> ColumnTest:
         lengths, elements = values.elements()
         if ARRAY in elements.kinds:  # a nested array is matched like an object
             return _each_distinct(values, row_test)
-        rows = np.flatnonzero(elements.tags == OBJECT)
-        return _marked(owners_of(lengths)[rows[match(elements.take(rows), {})]], len(values))
+        passed = _where(elements, elements.tags == OBJECT, lambda objects: match(objects, {}))
+        return _marked(owners_of(lengths)[passed], len(values))
 
     return test
 
@@ -248,11 +272,32 @@ def _each_distinct(values: Column, row_test: Test) -> Mask:
     return np.fromiter(map(row_test, distinct), bool)[groups]
 
 
+_TEXTUAL: Final = {ObjectId: OBJECT_ID, str: STRING}
+"""The types whose values compare like their dictionary entries."""
+
+
+def _on_dictionary(tag: int, test_all: Callable[[Sequence[str]], Iterable[object]]) -> Kernel:
+    """Build a kernel that tests the dictionary entries of one type with a loop in C."""
+
+    def test(values: Column) -> Mask | None:
+        if values.kinds != {tag}:
+            return None
+        texts, codes = used_strings(values.strings, values.data)
+        return np.fromiter(map(bool, test_all(texts)), bool, len(texts))[codes]
+
+    return test
+
+
 def _compare(node: tree.Compare) -> Kernel | None:
     relation: Callable[[Any, Any], Any] = RELATIONS[node.op]
     operand = node.value
     if type(operand) is DatetimeMS:
         return lambda dates: relation(dates.data, int(operand)) if dates.kinds == {DATE} else None
+    if type(operand) in _TEXTUAL:
+        text = str(operand)
+        return _on_dictionary(
+            _TEXTUAL[type(operand)], lambda all_: map(relation, all_, repeat(text))
+        )
     if type(operand) not in PLAIN_NUMBERS or operand != operand:
         return None
 
@@ -268,7 +313,12 @@ def _compare(node: tree.Compare) -> Kernel | None:
 
 
 def _membership(node: tree.In) -> Kernel | None:
-    if node.regexes or not all(type(value) in PLAIN_NUMBERS - {float} for value in node.values):
+    types = set(map(type, node.values))
+    if node.regexes or not types:
+        return None
+    if len(types) == 1 and (tag := _TEXTUAL.get(type(node.values[0]))):
+        return _on_dictionary(tag, partial(map, frozenset(map(str, node.values)).__contains__))
+    if not types <= PLAIN_NUMBERS - {float}:
         return None
     wanted = np.array(node.values, np.int64)
     return lambda values: np.isin(values.data, wanted) if values.kinds <= INTEGERS else None
@@ -295,15 +345,13 @@ def _pattern(node: tree.Regex) -> Kernel:
     compiled = compile_regex(node.pattern, node.options)
     search, longest = quick_search(node.pattern, node.options)
 
-    def test(values: Column) -> Mask | None:
-        if values.kinds != {STRING}:
-            return None
-        groups, texts = distinct_values(values)
+    def test_all(texts: Sequence[str]) -> Iterable[object]:
+        if compiled.literal is not None:
+            return map(contains, texts, repeat(compiled.literal))
         is_quick = max(map(len, texts)) <= longest and all(map(str.isascii, texts))
-        found = map(bool, map(search, texts)) if is_quick else map(compiled.test, texts)
-        return np.fromiter(found, bool)[groups]
+        return map(search if is_quick else compiled.test, texts)
 
-    return test
+    return _on_dictionary(STRING, test_all)
 
 
 _KERNELS: Final[dict[type, Callable[[Any], Kernel | None]]] = {

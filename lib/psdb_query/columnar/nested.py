@@ -114,13 +114,10 @@ def with_path(base: Column, parts: Sequence[str], value: Column) -> Column:
     return with_fields(base, {parts[0]: value})
 
 
-def flattened(values: Column, only: int | None = None) -> tuple[Column, Ints]:
-    """Replace each array by its elements, or by those with one tag. Return their rows too."""
+def flattened(values: Column) -> tuple[Column, Ints]:
+    """Replace each array by its elements, and return the row of each value too."""
     lengths, elements = values.elements()
     rows = owners_of(lengths)
-    if only is not None and elements.kinds != {only}:
-        wanted = elements.tags == only
-        elements, rows = elements.take(wanted), rows[wanted]
     if values.kinds == {ARRAY}:
         return elements, rows
     others = np.flatnonzero(values.tags != ARRAY)

@@ -3,11 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Final
+from itertools import count
+from typing import Any, Final
 
+from psdb_base import order
 from psdb_base.numpy_import import np
-from psdb_query.columnar.column import DOUBLE, IN_DICTIONARY, IN_HEAP, INT, NULLISH, NUMBERS, Column
+from psdb_query.columnar.column import (
+    ARRAY,
+    DOUBLE,
+    IN_DICTIONARY,
+    IN_HEAP,
+    INT,
+    NULLISH,
+    NUMBERS,
+    OTHER,
+    Column,
+    used_strings,
+)
 from psdb_query.columnar.fallback import require
+from psdb_query.columnar.nested import distinct_rows
 from psdb_query.columnar.segments import Floats, Ints, first_rows
 from psdb_query.numeric import INT64_MAX, INT64_MIN
 
@@ -24,13 +38,14 @@ _PIVOT_SAMPLE: Final = 255
 def sort_keys(column: Column) -> list[Ints]:
     """Return one or two integer arrays whose lexicographic order is the BSON order of the values.
 
-    A missing value sorts before null. Keys of different calls are not comparable. Objects, arrays
-    and rare types are unsupported.
+    A missing value sorts before null. Keys of different calls are not comparable. Objects and
+    arrays are unsupported.
     """
     kinds, keys = column.kinds, column.data
     require(kinds.isdisjoint(IN_HEAP))
+    if OTHER in kinds or (DOUBLE in kinds and not column.integers_within(EXACT_BITS)):
+        return [_ranks_by_row_code(column)]
     if DOUBLE in kinds:
-        require(column.integers_within(EXACT_BITS))
         keys = np.where(column.has(NUMBERS), _ordered_bits(column.doubles()), keys)
     if kinds & IN_DICTIONARY:
         rows = np.flatnonzero(column.has(IN_DICTIONARY))
@@ -47,17 +62,27 @@ def _ordered_bits(doubles: Floats) -> Ints:
     return np.where(np.isnan(doubles), INT64_MIN, np.where(bits < 0, bits ^ INT64_MAX, bits))
 
 
+def _ranks_by_row_code(column: Column) -> Ints:
+    groups, first = distinct_rows([column], len(column))
+    require(len(first) <= _SORT_ROWS_MAX)
+    return _ranks(list(map(order.key, column.take(first).values())))[groups]
+
+
+def _ranks(values: Sequence[Any]) -> Ints:
+    ranks = dict(zip(sorted(set(values)), count()))
+    return np.fromiter(map(ranks.__getitem__, values), np.int64)
+
+
 def _string_ranks(strings: Sequence[str], codes: Ints) -> Ints:
-    if len(strings) > len(codes):
-        used, codes = np.unique(codes, return_inverse=True)
-        strings = list(map(strings.__getitem__, used.tolist()))
+    strings, codes = used_strings(strings, codes)
     require(len(strings) <= _STRINGS_MAX)
-    ranks = {text: rank for rank, text in enumerate(sorted(set(strings)))}
-    return np.fromiter(map(ranks.__getitem__, strings), np.int64)[codes]
+    return _ranks(strings)[codes]
 
 
 def compare(left: Column, right: Column) -> Ints:
     """Return -1, 0 or 1 for each row, as `psdb_base.order.compare` does."""
+    if not (left.kinds | right.kinds).isdisjoint(IN_HEAP):
+        return _compare_shallowly(left, right)
     size = len(left)
     signs = np.zeros(size, np.int64)
     for keys in reversed(sort_keys(Column.concat([left, right]))):
@@ -66,21 +91,35 @@ def compare(left: Column, right: Column) -> Ints:
     return signs
 
 
-def extremes(column: Column, groups: Ints, count: int, *, greatest: bool) -> Column:
-    """Return the least or greatest value of each group, or null. Nullish values are ignored.
+def _compare_shallowly(left: Column, right: Column) -> Ints:
+    """Compare rows in which an object or array meets another type, or an array an empty one."""
+    require(OTHER not in left.kinds | right.kinds)
+    nested = left.has(IN_HEAP) | right.has(IN_HEAP)
+    signs = np.sign(left.tags.astype(np.int64) - right.tags)
+    if (tied := nested & (signs == 0)).any():
+        lengths = [side.take(tied).spans()[1] for side in (left, right)]
+        require((left.tags[tied] == ARRAY).all() and not np.minimum(*lengths).any())
+        signs[tied] = np.sign(lengths[0] - lengths[1])
+    signs[~nested] = compare(left.take(~nested), right.take(~nested))
+    return signs
+
+
+def extremes(column: Column, groups: Ints, size: int, *, greatest: bool) -> Column:
+    """Return the least or greatest value of `size` groups, or null. Nullish values are ignored.
 
     The first of equal values wins.
     """
+    require(OTHER not in column.kinds)  # it includes undefined
     rows = np.flatnonzero(~column.has(NULLISH))
     present = np.ones(len(rows), bool)
     column, groups = column.take(rows), groups[rows]
     for keys in sort_keys(column):
         keys = np.where(present, ~keys if greatest else keys, INT64_MAX)
-        least = np.full(count, INT64_MAX)
+        least = np.full(size, INT64_MAX)
         np.minimum.at(least, groups, keys)
         present &= keys == least[groups]
     winners = Column.concat([column.take(present), Column.constant(None, 1)])
-    return winners.take(first_rows(groups[present], count))
+    return winners.take(first_rows(groups[present], size))
 
 
 def sorted_rows(keys: Sequence[Ints], size: int, limit: int | None = None) -> Iterator[Ints]:
@@ -98,8 +137,8 @@ def sorted_rows(keys: Sequence[Ints], size: int, limit: int | None = None) -> It
             if len(result) < len(rows):
                 pending.append((rows[len(result) :], level))
         elif len(rows) <= min(_SORT_ROWS_MAX, 2 * remaining + _PIVOT_SAMPLE):
-            order = np.lexsort([key[rows] for key in reversed(keys[level:])])
-            result = rows[order[:remaining]]
+            positions = np.lexsort([key[rows] for key in reversed(keys[level:])])
+            result = rows[positions[:remaining]]
         else:
             values = keys[level][rows]
             sample = np.sort(values[:: max(1, len(values) // _PIVOT_SAMPLE)])

@@ -9,7 +9,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from psdb_base.values import Document
-from psdb_query.columnar.stages.model import Batches, ColumnStage, materialized, names_read_by
+from psdb_query.columnar.stages.model import Batches, ColumnStage, Needs, materialized
 from psdb_query.stages.model import Run, Stage, close
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch
@@ -63,9 +63,9 @@ class ColumnPipeline:
 
     async def _documents(self, source: Batches, run: Run) -> AsyncIterator[Batch]:
         batches = self.run_vectorized(source, run)
-        names = names_read_by(self._pipeline.stages[self._first_row_stage :])
+        needs = Needs.of(self._pipeline.stages[self._first_row_stage :])
         try:
-            async for documents in materialized(batches, names, run):
+            async for documents in materialized(batches, needs, run):
                 yield documents
         finally:
             await close(batches)

@@ -9,7 +9,7 @@ from typing import Final, TypeAlias
 from msgspec import Struct
 
 from psdb_base.numpy_import import np
-from psdb_query.columnar.column import DOUBLE, INT, LONG, MISSING, NULL, NULLISH, Column
+from psdb_query.columnar.column import DOUBLE, INT, LONG, MISSING, NULL, NULLISH, OTHER, Column
 from psdb_query.columnar.fallback import require
 from psdb_query.columnar.ordering import sort_keys
 from psdb_query.columnar.segments import Ints, Mask
@@ -73,8 +73,7 @@ def shifted(values: Column, windows: Windows, default: Column) -> Column:
     """Compute `$shift`, whose window is the one row that it reads."""
     found = values.take(np.minimum(windows.starts, len(values) - 1))
     absent = np.flatnonzero((windows.starts == windows.ends) | (found.tags == MISSING))
-    parts = (np.arange(len(found)), found), (absent, default.take(absent))
-    return Column.scatter(parts, len(found))
+    return found.replaced(absent, default.take(absent))
 
 
 def _sums(values: Column, windows: Windows) -> RangeSums:
@@ -104,7 +103,7 @@ def _extreme(values: Column, windows: Windows, *, greatest: bool) -> Column:
     """Combine the extremes of two overlapping ranges whose length is a power of two."""
     present = ~values.has(NULLISH)
     # With one type and no negative zero, equal values are identical, so any of them can win.
-    require(len(values.kinds - NULLISH) == 1)
+    require(len(values.kinds - NULLISH) == 1 and OTHER not in values.kinds)
     require(DOUBLE not in values.kinds or not (values.data == INT64_MIN).any())
     keys = sort_keys(values)[-1]
     keys = np.where(present, ~keys if greatest else keys, INT64_MAX)

@@ -235,7 +235,7 @@ def _compile_reduce(spec: Any, ctx: CompileContext) -> Expr:
             check_expanded(value, "$reduce")
         return value
 
-    return mark_slow(derive(evaluate, (source, initial, _without_variables(body, *names))), ctx)
+    return mark_slow(_loop(evaluate, (source, initial), body, *names), ctx)
 
 
 # $zip

@@ -61,6 +61,7 @@ class Expr(Struct, frozen=True):
         variables: The free variables read from the environment (`NOW`, user variables).
         operator, argument, operands: The syntax tree, from which `psdb_query.columnar` evaluates
             whole batches. `argument` is the operator's specification, or the parts of a path.
+        function: Computes the result from the values of the operands, if that is possible.
     """
 
     evaluate: Evaluate
@@ -72,6 +73,7 @@ class Expr(Struct, frozen=True):
     operator: str = ""
     argument: Any = None
     operands: tuple[Expr, ...] = ()
+    function: Callable[..., Any] | None = None
 
 
 class Operator(Struct, frozen=True):
@@ -136,6 +138,11 @@ def derive(
     return Expr(
         evaluate, is_constant, paths, MISSING, None, variables, operator, argument, operands
     )
+
+
+def applying(function: Callable[..., Any], evaluate: Evaluate, operands: Iterable[Expr]) -> Expr:
+    """Like `derive`, for an `evaluate` that just calls `function` on the operands' values."""
+    return replace(derive(evaluate, operands), function=function)
 
 
 def mark_slow(expr: Expr, ctx: CompileContext) -> Expr:
@@ -508,7 +515,7 @@ def unary(name: str, function: Callable[[Any], Any], *, folds: bool = True) -> O
     def compile_unary(spec: Any, ctx: CompileContext) -> Expr:
         (operand,) = compile_args(spec, ctx, name, 1, 1)
         inner = operand.evaluate
-        return derive(lambda doc, env: function(inner(doc, env)), (operand,))
+        return applying(function, lambda doc, env: function(inner(doc, env)), (operand,))
 
     return Operator(compile_unary, folds)
 
@@ -519,7 +526,7 @@ def whole_operand(function: Callable[[Any], Any]) -> Operator:
     def compile_whole(spec: Any, ctx: CompileContext) -> Expr:
         operand = compile_expression(spec, ctx)
         inner = operand.evaluate
-        return derive(lambda doc, env: function(inner(doc, env)), (operand,))
+        return applying(function, lambda doc, env: function(inner(doc, env)), (operand,))
 
     return Operator(compile_whole)
 
@@ -530,7 +537,9 @@ def binary(name: str, function: Callable[[Any, Any], Any], *, folds: bool = True
     def compile_binary(spec: Any, ctx: CompileContext) -> Expr:
         left, right = compile_args(spec, ctx, name, 2, 2)
         first, second = left.evaluate, right.evaluate
-        return derive(lambda doc, env: function(first(doc, env), second(doc, env)), (left, right))
+        return applying(
+            function, lambda doc, env: function(first(doc, env), second(doc, env)), (left, right)
+        )
 
     return Operator(compile_binary, folds)
 
@@ -548,8 +557,10 @@ def nary(
     def compile_nary(spec: Any, ctx: CompileContext) -> Expr:
         operands = compile_args(spec, ctx, name, least, most)
         evaluates = [operand.evaluate for operand in operands]
-        return derive(
-            lambda doc, env: function([evaluate(doc, env) for evaluate in evaluates]), operands
+        return applying(
+            lambda *values: function(list(values)),
+            lambda doc, env: function([evaluate(doc, env) for evaluate in evaluates]),
+            operands,
         )
 
     return Operator(compile_nary, folds)

@@ -80,7 +80,7 @@ class Filter:
 
     def _note_special(self, nodes: list[tree.Node]) -> None:
         """Set the attributes that depend on costly conditions, the guard, `$near` and `$text`."""
-        self.is_costly = any(map(_is_costly, nodes))
+        self.is_costly = any(map(is_costly, nodes))
         self.is_scripted = self._ctx.javascript is not None and (
             self.is_costly or any(map(_is_scripted, nodes))
         )
@@ -246,20 +246,21 @@ def _cost(node: tree.Node) -> int:
 _LOGICAL: Final = (tree.And, tree.Nor, tree.Not, tree.Or)
 
 
-def _is_costly(node: tree.Node) -> bool:
+def is_costly(node: tree.Node) -> bool:
+    """Return whether a condition may take long for one document."""
     if isinstance(node, (tree.JsonSchema, tree.Where)):
         return True
     if isinstance(node, tree.Regex):
         from psdb_query.regex.engine import compile_regex
 
         return not compile_regex(node.pattern, node.options).is_bounded
-    return isinstance(node, tree.In) and any(map(_is_costly, node.regexes))
+    return isinstance(node, tree.In) and any(map(is_costly, node.regexes))
 
 
 def _is_scripted(node: tree.Node) -> bool:
     if isinstance(node, tree.ExprNode):
         return SCRIPT in node.expression.variables
-    return _is_costly(node)
+    return is_costly(node)
 
 
 _MATCHABLE_TYPES: Final = (2, 11, 14)

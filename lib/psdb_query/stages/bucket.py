@@ -51,10 +51,12 @@ class BucketKey(GroupKey):
             switch["default"] = {"$const": default}
         super().__init__({"$switch": switch}, ctx)
         self.constant = MISSING
-        self._values = values_of(compile_expression(group_by, ctx))
+        self.group_by = compile_expression(group_by, ctx)
+        self.boundaries = boundaries
+        self._values = values_of(self.group_by)
         self._lower = boundaries[:-1]
         self._keys = [order.key(boundary, ctx.collation) for boundary in boundaries]
-        self._default = default
+        self.default = default
         self._ctx = ctx
         kinds = set(map(type, boundaries))
         plain = kinds <= _PLAIN and not may_hold_nan(boundaries)
@@ -74,13 +76,13 @@ class BucketKey(GroupKey):
         at = bisect_right(self._keys, order.key(value, self._ctx.collation)) - 1
         if 0 <= at < len(self._lower):
             return self._lower[at]
-        if self._default is MISSING:
+        if self.default is MISSING:
             raise MongoError(
                 40066,
                 "$switch could not find a matching branch for an input, and no default was "
                 "specified.",
             )
-        return self._default
+        return self.default
 
 
 def check_group_by(stage: str, code: int, value: Any, suffix: str) -> Any:

@@ -175,7 +175,7 @@ STAGES: Final[dict[str, StageDefinition]] = {
     "$replaceRoot": _PROJECTION,
     "$replaceWith": _PROJECTION,
     "$rerank": StageDefinition(None, api_v1=False),
-    "$sample": StageDefinition("slicing"),
+    "$sample": StageDefinition("slicing", vectorized="selection", selects=True),
     "$score": StageDefinition("score", on_shard=False, api_v1=False),
     "$scoreFusion": _FUSION,
     "$search": _search(),

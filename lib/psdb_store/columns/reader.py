@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+from operator import attrgetter
 from typing import Any, Final
 
 from msgspec import Struct
@@ -11,8 +13,9 @@ from psdb_base.numpy_import import np
 from psdb_base.values import Document
 from psdb_query.columnar.bson_projection import project
 from psdb_query.columnar.bson_reader import BsonValues
-from psdb_query.columnar.column import OBJECT, Column, Heap, Names, batch_of
-from psdb_query.columnar.fallback import UnsupportedError, attempt
+from psdb_query.columnar.column import IN_HEAP, OBJECT, Column, Heap, Names, batch_of
+from psdb_query.columnar.fallback import UnsupportedError, attempt, require
+from psdb_query.columnar.nested import ArrayHeap
 from psdb_query.columnar.segments import Array, Ints, offsets_of
 from psdb_store.columns.budget import COLUMN_BUDGET
 from psdb_store.columns.cache import ColumnCache, Segment
@@ -24,6 +27,7 @@ from psdb_store.records.states import State, sees_latest
 
 _ENCODED_ROWS_MIN: Final = 64
 """For fewer records, decoding is faster than working on their bytes."""
+_DOC: Final = attrgetter("doc")
 _UNCACHED_ROWS: Final = 1024
 
 
@@ -46,6 +50,8 @@ class ColumnReader:
         self._state = state
         self._collection = state.collection
         self._opened: tuple[Chunk, BsonValues | Column] | None = None
+        self._last_changes: tuple[Chunk, Array, Ints, Chunk] | None = None
+        self._last_decoded: dict[Record, Document] = {}
         COLUMN_BUDGET.scans += 1
 
     def slice_after(self, after: int, limit: int | None = None) -> Slice | None:
@@ -92,20 +98,29 @@ class ColumnReader:
             packed, stamps = cached
             if stamps is chunk.stamps:
                 return packed
-            rows = chunk.rows_in(stamps)
-            stale = np.flatnonzero(rows < 0)
-            rows[stale] = np.arange(len(stamps), len(stamps) + len(stale))
-            packed = packed.spliced(self._extract(Chunk.of(list(chunk.records[stale])), path), rows)
+            rows, stale = self._changes(chunk, stamps)
+            packed = packed.spliced(self._extract(stale, path), rows)
         if chunk.is_latest:
             chunk.columns.put(path, packed, chunk.stamps)
         return packed
 
+    def _changes(self, chunk: Chunk, stamps: Array) -> tuple[Ints, Chunk]:
+        """Return the arguments of `Packed.spliced` that bring a column up to date."""
+        known = self._last_changes
+        if known is None or known[0] is not chunk or known[1] is not stamps:
+            rows = chunk.rows_in(stamps)
+            stale = np.flatnonzero(rows < 0)
+            rows[stale] = np.arange(len(stamps), len(stamps) + len(stale))
+            known = self._last_changes = chunk, stamps, rows, Chunk.of(list(chunk.records[stale]))
+        return known[2:]
+
     def _extract(self, chunk: Chunk, path: Path) -> Packed:
         """Read a column from the records. Their bytes are kept for the chunk's next column."""
-        if len(chunk) < _ENCODED_ROWS_MIN:
-            return Packed.extract(batch_of(self.documents(chunk.records, None)), path)
         if self._opened is None or self._opened[0] is not chunk:
-            self._opened = chunk, BsonValues.of_documents(self._raws(chunk.records.tolist()))
+            if len(chunk) < _ENCODED_ROWS_MIN:
+                self._opened = chunk, batch_of(self.documents(chunk.records, None))
+            else:
+                self._opened = chunk, BsonValues.of_documents(self._raws(chunk.records.tolist()))
         try:
             return Packed.extract(self._opened[1], path)
         except UnsupportedError:
@@ -115,13 +130,17 @@ class ColumnReader:
     def _raws(self, records: list[Record]) -> list[bytes]:
         """Return the records' BSON. Reencoding an unusual one removes duplicate field names."""
         raws = self._collection.peek_raws(records)
-        for at in [at for at, record in enumerate(records) if record.doc is NOT_PLAIN]:
-            raws[at] = encode(records[at].peek())
+        if NOT_PLAIN in map(_DOC, records):
+            for at in [at for at, record in enumerate(records) if not record.is_plain]:
+                raws[at] = encode(records[at].peek())
         return raws
 
     def documents(self, selected: Array, names: Names) -> list[Document]:
         """Decode records, or at least the fields `names`."""
         records: list[Record] = selected.tolist()
+        if records and records[0] in self._last_decoded:  # a projection reads several paths
+            with suppress(KeyError):
+                return list(map(self._last_decoded.__getitem__, records))
         is_small = _is_small(self._collection)
         if names is not None and not is_small and len(records) >= _ENCODED_ROWS_MIN:
             raws = attempt(project, self._collection.peek_raws(records), dict.fromkeys(names))
@@ -129,7 +148,11 @@ class ColumnReader:
                 pairs = zip(records, raws, strict=True)
                 return [r.peek() if r.doc is NOT_PLAIN else decode_plain(raw) for r, raw in pairs]
         self._collection.warm(records)
-        return documents_of(records) if is_small else [record.peek() for record in records]
+        if is_small:
+            return documents_of(records)
+        documents = [record.peek() for record in records]
+        self._last_decoded = dict(zip(records, documents, strict=True))
+        return documents
 
 
 def _is_small(collection: Collection) -> bool:
@@ -146,6 +169,7 @@ class RecordHeap(Heap):
     """
 
     is_stored = True
+    holds_only_arrays = False
 
     def __init__(
         self,
@@ -175,11 +199,14 @@ class RecordHeap(Heap):
             packed = self._reader.column(self.chunk, path)
             heap = RecordHeap(self._reader, self.chunk, packed.size, path, offsets)
             self._children[step] = packed.unpack(heap)
+            heap.holds_only_arrays = OBJECT not in self._children[step].kinds
         return self._children[step]
 
     def values(self, slots: Ints, names: Names = None) -> list[Any]:
         """Decode the records that own the slots, and follow the path in each."""
         if self._path:
+            if (found := attempt(self._arrays_of_scalars, slots)) is not None:
+                return found
             names = frozenset([str(self._path[0])])
         elif names is not None and not names:
             return [{}] * len(slots)
@@ -190,13 +217,20 @@ class RecordHeap(Heap):
             slots = owners
         rows, repeats = np.unique(slots, return_inverse=True)
         documents = self._reader.documents(self.chunk.records[rows], names)
-        found: list[Any] = list(map(documents.__getitem__, repeats.tolist()))
+        found = list(map(documents.__getitem__, repeats.tolist()))
         for step in self._path:
             if step is Into.ELEMENTS:
                 found = [array[at] for array, at in zip(found, positions.pop(), strict=True)]
             else:
                 found = [value[step] for value in found]
         return found
+
+    def _arrays_of_scalars(self, slots: Ints) -> list[Any]:
+        """Build arrays from the column of their elements, which is faster than decoding."""
+        require(len(slots) >= _ENCODED_ROWS_MIN and self.holds_only_arrays)
+        lengths, elements = self.elements()
+        require(elements.kinds.isdisjoint(IN_HEAP))
+        return ArrayHeap(lengths, elements).values(slots)
 
 
 def records_of(documents: Column) -> Array:

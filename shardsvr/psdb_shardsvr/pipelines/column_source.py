@@ -93,4 +93,6 @@ def may_use_columns(pipeline: Pipeline, found: PlannedSource) -> bool:
     leading, stages = pipeline.leading(), pipeline.stages[found.done :]
     if leading.limit is not None and (leading.sort is None or found.plan.sorted_by_index):
         return False  # only the first documents are needed
-    return gains_from_columns(stages)
+    scripts = pipeline.context.expressions.javascript
+    has_loops = scripts is not None and scripts.used  # they can cost more than decoding
+    return has_loops or gains_from_columns(stages)

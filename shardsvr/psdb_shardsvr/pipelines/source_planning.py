@@ -16,6 +16,7 @@ from psdb_shardsvr.pipelines.sources import group_keys, shown_fields
 from psdb_shardsvr.planning import Plan, plan_query
 from psdb_shardsvr.planning.nodes import CollectionScan, Node
 from psdb_shardsvr.planning.query import Query
+from psdb_shardsvr.planning.stages.column_scan import may_vectorize
 from psdb_shardsvr.sharding.scope import Scope
 from psdb_store.records.states import State
 
@@ -98,18 +99,24 @@ def plan_source(
 def plan_lazy_source(
     state: State, pipeline: Pipeline, env: Env, hint: Any, scope: Scope | None = None
 ) -> PlannedSource:
-    """Plan a source for execution, leaving an `$expr` before a `$limit` to the pipeline.
+    """Plan a source for execution, leaving some filters of a collection scan to the `$match` stage.
 
-    A collection scan filters whole batches, so the expression could fail on a document beyond the
-    limit, which MongoDB never reads. The `$match` stage defers such an error.
+    A scan filters whole batches, so an `$expr` could fail on a document beyond a `$limit`, which
+    MongoDB never reads; the stage defers such an error. And a scan with a scripted filter decodes
+    every document, whereas the vectorized stage reads only the filter's columns.
     """
     found = plan_source(state, pipeline, env, hint, scope)
     leading = pipeline.leading()
-    if leading.limit is None or leading.match is None or leading.sort is not None or found.wanted:
+    if leading.match is None or found.wanted or not _is_collection_scan(found.plan.winner):
         return found
-    has_expr = any(isinstance(node, tree.ExprNode) for node in walk(leading.match.filter.tree))
-    if not has_expr or not _is_collection_scan(found.plan.winner):
+    filter_ = leading.match.filter
+    if leading.limit is not None and leading.sort is None:
+        if not any(isinstance(node, tree.ExprNode) for node in walk(filter_.tree)):
+            return found
+    elif not (filter_.is_scripted and may_vectorize(found.plan.query)):
         return found
+    elif filter_.context.report_scan is not None:
+        return found  # the report must show the filter
     everything = compile_filter({}, pipeline.context.expressions)
     if scope is not None and scope.is_of(state.ns):
         everything = scope.guarded(everything)

@@ -16,6 +16,7 @@ CopyFields: TypeAlias = Callable[[list[Record]], list[bytes] | None]
 """Projects the BSON of records without decoding it. None means that they must be decoded."""
 
 _RECORDS_MIN: Final = 200
+_RECORDS_MAX: Final = 2048
 _BYTES_MAX: Final = 4 * YIELD_BYTES
 
 
@@ -23,6 +24,11 @@ def field_copier(query: Query) -> CopyFields | None:
     if query.projection is None or not may_vectorize(query):
         return None
     return partial(_copy_fields, query.projection)
+
+
+def step_after(copied: list[Record]) -> int:
+    """Return how many records to copy next. Long steps spread the fixed cost of NumPy calls."""
+    return max(_RECORDS_MIN, min(_RECORDS_MAX, YIELD_BYTES // len(copied[0].raw)))
 
 
 def _copy_fields(projection: Projection, records: list[Record]) -> list[bytes] | None:

@@ -8,8 +8,10 @@ from collections import Counter
 import pytest
 
 from psdb_base.errors import MongoError
+from psdb_query.columnar import ordering
 from psdb_query.columnar.column import batch_of
 from psdb_query.columnar.pipeline import ColumnPipeline
+from psdb_query.columnar.stages import group, unwind
 from psdb_query.columnar.stages.model import stream_of
 from psdb_query.context import CompileContext, make_env
 from psdb_query.pipeline_compiler import compile_pipeline
@@ -31,20 +33,24 @@ async def outcome(stream):
         return f"{error.code}: {error.message.partition('Input document')[0]}"
 
 
-async def compare(generator, documents, spec, counts):
+async def compare(generator, documents, spec, counts, *, is_sliced):
     world = World()
     world.collections["db", "other"] = documents[:6]
     try:
         pipeline = compile_pipeline(spec, CompileContext(), database="db", collection="c")
     except MongoError:
         return
-    run, size = Run(world, make_env(NOW)), generator.choice([DOCUMENTS, 37])
+    run, size = Run(world, make_env(NOW)), generator.choice([DOCUMENTS, 23])
     make = generator.choice([stored_batch, stored_batch, batch_of])
     parts = [make(documents[at : at + size]) for at in range(0, DOCUMENTS, size)]
     columns = ColumnPipeline(pipeline)
     expected = await outcome(pipeline.run(batches(documents, size), run))
     found = await outcome(columns.run(stream_of(parts), run))
-    if type(expected) is str and type(found) is str and (size < DOCUMENTS or "$facet" in spec[-1]):
+    if (
+        type(expected) is str
+        and type(found) is str
+        and (is_sliced or size < DOCUMENTS or "$facet" in spec[-1])
+    ):
         return  # among different errors, batch sizes and scheduling decide which comes first
     if found != expected:
         pytest.fail(f"{difference(found, expected)} in {spec}")
@@ -54,10 +60,15 @@ async def compare(generator, documents, spec, counts):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds("PSDB_COLUMN_SEEDS", 2, 24))
+@pytest.mark.parametrize("seed", seeds("PSDB_COLUMN_SEEDS", 2, 12))
 def test_generated_pipelines_agree(seed, monkeypatch):
     monkeypatch.setattr(reader, "_ENCODED_ROWS_MIN", 2)
-    monkeypatch.setattr(reader, "_is_small", lambda _collection: bool(seed % 2))
+    monkeypatch.setattr(reader, "_is_small", lambda _collection: seed % 4 > 1)
+    if seed % 2:  # make these small inputs take the paths of large ones
+        monkeypatch.setattr(ordering, "_PIVOT_SAMPLE", 5)
+        monkeypatch.setattr(group, "_FEW_GROUPS", 0)
+        monkeypatch.setattr(unwind, "BATCH_ROWS_MAX", 30)
+        monkeypatch.setattr(ordering, "_SORT_ROWS_MAX", 50)
     counts = Counter()
 
     async def scenario():
@@ -65,7 +76,9 @@ def test_generated_pipelines_agree(seed, monkeypatch):
             generator = Generator(seed * 5 + data_set)
             documents = generator.documents(DOCUMENTS)
             for _ in range(16):
-                await compare(generator, documents, generator.pipeline(), counts)
+                await compare(
+                    generator, documents, generator.pipeline(), counts, is_sliced=seed % 2
+                )
 
     asyncio.run(scenario())
     assert counts["vectorized"] > 2 * counts["fallback"]

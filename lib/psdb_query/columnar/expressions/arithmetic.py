@@ -39,10 +39,10 @@ def _null_propagating(compute: Callable[..., Column]) -> Kernel:
             return compute(*operands)
         size = len(operands[0])
         rows = np.flatnonzero(~reduce(np.logical_or, [column.has(NULLISH) for column in operands]))
-        parts = [(np.arange(size), Column.filled(NULL, size))]
-        if len(rows):
-            parts.append((rows, compute(*[operand.take(rows) for operand in operands])))
-        return Column.scatter(parts, size)
+        nulls = Column.filled(NULL, size)
+        if not len(rows):
+            return nulls
+        return nulls.replaced(rows, compute(*[operand.take(rows) for operand in operands]))
 
     return strict(apply)
 
@@ -118,6 +118,20 @@ def _to_integral(rounding: Callable[[Floats], Floats], operand: Column) -> Colum
     return _numbers(_widest(operand), operand.data, rounding(operand.doubles()))
 
 
+def _round(operand: Column, precision: Column | None = None) -> Column:
+    digits = 0 if precision is None else int(precision.data[0])
+    if precision is not None:
+        require(precision.kinds == {INT} and 0 <= digits <= 15 and (precision.data == digits).all())
+    tags, doubles = _widest(operand), operand.doubles()
+    scaled = doubles * 10.0**digits
+    rounded = np.rint(scaled) / 10.0**digits
+    # The product is inexact, so it cannot decide a case near a tie.
+    is_clear = (np.abs(scaled) < 2.0**32) & (np.abs(np.abs(scaled) % 1 - 0.5) > 1e-5)
+    rows = np.flatnonzero(~is_clear & np.isfinite(doubles) & (tags == DOUBLE))
+    rounded[rows] = [round(value, digits) for value in doubles[rows].tolist()]
+    return _numbers(tags, operand.data, rounded)
+
+
 def _square_root(operand: Column) -> Column:
     require(operand.kinds <= NUMBERS and not (operand.doubles() < 0).any())
     return Column.uniform(DOUBLE, np.sqrt(operand.doubles()))
@@ -141,6 +155,7 @@ KERNELS: Final[dict[str, Kernel]] = {
     "$floor": _null_propagating(partial(_to_integral, np.floor)),
     "$mod": _null_propagating(_modulo),
     "$multiply": _null_propagating(_multiply),
+    "$round": _null_propagating(_round),
     "$sqrt": _null_propagating(_square_root),
     "$subtract": _null_propagating(_subtract),
     "$toDouble": _null_propagating(_to_double),

@@ -34,6 +34,7 @@ from psdb_query.columnar.segments import Ints, offsets_of, owners_of, ranges, se
 from psdb_query.columnar.summation import RangeSums, range_sums
 from psdb_query.expressions.core import Expr
 
+_REDUCE_STEPS_MAX: Final = 64
 _MAPPED_VALUES_MAX: Final = 256
 """The longest array of strings or nested values that `$map` builds without checking its size."""
 
@@ -50,7 +51,7 @@ def _element_at(operand: Column, positions: Ints | int) -> Column:
     rows = np.flatnonzero((positions >= 0) & (positions < lengths))
     absent = Column.filled(MISSING, len(operand)).blank(nullish(operand), NULL)
     found = elements.take(starts[rows] + positions[rows])
-    return Column.scatter([(np.arange(len(operand)), absent), (rows, found)], len(operand))
+    return absent.replaced(rows, found)
 
 
 def _array_elem_at(operand: Column, position: Column) -> Column:
@@ -68,6 +69,13 @@ def _contains(value: Column, operand: Column) -> Column:
 def _in(expr: Expr, scope: Scope) -> Column:
     require(not expr.operands[1].is_constant)  # row code looks a value up in a set
     return strict(_contains)(expr, scope)
+
+
+def _quantified(operand: Column, *, every: bool) -> Column:
+    require(operand.kinds == {ARRAY})
+    lengths, elements = operand.elements()
+    counts = segment_sums(truth(elements), lengths)
+    return Column.uniform(BOOL, counts == lengths if every else counts > 0)
 
 
 # Loops
@@ -95,6 +103,26 @@ def _filter(expr: Expr, scope: Scope) -> Column:
     require("limit" not in expr.argument)
     source, lengths, elements, results = _loop(expr, scope)
     return kept_elements(lengths, elements, truth(results)).blank(nullish(source), NULL)
+
+
+def _reduce(expr: Expr, scope: Scope) -> Column:
+    """Take one step in all arrays at a time. The accumulated values must be scalars."""
+    source, initial, body = expr.operands
+    defaults = {"as": "this", "valueAs": "value", "arrayIndexAs": "IDX"}
+    names = [expr.argument.get(option, name) for option, name in defaults.items()]
+    inputs = evaluate(source, scope)
+    require(inputs.kinds <= NULLISH | {ARRAY} and "CURRENT" not in names)
+    starts, lengths, elements = inputs.spans()
+    require(lengths.max() <= _REDUCE_STEPS_MAX)
+    values = evaluate(initial, scope)
+    for position in range(lengths.max()):
+        rows = np.flatnonzero(lengths > position)
+        index = Column.constant(position, len(rows))
+        bound = elements.take(starts[rows] + position), values.take(rows), index
+        results = evaluate(body, scope.take(rows).binding(dict(zip(names, bound, strict=True))))
+        require(results.kinds.isdisjoint(IN_HEAP))
+        values = values.replaced(rows, results)
+    return values.blank(nullish(inputs), NULL)
 
 
 # Accumulators as expressions
@@ -132,6 +160,8 @@ def _extreme(*operands: Column, greatest: bool) -> Column:
 
 
 KERNELS: Final[dict[str, Kernel]] = {
+    "$allElementsTrue": strict(partial(_quantified, every=True)),
+    "$anyElementTrue": strict(partial(_quantified, every=False)),
     "$arrayElemAt": strict(_array_elem_at),
     "$avg": strict(_average),
     "$filter": _filter,
@@ -142,6 +172,7 @@ KERNELS: Final[dict[str, Kernel]] = {
     "$map": _map,
     "$max": strict(partial(_extreme, greatest=True)),
     "$min": strict(partial(_extreme, greatest=False)),
+    "$reduce": _reduce,
     "$size": strict(_size),
     "$sum": strict(_sum),
 }

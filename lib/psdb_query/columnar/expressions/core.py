@@ -80,7 +80,12 @@ def evaluate(expr: Expr, scope: Scope) -> Column:
             return kernel(expr, scope)
         except UnsupportedError:
             pass
-    return by_rows(expr, scope)
+    if expr.function is None or not expr.operands:
+        return by_rows(expr, scope)
+    operands = operands_of(expr, scope)
+    groups, first = distinct_rows(operands, len(scope))
+    values = [operand.take(first).values() for operand in operands]
+    return Column.of(list(map(expr.function, *values))).take(groups)
 
 
 def operands_of(expr: Expr, scope: Scope) -> list[Column]:
@@ -148,10 +153,7 @@ def read_path(column: Column, parts: Sequence[str]) -> Column:
     at = np.flatnonzero(column.tags == ARRAY)
     lengths, elements = column.take(at).elements()
     found = read_path(elements.blank(elements.tags != OBJECT, MISSING), parts)
-    mapped = kept_elements(lengths, found, found.tags != MISSING)
-    if len(at) == len(column):
-        return mapped
-    return Column.scatter([(np.arange(len(column)), direct), (at, mapped)], len(column))
+    return direct.replaced(at, kept_elements(lengths, found, found.tags != MISSING))
 
 
 def _variable(expr: Expr, scope: Scope) -> Column:

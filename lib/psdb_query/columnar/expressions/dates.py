@@ -12,8 +12,8 @@ from functools import partial
 from typing import Any, Final, TypeAlias
 
 from psdb_base.numpy_import import np
-from psdb_query.columnar.column import DATE, NULLISH, Column
-from psdb_query.columnar.expressions.core import Kernel, Scope, by_rows, evaluate
+from psdb_query.columnar.column import DATE, INTEGERS, LONG, NULL, NULLISH, Column
+from psdb_query.columnar.expressions.core import Kernel, Scope, by_rows, evaluate, nullish
 from psdb_query.columnar.fallback import require
 from psdb_query.columnar.segments import Ints, factorize
 from psdb_query.dates.calendar import MS_DAY, MS_HOUR, MS_MINUTE
@@ -26,6 +26,7 @@ Period: TypeAlias = Callable[[Ints], Ints]
 
 _DATE_BITS: Final = 48
 """Dates within about 9,000 years of 1970 are far from any overflow."""
+_AMOUNT_BITS: Final = 24
 
 
 def _every(length: int, cycle: int | None = None) -> Period:
@@ -76,8 +77,7 @@ def _by_period(periods: list[Period], expr: Expr, scope: Scope) -> Column:
     options = _options(expr)
     varying = [operand for operand in expr.operands if not operand.is_constant]
     require(len(varying) == 1)
-    dates = evaluate(varying[0], scope)
-    require(dates.kinds <= NULLISH | {DATE} and not (np.abs(dates.data) >> _DATE_BITS).any())
+    dates = _dates(varying[0], scope)
     local, keys = dates.data, [dates.tags]
     if "timezone" in options:
         offsets = _offsets(zone_operand(options["timezone"]), dates.data)
@@ -113,7 +113,61 @@ def _truncate(expr: Expr, scope: Scope) -> Column:
     return _by_period([period], expr, scope)
 
 
+# Arithmetic in UTC
+
+_UNIT_MS: Final = {
+    "day": MS_DAY,
+    "hour": MS_HOUR,
+    "millisecond": 1,
+    "minute": MS_MINUTE,
+    "second": 1000,
+}
+_UNIT_MONTHS: Final = {"month": 1, "quarter": 3, "year": 12}
+
+
+def _within(column: Column, kinds: frozenset[int], bits: int) -> Column:
+    require(column.kinds <= kinds | NULLISH and not (np.abs(column.data) >> bits).any())
+    return column
+
+
+def _dates(expr: Expr, scope: Scope) -> Column:
+    return _within(evaluate(expr, scope), frozenset((DATE,)), _DATE_BITS)
+
+
+def _unit(expr: Expr) -> str:
+    """Return the literal `unit` of an operator that has only its three required operands."""
+    unit = expr.argument["unit"]
+    require(len(expr.operands) == 3 and type(unit) is str)
+    return str(unit)
+
+
+def _add(sign: int, expr: Expr, scope: Scope) -> Column:
+    unit, operands = _unit(expr), dict(zip(expr.argument, expr.operands, strict=False))
+    require(unit in _UNIT_MS)
+    dates = _dates(operands["startDate"], scope)
+    amounts = _within(evaluate(operands["amount"], scope), INTEGERS, _AMOUNT_BITS)
+    moved = Column.uniform(DATE, dates.data + sign * _UNIT_MS[unit] * amounts.data)
+    return moved.blank(nullish(dates) | nullish(amounts), NULL)
+
+
+def _difference(expr: Expr, scope: Scope) -> Column:
+    unit = _unit(expr)
+    require(unit in _UNIT_MS or unit in _UNIT_MONTHS)
+    end, start = (_dates(operand, scope) for operand in expr.operands[1:])  # as they were compiled
+
+    def periods(dates: Column) -> Ints:
+        if unit in _UNIT_MS:
+            return dates.data // _UNIT_MS[unit]
+        return _month(dates.data) // _UNIT_MONTHS[unit]
+
+    counts = Column.uniform(LONG, periods(end) - periods(start))
+    return counts.blank(nullish(start) | nullish(end), NULL)
+
+
 KERNELS: Final[dict[str, Kernel]] = {
+    "$dateAdd": partial(_add, 1),
+    "$dateDiff": _difference,
+    "$dateSubtract": partial(_add, -1),
     "$dateToString": _to_string,
     "$dateTrunc": _truncate,
     "$dayOfMonth": partial(_by_period, [_DAY]),

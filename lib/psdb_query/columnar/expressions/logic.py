@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any, Final
 
 from psdb_base.numpy_import import np
-from psdb_query.columnar.column import BOOL, INT, NUMBERS, OTHER, Column
+from psdb_query.columnar.column import BOOL, INT, Column
 from psdb_query.columnar.expressions.core import Kernel, Scope, evaluate, nullish, strict, truth
 from psdb_query.columnar.fallback import require
 from psdb_query.columnar.ordering import compare
@@ -60,11 +60,6 @@ def _let(expr: Expr, scope: Scope) -> Column:
     return evaluate(body, scope.binding(bound))
 
 
-def _is_number(operand: Column) -> Column:
-    require(OTHER not in operand.kinds)
-    return Column.uniform(BOOL, operand.has(NUMBERS))
-
-
 KERNELS: Final[dict[str, Kernel]] = {
     "$and": partial(_short_circuit, decisive=False),
     "$cmp": strict(lambda left, right: Column.uniform(INT, compare(left, right))),
@@ -73,7 +68,6 @@ KERNELS: Final[dict[str, Kernel]] = {
     "$gt": _comparison(np.greater),
     "$gte": _comparison(np.greater_equal),
     "$ifNull": _if_null,
-    "$isNumber": strict(_is_number),
     "$let": _let,
     "$lt": _comparison(np.less),
     "$lte": _comparison(np.less_equal),

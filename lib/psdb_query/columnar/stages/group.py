@@ -2,24 +2,33 @@
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator
 from typing import Any, Final
 
 from psdb_base.numpy_import import np
+from psdb_base.values import MISSING
 from psdb_query.accumulators.core import Accumulator
 from psdb_query.columnar.accumulators import REDUCERS, Groups
-from psdb_query.columnar.column import Column, batch_of
+from psdb_query.columnar.column import IN_HEAP, Column, batch_of
 from psdb_query.columnar.expressions.core import Scope, evaluate, is_vectorizable
-from psdb_query.columnar.fallback import attempt
+from psdb_query.columnar.fallback import attempt, require
 from psdb_query.columnar.nested import distinct_rows, pruned
+from psdb_query.columnar.ordering import sort_keys
 from psdb_query.columnar.segments import factorize
-from psdb_query.columnar.stages.model import Batches, ColumnStage, materialized, stream_of
+from psdb_query.columnar.stages.model import Batches, ColumnStage, Needs, materialized, stream_of
 from psdb_query.context import SCRIPT, Env
+from psdb_query.stages.bucket import BucketKey
 from psdb_query.stages.group import GroupStage, GroupTable
 from psdb_query.stages.model import Run, close
+from psdb_query.stages.ports import Batch
+
+_FEW_GROUPS: Final = 500
+_LONG_STEP_ROWS: Final = 30_000
 
 
 class Group(ColumnStage[GroupStage]):
     is_final = True
+    _step_rows = 0
 
     @property
     def is_supported(self) -> bool:
@@ -31,56 +40,91 @@ class Group(ColumnStage[GroupStage]):
         )
 
     async def run(self, source: Batches, run: Run) -> Batches:
-        results = self.stage.aggregate(source, run, self._take)
+        results = self.stage.aggregate(self._inputs(source, run), run, self._take)
         try:
             async for documents in results:
                 yield batch_of(documents)
         finally:
             await close(results)
 
-    async def _take(self, table: GroupTable, batch: Column) -> None:
-        run = table.run
-        await run.ports.checkpoint(len(batch))
-        evaluated = attempt(self._evaluate, batch, run.env)
-        if evaluated is None:
-            self.fallback_rows += len(batch)
-            async for documents in materialized(stream_of([batch]), self.names, run):
-                await table.take(documents)
+    async def _inputs(self, source: Batches, run: Run) -> AsyncIterator[list[Column] | Batch]:
+        """Yield the evaluated inputs of one step, or else documents for row code."""
+        pending: list[list[Column]] = []
+        async for batch in source:
+            await run.ports.checkpoint(len(batch))
+            evaluated = attempt(self._evaluate, batch, run.env)
+            if evaluated is not None:
+                self.vectorized_rows += len(batch)
+                pending.append(evaluated)
+            size = sum(len(columns[0]) for columns in pending)
+            if pending and (evaluated is None or size >= self._step_rows):
+                yield [Column.concat(parts) for parts in zip(*pending, strict=True)]
+                pending = []
+            if evaluated is None:
+                self.fallback_rows += len(batch)
+                async for documents in materialized(stream_of([batch]), self.needs, run):
+                    yield documents
+        if pending:
+            yield [Column.concat(parts) for parts in zip(*pending, strict=True)]
+
+    async def _take(self, table: GroupTable, inputs: list[Any]) -> None:
+        if not isinstance(inputs[0], Column):
+            await table.take(inputs)
             return
-        self.vectorized_rows += len(batch)
-        keys, arguments = evaluated
-        groups = self._groups(table, keys, len(batch))
+        run, count = table.run, len(self.stage.key.expressions)
+        groups = self._groups(table, inputs[:count])
         accumulators = self.stage.accumulators.values()
-        for accumulator, states, values in zip(accumulators, table.columns, arguments, strict=True):
+        for accumulator, states, values in zip(
+            accumulators, table.columns, inputs[count:], strict=True
+        ):
             if accumulator.name in REDUCERS:
                 REDUCERS[accumulator.name](states, values, groups)
+                await run.ports.checkpoint(len(groups))
                 continue
             slots, at = groups.slots[groups.of_rows].tolist(), 0
-            async for documents in materialized(stream_of([values]), None, run):
+            async for documents in materialized(stream_of([values]), Needs(), run):
                 states.take(slots[at : at + len(documents)], documents, run.env)
                 at += len(documents)
+        # Each step costs Python calls for each of its groups. If those recur, take longer steps.
+        recurring = np.count_nonzero(groups.slots < groups.known)
+        if recurring > _FEW_GROUPS and all(values.kinds.isdisjoint(IN_HEAP) for values in inputs):
+            self._step_rows = _LONG_STEP_ROWS
 
-    def _evaluate(self, batch: Column, env: Env) -> tuple[list[Column], list[Column]]:
-        """Return the components of `_id` and the input of each accumulator."""
+    def _evaluate(self, batch: Column, env: Env) -> list[Column]:
+        """Return the components of `_id`, followed by the input of each accumulator."""
         scope = Scope(batch, env)
-        keys = [evaluate(expr, scope) for expr in self.stage.key.expressions]
+        key = self.stage.key
+        buckets = attempt(_buckets, key, scope) if isinstance(key, BucketKey) else None
+        keys = [buckets] if buckets is not None else [evaluate(e, scope) for e in key.expressions]
         arguments = [
             evaluate(accumulator.operands[0], scope)
             if accumulator.name in REDUCERS
             else pruned(batch, accumulator.reads)[0]
             for accumulator in self.stage.accumulators.values()
         ]
-        return [keys[0].null_if_missing()] if len(keys) == 1 else keys, arguments
+        return [*([keys[0].null_if_missing()] if len(keys) == 1 else keys), *arguments]
 
     @staticmethod
-    def _groups(table: GroupTable, keys: list[Column], size: int) -> Groups:
+    def _groups(table: GroupTable, keys: list[Column]) -> Groups:
         """Look up one row for each distinct key in the hash table."""
-        known = len(table.ids)
+        known, size = len(table.ids), len(keys[0])
         of_rows, first = distinct_rows(keys, size)
         components: list[list[Any]] = [key.take(first).values() for key in keys]
         slots = np.array(table.slots_of(components, size))
         merged, kept = factorize([slots], len(slots))  # keys such as 1 and 1.0 share a slot
         return Groups(merged[of_rows], first[kept], slots[kept], known)
+
+
+def _buckets(key: BucketKey, scope: Scope) -> Column:
+    """Return the `_id` of each row's bucket, by binary search."""
+    values, boundaries = evaluate(key.group_by, scope), Column.of(key.boundaries)
+    *by_type, ranks = sort_keys(Column.concat([values, boundaries]))
+    positions = np.searchsorted(ranks[len(values) :], ranks[: len(values)], side="right") - 1
+    outside = (positions < 0) | (positions == len(boundaries) - 1)
+    for types in by_type:
+        outside |= types[: len(values)] != types[-1]
+    require(key.default is not MISSING or not outside.any())
+    return Column.of([*key.boundaries, key.default]).take(np.where(outside, -1, positions))
 
 
 def _is_supported(accumulator: Accumulator) -> bool:

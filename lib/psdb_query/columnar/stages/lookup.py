@@ -8,7 +8,7 @@ from typing import Final
 from psdb_base.numpy_import import np
 from psdb_query.columnar.column import ELEMENTS_MAX, Column, batch_of
 from psdb_query.columnar.nested import arrays, distinct_rows, pruned, with_fields
-from psdb_query.columnar.stages.model import Batches, ColumnStage, materialized, stream_of
+from psdb_query.columnar.stages.model import Batches, ColumnStage, Needs, materialized, stream_of
 from psdb_query.columnar.stages.unwind import Unwind
 from psdb_query.stages.lookup import LookupStage
 from psdb_query.stages.lookup_plans import Join, plan_join
@@ -44,7 +44,7 @@ class Lookup(ColumnStage[LookupStage]):
 async def _matches(join: Join, keys: Column, run: Run) -> list[Batch]:
     found: list[Batch] = []
     pending: Batch = []
-    async for documents in materialized(stream_of([keys]), None, run):
+    async for documents in materialized(stream_of([keys]), Needs(), run):
         pending += documents
         if len(pending) >= join.block_documents or len(found) + len(pending) == len(keys):
             found += await join.matches(pending, [run.env] * len(pending))

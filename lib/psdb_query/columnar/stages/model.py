@@ -5,10 +5,13 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Sequence
 from typing import ClassVar, Final, Generic, TypeAlias, TypeVar
 
+from msgspec import Struct
+
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.values import Document
-from psdb_query.columnar.column import Column, Names, batch_of
+from psdb_query.columnar.column import Column, batch_of
 from psdb_query.columnar.fallback import attempt
+from psdb_query.columnar.nested import pruned
 from psdb_query.context import Env
 from psdb_query.stages.model import Run, Stage, close
 from psdb_query.stages.pipeline import needed_paths
@@ -23,6 +26,34 @@ BATCH_ROWS_MAX: Final = 1 << 14
 """The size of the batches of a stage that produces more rows than it reads."""
 DECODE_ROWS: Final = 1024
 """The number of documents that are materialized in one step."""
+
+
+class Needs(Struct, frozen=True):
+    """What row code reads from documents.
+
+    Attributes:
+        paths: The dotted paths, or None for everything.
+        is_ordered: Whether the order of the fields can affect the result.
+    """
+
+    paths: frozenset[str] | None = None
+    is_ordered: bool = False
+
+    @staticmethod
+    def of(stages: Sequence[Stage]) -> Needs:
+        last = next((stage for stage in stages if stage.reads_exhaustive), None)
+        return Needs(needed_paths(stages), last is None or last.name not in _AGGREGATING)
+
+    def documents(self, batch: Column) -> Batch:
+        """Materialize a batch. If field order is irrelevant, scalars come from their columns."""
+        if self.paths is None:
+            return batch.values()
+        if self.is_ordered:
+            return batch.values(frozenset(path.partition(".")[0] for path in self.paths))
+        return pruned(batch, self.paths)[0].values()
+
+
+_AGGREGATING: Final = ("$bucketAuto", "$group")
 
 
 class ColumnStage(Generic[S]):
@@ -42,7 +73,7 @@ class ColumnStage(Generic[S]):
     def __init__(self, stage: S, later: Sequence[Stage]) -> None:
         self.stage = stage
         self.later = later
-        self.names = names_read_by([stage, *later])
+        self.needs = Needs.of([stage, *later])
         self.vectorized_rows = 0
         self.fallback_rows = 0
 
@@ -64,7 +95,7 @@ class ColumnStage(Generic[S]):
         """Run the row implementation over these batches."""
 
         async def counted() -> AsyncIterator[Batch]:
-            async for documents in materialized(source, self.names, run):
+            async for documents in materialized(source, self.needs, run):
                 self.fallback_rows += len(documents)
                 yield documents
 
@@ -104,11 +135,6 @@ class ColumnTransform(ColumnStage[S]):
                 yield result
 
 
-def names_read_by(stages: Sequence[Stage]) -> Names:
-    paths = needed_paths(stages)
-    return None if paths is None else frozenset(path.partition(".")[0] for path in paths)
-
-
 async def stream_of(batches: list[Column], then: Batches | None = None) -> Batches:
     """Yield some batches, releasing each, and then those of another stream."""
     batches.reverse()
@@ -119,11 +145,11 @@ async def stream_of(batches: list[Column], then: Batches | None = None) -> Batch
             yield batch
 
 
-async def materialized(source: Batches, names: Names, run: Run) -> AsyncIterator[Batch]:
+async def materialized(source: Batches, needs: Needs, run: Run) -> AsyncIterator[Batch]:
     """Convert batches to the documents that row code reads."""
     async for batch in source:
         for start in range(0, len(batch), DECODE_ROWS):
-            documents = batch.take(slice(start, start + DECODE_ROWS)).values(names)
+            documents = needs.documents(batch.take(slice(start, start + DECODE_ROWS)))
             await run.ports.checkpoint(len(documents))
             for at in range(0, len(documents), YIELD_DOCUMENTS):
                 yield documents[at : at + YIELD_DOCUMENTS]

@@ -6,9 +6,10 @@ from typing import Final
 
 from psdb_base.numpy_import import np
 from psdb_query.columnar.column import ARRAY, IN_HEAP, MISSING, OBJECT, Column
-from psdb_query.columnar.expressions.core import Scope, evaluate, is_vectorizable
+from psdb_query.columnar.expressions.core import Scope, evaluate, is_vectorizable, kept_elements
 from psdb_query.columnar.fallback import require
 from psdb_query.columnar.nested import with_fields
+from psdb_query.columnar.segments import owners_of
 from psdb_query.columnar.stages.model import ColumnTransform
 from psdb_query.context import Env
 from psdb_query.projections import tree
@@ -17,7 +18,7 @@ from psdb_query.stages.projection import ProjectionStage, ReplaceRootStage, tree
 
 
 class Project(ColumnTransform[ProjectionStage]):
-    """Follows the steps of `psdb_query.projections.execute`. Paths must not cross arrays."""
+    """Follows the steps of `psdb_query.projections.execute`."""
 
     @property
     def is_supported(self) -> bool:
@@ -52,15 +53,19 @@ class Project(ColumnTransform[ProjectionStage]):
         return with_fields(objects, changed, frozenset(kept) if self._is_inclusion else None)
 
     def _nested(self, values: Column, fields: tree.Fields, scope: Scope) -> Column:
-        require(ARRAY not in values.kinds)
-        reshaped = self._reshaped(values, fields, scope)
-        if values.kinds == {OBJECT} or has_computed(fields):
-            return reshaped
+        """Project the objects in a column, also those within arrays."""
         others = values.tags != OBJECT
-        if self._is_inclusion:
-            return reshaped.blank(others, MISSING)
-        parts = (np.arange(len(values)), reshaped), (np.flatnonzero(others), values.take(others))
-        return Column.scatter(parts, len(values))
+        reshaped = self._reshaped(values, fields, scope)
+        if not has_computed(fields) and self._is_inclusion:
+            reshaped = reshaped.blank(others, MISSING)
+        elif not has_computed(fields):
+            reshaped = reshaped.replaced(np.flatnonzero(others), values.take(others))
+        if ARRAY not in values.kinds:
+            return reshaped
+        rows = np.flatnonzero(values.tags == ARRAY)
+        lengths, elements = values.take(rows).elements()
+        elements = self._nested(elements, fields, scope.take(rows[owners_of(lengths)]))
+        return reshaped.replaced(rows, kept_elements(lengths, elements, elements.tags != MISSING))
 
     @property
     def _is_inclusion(self) -> bool:

@@ -1,17 +1,30 @@
-"""Stages that only select rows: `$match`, `$skip` and `$limit`."""
+"""Stages that only select rows: `$match`, `$skip`, `$limit` and `$sample`."""
 
 from __future__ import annotations
 
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Final
 
-from psdb_query.columnar.column import Column
+from psdb_base.errors import MongoError
+from psdb_base.numpy_import import np
+from psdb_query.columnar.column import Column, batch_of
+from psdb_query.columnar.fallback import attempt
 from psdb_query.columnar.filters import ColumnFilter
-from psdb_query.columnar.stages.model import Batches, ColumnStage, ColumnTransform
+from psdb_query.columnar.stages.model import (
+    DECODE_ROWS,
+    Batches,
+    ColumnStage,
+    ColumnTransform,
+    Needs,
+    materialized,
+    stream_of,
+)
 from psdb_query.context import Env
+from psdb_query.filters import Filter
 from psdb_query.stages.match import MatchStage
-from psdb_query.stages.model import Run
-from psdb_query.stages.slicing import LimitStage, SkipStage
+from psdb_query.stages.model import Run, is_deferrable
+from psdb_query.stages.ports import Batch
+from psdb_query.stages.slicing import LimitStage, SampleStage, SkipStage
 
 
 class Match(ColumnTransform[MatchStage]):
@@ -19,12 +32,41 @@ class Match(ColumnTransform[MatchStage]):
     def _filter(self) -> ColumnFilter:
         return ColumnFilter(self.stage.filter)
 
-    @property
-    def is_supported(self) -> bool:
-        return self._filter.rest is None and not self.stage.filter.is_costly
-
     def transform(self, batch: Column, env: Env) -> Column:
         return self._filter.select(batch, env)
+
+    async def process(self, batch: Column, run: Run) -> Batches:
+        """Apply the conditions without a kernel to documents with only the fields they read."""
+        rest = self._filter.rest
+        if rest is None:
+            async for result in super().process(batch, run):
+                yield result
+            return
+        await run.ports.checkpoint(len(batch))
+        candidates = attempt(self.transform, batch, run.env)
+        try:
+            matches = None if candidates is None else await _matching(rest, candidates, run)
+        except MongoError as error:
+            if not is_deferrable(error):
+                raise
+            matches = None
+        if matches is None:
+            async for result in self.fall_back(stream_of([batch]), run):
+                yield result
+            return
+        self.vectorized_rows += len(batch)
+        if len(matches):
+            yield matches
+
+
+async def _matching(filter_: Filter, batch: Column, run: Run) -> Column:
+    def test(documents: Batch) -> list[bool]:
+        return [bool(filter_.matches(document, run.env)) for document in documents]
+
+    mask: list[bool] = []
+    async for documents in materialized(stream_of([batch]), Needs(filter_.paths), run):
+        mask += await run.ports.apply(partial(test, documents)) if run.scripted else test(documents)
+    return batch.take(np.array(mask, bool))
 
 
 class Skip(ColumnStage[SkipStage]):
@@ -48,4 +90,33 @@ class Limit(ColumnStage[LimitStage]):
                 return
 
 
-STAGES: Final = {"$limit": Limit, "$match": Match, "$skip": Skip}
+class Sample(ColumnStage[SampleStage]):
+    """Gives each row a random key, and outputs those with the smallest keys in key order."""
+
+    is_final = True
+
+    @property
+    def is_supported(self) -> bool:
+        stage = self.stage
+        is_plain = not (stage.partial or stage.merging or stage.sets_metadata)
+        return is_plain and 0 < stage.size <= DECODE_ROWS
+
+    async def run(self, source: Batches, run: Run) -> Batches:
+        random = np.random.default_rng(int(run.ports.random() * 2**53))
+        documents: Batch = []
+        keys = np.zeros(0)
+        async for batch in source:
+            await run.ports.checkpoint(len(batch))
+            self.vectorized_rows += len(batch)
+            keys = np.concatenate((keys, random.random(len(batch))))
+            kept, count = (
+                np.sort(np.argsort(keys, kind="stable")[: self.stage.size]),
+                len(documents),
+            )
+            added = self.needs.documents(batch.take(kept[kept >= count] - count))
+            documents, keys = [documents[at] for at in kept[kept < count]] + added, keys[kept]
+        if documents:
+            yield batch_of([documents[at] for at in np.argsort(keys, kind="stable")])
+
+
+STAGES: Final = {"$limit": Limit, "$match": Match, "$sample": Sample, "$skip": Skip}

@@ -56,14 +56,14 @@ class Sort(ColumnStage[SortStage]):
             await run.ports.checkpoint(YIELD_DOCUMENTS)
             if len(rows):
                 result = documents.take(rows)
-                yield batch_of(result.values(self.names)) if is_small else result
+                yield batch_of(self.needs.documents(result)) if is_small else result
 
     def _size_of(self, batch: Column, run: Run) -> int:
         """Estimate a batch's memory. Stored documents count only if the limit is an error."""
         size = len(batch) * KEY_BYTES * len(self.stage.sorter.parts)
         if batch.heap.is_stored and run.allow_disk_use:
             return size
-        sample = batch.take(np.array([0, len(batch) // 2, -1])).values(self.names)
+        sample = self.needs.documents(batch.take(np.array([0, len(batch) // 2, -1])))
         return max(size, sizes_of(sample) * len(batch) // len(sample))
 
     def _prefetch(self, batch: Column) -> None:

@@ -23,7 +23,7 @@ from psdb_shardsvr.commands.targets import find_collection
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.planning import Query, SortOverflowError, next_records, plan_query, split_natural
 from psdb_shardsvr.reads import buckets
-from psdb_shardsvr.reads.field_copying import CopyFields, field_copier
+from psdb_shardsvr.reads.field_copying import CopyFields, field_copier, step_after
 from psdb_shardsvr.reads.oplog import LogScan, OplogSource, direction_of
 from psdb_shardsvr.reads.projector import Projector
 from psdb_shardsvr.reads.tailing import TailSource, check_tailable
@@ -52,6 +52,7 @@ class FindSource:
     ) -> None:
         self._projector = projector
         self._copy = copy
+        self._step = YIELD_DOCUMENTS
         self._scripts = scripts
         self._execution = execution
         self._spilled = spilled
@@ -67,7 +68,7 @@ class FindSource:
         result: list[bytes] = []
         size = 0
         while len(result) < wanted and size <= REPLY_BATCH_BYTES_MAX:
-            room = min(wanted - len(result), YIELD_DOCUMENTS)
+            room = min(wanted - len(result), self._step)
             records = self._held[:room] or await self._next(op, room)
             self._held = self._held[room:]
             if self._shape is None and not self._show_record_id:
@@ -75,7 +76,9 @@ class FindSource:
             elif self._copy is not None and (copied := self._copy(records)) is not None:
                 result += copied
                 size += sum(map(len, copied))
+                self._step = step_after(records)
             else:
+                self._step = YIELD_DOCUMENTS
                 work = partial(self._project_some, records, result)
                 size += work() if self._scripts is None else await self._scripts.run(op, work)
             if self._execution.done and not self._held:

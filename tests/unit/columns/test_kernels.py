@@ -1,0 +1,115 @@
+"""Properties of the column kernels that small generated pipelines do not reach."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import random
+from collections import Counter
+
+import pytest
+
+from psdb_base.bson_codec import encode
+from psdb_base.numpy_import import np
+from psdb_query.columnar import ordering
+from psdb_query.columnar.bson_projection import project, selection_of
+from psdb_query.columnar.column import Column, batch_of
+from psdb_query.columnar.expressions.core import Scope, _kernel_of, evaluate
+from psdb_query.columnar.fallback import attempt
+from psdb_query.columnar.pipeline import ColumnPipeline
+from psdb_query.columnar.stages.model import BATCH_ROWS_MAX, stream_of
+from psdb_query.context import CompileContext
+from psdb_query.expressions.core import compile_expression
+from psdb_query.expressions.table import OPERATORS, VECTORIZED
+from psdb_query.pipeline_compiler import compile_pipeline
+from psdb_query.projection import compile_projection
+from psdb_query.stages.model import Run
+from support.agg_world import World
+from support.analytic_queries import Generator, comparable
+
+CTX = CompileContext()
+
+
+def vectorized(parts, spec, world=None):
+    """Return the batches that the vectorized stages output. None of them may fall back."""
+    columns = ColumnPipeline(compile_pipeline(spec, CTX))
+
+    async def collect():
+        source = stream_of([batch_of(part) for part in parts])
+        return [batch async for batch in columns.run_vectorized(source, Run(world or World(), {}))]
+
+    batches = asyncio.run(collect())
+    assert columns.stages
+    assert not any(stage.fallback_rows for stage in columns.stages)
+    return batches
+
+
+def test_every_declared_kernel_exists():
+    assert all(name in OPERATORS and _kernel_of(name) for name in VECTORIZED)
+
+
+@pytest.mark.parametrize("limit", [None, 1, 10, 20_000])
+@pytest.mark.parametrize("distinct", [1, 3, 10**9])
+def test_a_sort_is_stable_and_takes_bounded_steps(limit, distinct):
+    keys = np.random.default_rng(1).integers(distinct, size=(2, 40_000))
+    steps = list(ordering.sorted_rows(list(keys), 40_000, limit))
+    assert max(map(len, steps)) <= 16_384
+    assert np.array_equal(np.concatenate(steps), np.lexsort(keys[::-1])[:limit])
+
+
+def test_sums_of_doubles_are_correctly_rounded():
+    rng = random.Random(1)
+    values = [rng.uniform(-1, 1) * 10.0 ** rng.randint(-6, 12) for _ in range(3000)]
+    assert sum(values) != math.fsum(values)
+    documents = [{"x": value} for value in values]
+    group = {"$group": {"_id": None, "sum": {"$sum": "$x"}}}
+    (batch,) = vectorized([documents[:1000], documents[1000:]], [group])
+    assert batch.values() == [{"_id": None, "sum": math.fsum(values)}]
+
+
+@pytest.mark.parametrize("digits", [0, 1, 2, 15])
+def test_rounding_near_ties(digits):
+    values = [n / 1000 for n in range(-3000, 3000, 5)] + [1e300, -1e-300, math.inf, 2.0**52 + 0.5]
+    expr = compile_expression({"$round": ["$x", digits]}, CTX)
+    documents = [{"x": value} for value in values]
+    found = attempt(evaluate, expr, Scope(batch_of(documents), {})).values()
+    assert comparable(found) == comparable([expr.evaluate(one, {}) for one in documents])
+
+
+def test_unwind_outputs_bounded_batches():
+    batches = vectorized([[{"a": [0] * 1000}] * 100], [{"$unwind": "$a"}])
+    assert sum(map(len, batches)) == 100_000
+    assert max(map(len, batches)) <= 2 * BATCH_ROWS_MAX
+
+
+def test_a_sample_is_uniform_over_batches_of_any_size():
+    parts = [[{"_id": 0}], [{"_id": n} for n in range(1, 5)]]
+    world, seen, first = World(), Counter(), Counter()
+    for _ in range(200):
+        (batch,) = vectorized(parts, [{"$sample": {"size": 2}}], world)
+        ids = [document["_id"] for document in batch.values()]
+        assert len(set(ids)) == 2
+        seen.update(ids)
+        first[ids[0]] += 1
+    assert all(55 < seen[n] < 105 and 20 < first[n] < 60 for n in range(5))
+
+
+def test_projecting_bytes_equals_projecting_documents():
+    copied = 0
+    for seed in range(12):
+        generator = Generator(seed)
+        documents = generator.documents(12)
+        for _ in range(4):
+            projection = compile_projection(generator.projection(), CTX)
+            including, selection = projection.kind == "inclusion", selection_of(projection)
+            raws = attempt(project, list(map(encode, documents)), selection, including=including)
+            if raws is not None:
+                copied += 1
+                assert raws == [encode(projection.apply(one, {})) for one in documents]
+    assert copied > 20
+
+
+def test_columns_keep_every_type():
+    values = [value for seed in range(300) for value in [Generator(seed).value()]]
+    halves = [Column.of(values[:150]), Column.of(values[150:])]
+    assert comparable(Column.concat(halves).values()) == comparable(values)
