@@ -158,9 +158,9 @@ class StagedCollection(Snapshot):
         if self.by_id(id_key) is not None:
             raise duplicate_key_error(c.ns, c.indexes["_id_"], doc)
         rid = c.ids.get(id_key)
-        if rid not in self.records and (
-            rid is not None or self.view.was_id_deleted_since(c, id_key)
-        ):
+        if rid is not None and rid not in self.records:
+            raise write_conflict()
+        if rid is None and self.view.was_id_deleted_since(c, id_key):
             raise write_conflict()
         # As in MongoDB, a conflict on `_id` takes precedence over a duplicate in another index.
         self._acquire_key_intents([("_id_", id_key)])

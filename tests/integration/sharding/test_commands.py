@@ -484,3 +484,14 @@ def test_explain_shows_the_stages_of_sharding(client, db):
     plan = db.command("explain", delete)["queryPlanner"]["winningPlan"]
     assert plan["stage"] == "SHARD_WRITE"
     assert {shard["winningPlan"]["stage"] for shard in plan["shards"]} == {"BATCHED_DELETE"}
+
+
+def test_a_bulk_write_over_shards_reports_its_write_concern_error(client, db):
+    client.admin.command("shardCollection", f"{db.name}.c", key={"_id": "hashed"})
+    reply = client.admin.command(
+        "bulkWrite",
+        ops=[{"insert": 0, "document": {"_id": n}} for n in range(4)],
+        nsInfo=[{"ns": f"{db.name}.c"}],
+        writeConcern={"w": 2},
+    )
+    assert (reply["nInserted"], reply["writeConcernError"]["code"]) == (4, 100)

@@ -103,6 +103,7 @@ async def _by_operation(request: Request[Router]) -> RawReply:
         ("nErrors", "nInserted", "nMatched", "nModified", "nUpserted", "nDeleted"), 0
     )
     operations, namespaces = request.once(bulk_write_of)
+    concern: Document = {}
     at = 0
     while at < len(operations):
         kind, namespace, end = _run_of(operations, at)
@@ -110,12 +111,14 @@ async def _by_operation(request: Request[Router]) -> RawReply:
         batch = WriteBatch(router.writer, passthrough, *namespaces[namespace][:2], options)
         batch.size = len(operations)
         result = await batch.all(writes)
+        if result.concern_error is not None:
+            concern = {"writeConcernError": result.concern_error}
         results = _rows(kind, writes, result, counts)
         rows += [row for row in results if not body.get("errorsOnly") or row["ok"] == 0.0]
         if ordered and result.errors:
             break
         at = end
-    return await _reply(request, rows, counts)
+    return await _reply(request, rows, counts | concern)
 
 
 def _run_of(operations: list[Any], at: int) -> tuple[str, int, int]:
@@ -199,9 +202,7 @@ def _rows(kind: str, writes: list[Write], result: Result, counts: dict[str, int]
     return rows
 
 
-async def _reply(
-    request: Request[Router], rows: list[Document], counts: dict[str, int]
-) -> RawReply:
+async def _reply(request: Request[Router], rows: list[Document], counts: Document) -> RawReply:
     ns = "admin.$cmd.bulkWrite"
     raws = [bson_codec.encode(row) for row in rows]
 
