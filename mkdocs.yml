@@ -25,6 +25,7 @@ validation:
 nav:
   - Overview: index.md
   - getting-started.md
+  - Search: guides/search.md
   - Testing:
       - guides/pytest.md
       - guides/other-runners.md
@@ -54,6 +55,7 @@ nav:
       - reference/differences.md
       - reference/compatibility.md
       - reference/driver-tests.md
+      - reference/search.md
       - reference/full-text-search.md
       - reference/limits.md
       - reference/performance.md

@@ -53,6 +53,14 @@ def test_the_python_examples_run(page: str, heading: str) -> None:
     exec(compile(example, page, "exec"), {})
 
 
+@pytest.mark.slow
+@pytest.mark.long
+@pytest.mark.parametrize("heading", ["Search by vector", "Test for index lag"])
+def test_the_search_examples_run(heading: str) -> None:
+    (example,) = blocks("docs/guides/search.md", "python", heading)
+    exec(compile(example, heading, "exec"), {})
+
+
 @pytest.mark.long
 def test_the_clock_and_snapshot_examples_pass(tmp_path: Path) -> None:
     for number, heading in enumerate(("Control time", "Seed once, restore after each test")):
