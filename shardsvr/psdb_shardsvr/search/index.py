@@ -22,7 +22,7 @@ from psdb_store.records.record import Record
 from psdb_world.ports import Clock
 
 _SLICE_DOCUMENTS: Final = 128
-_SLICE_BYTES: Final = 512 * 1024
+_SLICE_BYTES: Final = 256 * 1024
 _BATCHING_SECONDS: Final = 0.05
 """How long the background task lets changes accumulate, to stay out of the way of the writer."""
 

@@ -7,7 +7,7 @@ from typing import Final
 from psdb_base.numpy_import import np
 from psdb_query.search.vector.values import Array
 
-_BLOCK_ELEMENTS: Final = 1 << 22
+_BLOCK_ELEMENTS: Final = 1 << 23
 
 
 def power_of_two_within(number: int) -> int:
@@ -17,8 +17,9 @@ def power_of_two_within(number: int) -> int:
 
 def resized(array: Array, rows: int) -> Array:
     """Return a copy of an array that is truncated, or padded with zeros, to a number of rows."""
-    copy: Array = np.zeros((rows, *array.shape[1:]), array.dtype)
+    copy: Array = np.empty((rows, *array.shape[1:]), array.dtype)  # requests huge pages
     copy[: len(array)] = array[:rows]
+    copy[len(array) :] = 0
     return copy
 
 
