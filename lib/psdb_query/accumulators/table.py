@@ -33,3 +33,11 @@ ACCUMULATORS: Final[dict[str, str | None]] = {
     "$top": "top_bottom",
     "$topN": "top_bottom",
 }
+
+VECTORIZED: Final = frozenset(
+    ("$addToSet", "$avg", "$count", "$first", "$last", "$max", "$min", "$push", "$sum")
+)
+"""The accumulators with a reducer in `psdb_query.columnar.accumulators`.
+
+The others read documents that are assembled from columns.
+"""

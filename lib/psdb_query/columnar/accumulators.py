@@ -122,4 +122,3 @@ REDUCERS: Final[dict[str, Reducer]] = {
     "$push": _add_each,
     "$sum": _sum,
 }
-"""The other accumulators read documents that are assembled from columns."""

@@ -30,16 +30,17 @@ EXACT_BITS: Final = 53
 
 _STRINGS_MAX: Final = 1 << 18
 """The largest dictionary that is sorted, which cannot be done in steps."""
+_STRING_WORDS_MAX: Final = 8
 _SORT_ROWS_MAX: Final = 1 << 14
 """The most rows that one step sorts."""
 _PIVOT_SAMPLE: Final = 255
 
 
-def sort_keys(column: Column) -> list[Ints]:
-    """Return one or two integer arrays whose lexicographic order is the BSON order of the values.
+def sort_keys(column: Column, *, may_widen: bool = False) -> list[Ints]:
+    """Return integer arrays whose lexicographic order is the BSON order of the values.
 
     A missing value sorts before null. Keys of different calls are not comparable. Objects and
-    arrays are unsupported.
+    arrays are unsupported. With `may_widen`, a large dictionary yields more keys instead of ranks.
     """
     kinds, keys = column.kinds, column.data
     require(kinds.isdisjoint(IN_HEAP))
@@ -47,13 +48,17 @@ def sort_keys(column: Column) -> list[Ints]:
         return [_ranks_by_row_code(column)]
     if DOUBLE in kinds:
         keys = np.where(column.has(NUMBERS), _ordered_bits(column.doubles()), keys)
+    found = [keys]
     if kinds & IN_DICTIONARY:
-        rows = np.flatnonzero(column.has(IN_DICTIONARY))
-        keys = keys.copy()
-        keys[rows] = _string_ranks(column.strings, keys[rows])
+        is_text = column.has(IN_DICTIONARY)
+        strings, codes = used_strings(column.strings, keys[is_text])
+        of_strings = _string_keys(strings, may_widen=may_widen)
+        found = [keys.copy(), *(np.zeros_like(keys) for _ in of_strings[1:])]
+        for key, of_string in zip(found, of_strings, strict=True):
+            key[is_text] = of_string[codes]
     if len(kinds) == 1 or kinds <= NUMBERS:
-        return [keys]
-    return [np.where(column.has(NUMBERS), INT, column.tags.astype(np.int64)), keys]
+        return found
+    return [np.where(column.has(NUMBERS), INT, column.tags.astype(np.int64)), *found]
 
 
 def _ordered_bits(doubles: Floats) -> Ints:
@@ -73,10 +78,17 @@ def _ranks(values: Sequence[Any]) -> Ints:
     return np.fromiter(map(ranks.__getitem__, values), np.int64)
 
 
-def _string_ranks(strings: Sequence[str], codes: Ints) -> Ints:
-    strings, codes = used_strings(strings, codes)
+def _string_keys(strings: Sequence[str], *, may_widen: bool) -> list[Ints]:
+    """Return the ranks of strings, or else their bytes as words followed by their lengths."""
+    if may_widen and len(strings) > _SORT_ROWS_MAX:
+        encoded = list(map(str.encode, strings))
+        lengths = np.fromiter(map(len, encoded), np.int64)
+        width = int(lengths.max()) // 8 + 1
+        if width <= _STRING_WORDS_MAX:
+            words = np.array(encoded, f"S{8 * width}").view(">i8").reshape(-1, width).T
+            return [*(word ^ INT64_MIN for word in words), lengths]
     require(len(strings) <= _STRINGS_MAX)
-    return _ranks(strings)[codes]
+    return [_ranks(strings)]
 
 
 def compare(left: Column, right: Column) -> Ints:
@@ -122,6 +134,18 @@ def extremes(column: Column, groups: Ints, size: int, *, greatest: bool) -> Colu
     return winners.take(first_rows(groups[present], size))
 
 
+def _lexsort(rows: Ints, keys: Sequence[Ints]) -> Ints:
+    """Return the stable order of rows. Later keys are read only for the rows that tie."""
+    first = keys[0][rows]
+    positions = np.argsort(first, kind="stable")
+    equal = first[positions[1:]] == first[positions[:-1]]
+    if len(keys) > 1 and equal.any():
+        tied = np.append(equal, False) | np.append(False, equal)
+        some = positions[tied]
+        positions[tied] = some[np.lexsort([key[rows[some]] for key in reversed(keys)])]
+    return positions
+
+
 def sorted_rows(keys: Sequence[Ints], size: int, limit: int | None = None) -> Iterator[Ints]:
     """Sort row numbers stably by their keys, and yield the first `limit` in slices.
 
@@ -137,8 +161,7 @@ def sorted_rows(keys: Sequence[Ints], size: int, limit: int | None = None) -> It
             if len(result) < len(rows):
                 pending.append((rows[len(result) :], level))
         elif len(rows) <= min(_SORT_ROWS_MAX, 2 * remaining + _PIVOT_SAMPLE):
-            positions = np.lexsort([key[rows] for key in reversed(keys[level:])])
-            result = rows[positions[:remaining]]
+            result = rows[_lexsort(rows, keys[level:])[:remaining]]
         else:
             values = keys[level][rows]
             sample = np.sort(values[:: max(1, len(values) // _PIVOT_SAMPLE)])

@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final
 
 from psdb_base.numpy_import import np
 from psdb_query.columnar.column import ARRAY, IN_HEAP, Column
 from psdb_query.columnar.expressions.core import Scope, evaluate, is_vectorizable
 from psdb_query.columnar.fallback import require
-from psdb_query.columnar.ordering import sort_keys, sorted_rows
+from psdb_query.columnar.ordering import compare, sort_keys, sorted_rows
 from psdb_query.columnar.segments import Ints
 from psdb_query.context import Env
 from psdb_query.sorting import Sorter, SortPart
 
-KEY_BYTES: Final = 40
-"""The memory that a sort needs for each row and key, including temporary arrays."""
+
+def row_bytes(sorter: Sorter) -> int:
+    """Return the memory that a sort needs for each row, including temporary arrays."""
+    return 24 + 16 * len(sorter.parts)
 
 
 def can_sort(sorter: Sorter) -> bool:
@@ -33,18 +34,32 @@ class SortKeys:
         self._parts = sorter.parts
         self._limit = limit
         self._batches: list[list[Column]] = []
+        self._cutoff: Column | None = None
+        self._cutoff_size = 0
         self.size = 0
 
     def add(self, documents: Column, env: Env) -> Ints:
         """Add the rows of a batch that can be within the limit, and return their numbers."""
         columns = [key_values(part, documents, env) for part in self._parts]
-        rows = np.arange(len(documents))
+        rows = self._within_cutoff(columns[0])
         if self._limit is not None and self._limit < len(rows):
-            rows = np.sort(np.concatenate(list(self._sorted(columns))))
-            columns = [column.take(rows) for column in columns]
-        self._batches.append([_without_unused_strings(column) for column in columns])
-        self.size += len(rows)
+            best = self._sorted([column.take(rows) for column in columns])
+            rows = rows[np.sort(np.concatenate(list(best)))]
+        if len(rows):
+            self._batches.append([_without_unused_strings(column.take(rows)) for column in columns])
+            self.size += len(rows)
         return rows
+
+    def _within_cutoff(self, first_keys: Column) -> Ints:
+        """Return the rows whose first key is not behind that of `limit` earlier rows."""
+        if self._limit is not None and self.size >= max(self._limit, 2 * self._cutoff_size):
+            earlier = Column.concat([columns[0] for columns in self._batches])
+            self._cutoff = earlier.take(np.concatenate(list(self._sorted([earlier])))[-1:])
+            self._cutoff, self._cutoff_size = _without_unused_strings(self._cutoff), self.size
+        if self._cutoff is None:
+            return np.arange(len(first_keys))
+        signs = compare(first_keys, self._cutoff.take(np.zeros(len(first_keys), np.int64)))
+        return np.flatnonzero(signs * self._parts[0].direction <= 0)
 
     def order(self) -> Iterator[Ints]:
         """Return the added rows in order; see `sorted_rows`. Only this call can be unsupported."""
@@ -55,8 +70,8 @@ class SortKeys:
     def _sorted(self, columns: list[Column]) -> Iterator[Ints]:
         keys = [
             key if part.ascending else ~key
-            for part, column in zip(self._parts, columns, strict=True)
-            for key in sort_keys(column)
+            for part, column in zip(self._parts, columns, strict=False)
+            for key in sort_keys(column, may_widen=True)
         ]
         return sorted_rows(keys, len(columns[0]), self._limit)
 

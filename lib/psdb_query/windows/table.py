@@ -44,3 +44,11 @@ FUNCTIONS: Final[dict[str, str]] = {
     "$top": "aggregates",
     "$topN": "aggregates",
 }
+
+VECTORIZED: Final = frozenset(
+    (
+        "$avg", "$count", "$denseRank", "$documentNumber", "$first", "$last", "$max", "$min",
+        "$rank", "$shift", "$sum",
+    )
+)  # fmt: skip
+"""The functions with a kernel in `psdb_query.columnar.windows`."""

@@ -91,20 +91,24 @@ class ColumnCache:
         if following is None:
             return None
         segments, rid = self._segments, following[0]
-        at = bisect_left(segments, rid, key=_LAST)
-        if at < len(segments) and rid > segments[at].after:
-            if self._refresh(collection, segments[at]):
-                return segments[at]
-            segments.pop(at).chunk.is_latest = False
-        # Fill the gap from its start, in case the scan began before it used the cache.
-        start = segments[at - 1].last if at else 0
+        while True:
+            at = bisect_left(segments, rid, key=_LAST)
+            if at < len(segments) and rid > segments[at].after:
+                if self._refresh(collection, segments[at]):
+                    return segments[at]
+                segments.pop(at).chunk.is_latest = False
+            self._fill_gap(collection, at, after)
+
+    def _fill_gap(self, collection: Collection, at: int, after: int) -> None:
+        """Cover some of the ids before segment `at`, starting from the id `after` or earlier."""
+        segments = self._segments
         if at and not segments[at - 1].is_full and self._refresh(collection, segments[at - 1]):
             at -= 1
-        else:
+        else:  # include the first few records, which a scan reads before it uses the cache
+            start = segments[at - 1].last if at else 0
             segments.insert(at, Segment(start if after - start < SEGMENT_RECORDS else after))
         end = segments[at + 1].after if at + 1 < len(segments) else None
         self._grow(collection, segments[at], end)
-        return segments[at] if rid <= segments[at].last else self.segment_after(collection, after)
 
     @staticmethod
     def _refresh(collection: Collection, segment: Segment) -> bool:
@@ -122,7 +126,8 @@ class ColumnCache:
     def _grow(collection: Collection, segment: Segment, end: int | None) -> None:
         """Extend a segment until it is full or reaches the id `end`."""
         added: list[Record] = []
-        for rids in collection.rid_slices(segment.last, _GROWTH_RECORDS):
+        step = min(_GROWTH_RECORDS, 1 + SEGMENT_BYTES // _average_bytes(collection))
+        for rids in collection.rid_slices(segment.last, step):
             if end is not None:
                 rids = rids[: bisect_right(rids, end)]
             if not rids or segment.is_full:
@@ -150,7 +155,11 @@ class ColumnCache:
         return self._idle_passes > _IDLE_PASSES_MAX
 
 
+def _average_bytes(collection: Collection) -> int:
+    return 1 + collection.data_size_bytes // max(collection.count, 1)
+
+
 def _bytes_of(collection: Collection, records: list[Record]) -> int:
     """Return the size of records, assuming the average for evicted ones."""
-    average = collection.data_size_bytes // max(collection.count, 1)
+    average = _average_bytes(collection)
     return sum([len(record.raw) if type(record) is Record else average for record in records])

@@ -26,7 +26,8 @@ from psdb_store.records.record import DOCUMENT_CACHE, NOT_PLAIN, Record, documen
 from psdb_store.records.states import State, sees_latest
 
 _ENCODED_ROWS_MIN: Final = 64
-"""For fewer records, decoding is faster than working on their bytes."""
+_ENCODED_BYTES_MIN: Final = 32 * 1024
+"""For fewer and smaller records, decoding is faster than working on their bytes."""
 _DOC: Final = attrgetter("doc")
 _UNCACHED_ROWS: Final = 1024
 
@@ -117,10 +118,11 @@ class ColumnReader:
     def _extract(self, chunk: Chunk, path: Path) -> Packed:
         """Read a column from the records. Their bytes are kept for the chunk's next column."""
         if self._opened is None or self._opened[0] is not chunk:
-            if len(chunk) < _ENCODED_ROWS_MIN:
+            raws = self._raws(chunk.records.tolist())
+            if len(raws) < _ENCODED_ROWS_MIN and sum(map(len, raws)) < _ENCODED_BYTES_MIN:
                 self._opened = chunk, batch_of(self.documents(chunk.records, None))
             else:
-                self._opened = chunk, BsonValues.of_documents(self._raws(chunk.records.tolist()))
+                self._opened = chunk, BsonValues.of_documents(raws)
         try:
             return Packed.extract(self._opened[1], path)
         except UnsupportedError:

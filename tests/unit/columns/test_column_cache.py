@@ -139,7 +139,7 @@ def test_large_documents_make_short_segments(monkeypatch):
         engine = await open_engine(world)
         c = await engine.create_collection("db", "c", {})
         await put(engine, c, *({"_id": n, "a": "x" * 1000} for n in range(192)))
-        assert list(map(len, batches_of(c))) == [64, 64, 64]
+        assert list(map(len, batches_of(c))) == [49, 49, 49, 45]
 
     monkeypatch.setattr(cache, "SEGMENT_BYTES", 50_000)
     run(scenario, SimDisk(1))

@@ -8,22 +8,29 @@ import random
 from collections import Counter
 
 import pytest
+from bson import ObjectId
 
+from psdb_base import order
 from psdb_base.bson_codec import encode
 from psdb_base.numpy_import import np
-from psdb_query.columnar import ordering
+from psdb_query.accumulators import table as accumulator_table
+from psdb_query.columnar import ordering, windows
+from psdb_query.columnar.accumulators import REDUCERS
 from psdb_query.columnar.bson_projection import project, selection_of
 from psdb_query.columnar.column import Column, batch_of
 from psdb_query.columnar.expressions.core import Scope, _kernel_of, evaluate
 from psdb_query.columnar.fallback import attempt
 from psdb_query.columnar.pipeline import ColumnPipeline
+from psdb_query.columnar.sorting import SortKeys
 from psdb_query.columnar.stages.model import BATCH_ROWS_MAX, stream_of
 from psdb_query.context import CompileContext
 from psdb_query.expressions.core import compile_expression
 from psdb_query.expressions.table import OPERATORS, VECTORIZED
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.projection import compile_projection
+from psdb_query.sorting import compile_sort
 from psdb_query.stages.model import Run
+from psdb_query.windows import table as window_table
 from support.agg_world import World
 from support.analytic_queries import Generator, comparable
 
@@ -46,6 +53,8 @@ def vectorized(parts, spec, world=None):
 
 def test_every_declared_kernel_exists():
     assert all(name in OPERATORS and _kernel_of(name) for name in VECTORIZED)
+    assert REDUCERS.keys() == accumulator_table.VECTORIZED
+    assert {*windows.KERNELS, "$shift"} == window_table.VECTORIZED
 
 
 @pytest.mark.parametrize("limit", [None, 1, 10, 20_000])
@@ -55,6 +64,26 @@ def test_a_sort_is_stable_and_takes_bounded_steps(limit, distinct):
     steps = list(ordering.sorted_rows(list(keys), 40_000, limit))
     assert max(map(len, steps)) <= 16_384
     assert np.array_equal(np.concatenate(steps), np.lexsort(keys[::-1])[:limit])
+
+
+@pytest.mark.parametrize("direction", [1, -1])
+def test_many_distinct_strings_sort_without_sorting_their_dictionary(direction, monkeypatch):
+    monkeypatch.setattr(ordering, "_SORT_ROWS_MAX", 50)
+    monkeypatch.setattr(ordering, "_STRINGS_MAX", 50)
+    rng = random.Random(1)
+    texts = ["".join(rng.choices(["\0", "a", "é", "𝄞", "prefix--"], k=n % 7)) for n in range(600)]
+    values = [*texts, None, 5, *(ObjectId(rng.randbytes(12)) for _ in range(50))]
+    documents = [{"x": value} for value in values]
+    batches = vectorized([documents[:300], documents[300:]], [{"$sort": {"x": direction}}])
+    found = [document["x"] for batch in batches for document in batch.values()]
+    assert found == sorted(values, key=order.key, reverse=direction < 0)
+
+
+def test_a_top_k_sort_buffers_few_rows():
+    rng, keys = random.Random(1), SortKeys(compile_sort({"x": -1}, CTX), 100)
+    for _ in range(200):
+        keys.add(batch_of([{"x": rng.random()} for _ in range(100)]), {})
+    assert keys.size < 1500
 
 
 def test_sums_of_doubles_are_correctly_rounded():

@@ -8,6 +8,7 @@ from typing import Any, Final
 from psdb_base.numpy_import import np
 from psdb_base.values import MISSING
 from psdb_query.accumulators.core import Accumulator
+from psdb_query.accumulators.table import VECTORIZED
 from psdb_query.columnar.accumulators import REDUCERS, Groups
 from psdb_query.columnar.column import IN_HEAP, Column, batch_of
 from psdb_query.columnar.expressions.core import Scope, evaluate, is_vectorizable
@@ -77,7 +78,7 @@ class Group(ColumnStage[GroupStage]):
         for accumulator, states, values in zip(
             accumulators, table.columns, inputs[count:], strict=True
         ):
-            if accumulator.name in REDUCERS:
+            if accumulator.name in VECTORIZED:
                 REDUCERS[accumulator.name](states, values, groups)
                 await run.ports.checkpoint(len(groups))
                 continue
@@ -98,7 +99,7 @@ class Group(ColumnStage[GroupStage]):
         keys = [buckets] if buckets is not None else [evaluate(e, scope) for e in key.expressions]
         arguments = [
             evaluate(accumulator.operands[0], scope)
-            if accumulator.name in REDUCERS
+            if accumulator.name in VECTORIZED
             else pruned(batch, accumulator.reads)[0]
             for accumulator in self.stage.accumulators.values()
         ]
@@ -131,7 +132,7 @@ def _is_supported(accumulator: Accumulator) -> bool:
     if accumulator.name == "$accumulator" or not all(map(is_vectorizable, accumulator.operands)):
         return False
     # Without a reducer, row code evaluates the operands on the event loop.
-    return accumulator.name in REDUCERS or all(
+    return accumulator.name in VECTORIZED or all(
         SCRIPT not in operand.variables for operand in accumulator.operands
     )
 

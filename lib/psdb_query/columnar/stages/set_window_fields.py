@@ -15,7 +15,7 @@ from psdb_query.columnar.fallback import attempt, require
 from psdb_query.columnar.nested import with_path
 from psdb_query.columnar.ordering import compare
 from psdb_query.columnar.segments import Mask
-from psdb_query.columnar.sorting import KEY_BYTES, key_values
+from psdb_query.columnar.sorting import key_values
 from psdb_query.columnar.stages.model import BATCH_ROWS_MAX, Batches, ColumnTransform, stream_of
 from psdb_query.columnar.windows import KERNELS, Windows, run_starts, shifted
 from psdb_query.context import Env
@@ -24,7 +24,9 @@ from psdb_query.numeric import as_int32
 from psdb_query.stages.model import Run, Stage
 from psdb_query.stages.set_window_fields import SetWindowFieldsStage
 from psdb_query.windows.bounds import WHOLE_PARTITION, Bounds, parse_bounds
+from psdb_query.windows.table import VECTORIZED
 
+_ROW_BYTES: Final = 80
 _PARTITION_ROWS_MAX: Final = 1 << 20
 """The largest partition, which is evaluated in one step."""
 
@@ -44,18 +46,18 @@ def _parse_output(path: str, spec: Document, stage: SetWindowFieldsStage) -> _Ou
     parts, context = path.split("."), stage.context
     function = next(name for name in spec if name.startswith("$"))
     argument = spec[function]
+    if function not in VECTORIZED:
+        return None
     if function == "$shift":
         operand, by = compile_expression(argument["output"], context), as_int32(argument["by"])
         default = compile_expression(argument.get("default"), context)
         if default.value is MISSING:
             return None
         output = _Output(parts, function, operand, Bounds(by, by), default)
-    elif function in KERNELS:
+    else:
         window = spec.get("window")
         bounds = WHOLE_PARTITION if window is None else parse_bounds(window, stage.sorter, context)
         output = _Output(parts, function, compile_expression(argument, context), bounds)
-    else:
-        return None
     return output if is_vectorizable(output.operand) and not output.bounds.by_range else None
 
 
@@ -78,7 +80,7 @@ class SetWindowFields(ColumnTransform[SetWindowFieldsStage]):
 
     async def run(self, source: Batches, run: Run) -> Batches:
         unfinished: list[Column] = []
-        rows_max = min(_PARTITION_ROWS_MAX, run.memory_bytes // KEY_BYTES)
+        rows_max = min(_PARTITION_ROWS_MAX, run.memory_bytes // _ROW_BYTES)
         async for batch in source:
             cut = attempt(self._last_partition_start, unfinished[-1:], batch, run.env)
             if cut is None or sum(map(len, unfinished)) > rows_max:

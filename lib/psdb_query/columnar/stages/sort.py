@@ -9,7 +9,7 @@ from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.numpy_import import np
 from psdb_query.columnar.column import ARRAY, OBJECT, Column, batch_of
 from psdb_query.columnar.fallback import attempt
-from psdb_query.columnar.sorting import KEY_BYTES, SortKeys, can_sort
+from psdb_query.columnar.sorting import SortKeys, can_sort, row_bytes
 from psdb_query.columnar.stages.model import Batches, ColumnStage, stream_of
 from psdb_query.sizes import sizes_of
 from psdb_query.stages.model import Run
@@ -36,11 +36,13 @@ class Sort(ColumnStage[SortStage]):
         async for batch in source:
             await run.ports.checkpoint(len(batch))
             rows = attempt(keys.add, batch, run.env)
+            read += len(batch)
+            if rows is not None and not len(rows):
+                continue
             batches.append(batch if rows is None else batch.take(rows))
             size_bytes += self._size_of(batches[-1], run)
             if rows is None or size_bytes > run.memory_bytes:
                 break
-            read += len(batch)
             if not is_small:
                 attempt(self._prefetch, batch)
         else:
@@ -60,7 +62,7 @@ class Sort(ColumnStage[SortStage]):
 
     def _size_of(self, batch: Column, run: Run) -> int:
         """Estimate a batch's memory. Stored documents count only if the limit is an error."""
-        size = len(batch) * KEY_BYTES * len(self.stage.sorter.parts)
+        size = len(batch) * row_bytes(self.stage.sorter)
         if batch.heap.is_stored and run.allow_disk_use:
             return size
         sample = self.needs.documents(batch.take(np.array([0, len(batch) // 2, -1])))

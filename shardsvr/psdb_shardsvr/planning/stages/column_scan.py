@@ -78,11 +78,12 @@ class ColumnScan(CollectionScan):
             return super().pull(want)
         from psdb_store.columns.reader import records_of
 
-        query, rest = self._query, self._column_filter.rest
-        # Read no further than requested while the caller may stop soon or row code has to follow.
-        may_stop = (query.limit is not None and query.sort is None) or self.works < _PULL_MAX
-        limit = want if may_stop or rest is not None else None
-        if limit is None and self.is_resting(want):
+        rest = self._column_filter.rest
+        # Read ahead as much as was read so far, unless row code follows or a limit is near.
+        has_limit = self._query.limit is not None and self._query.sort is None
+        is_cautious = rest is not None or (has_limit and 8 * self.advanced > self.works)
+        limit = want if is_cautious else max(want, self.works)
+        if limit > _PULL_MAX and self.is_resting(want):
             return []
         batch = self._pull_columns(limit)
         if batch is None:
