@@ -19,8 +19,9 @@ Field names are literal: `.`, `$` and the empty name have no special meaning.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
-from itertools import islice
+from collections.abc import Callable, Mapping
+from itertools import compress, islice
+from operator import is_not
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from psdb_base import order
@@ -128,19 +129,18 @@ def _diff_objects(
 ) -> Document:
     """Diff two objects down to a depth of `levels`. The result is empty if they are identical."""
     removed: list[str] = []
-    kept: Iterable[str] = old
     count = len(old)
+    changed = list(compress(old, map(is_not, old.values(), new.values())))
     # In a diff, retained fields keep their order and appended fields follow them.
-    if list(old) != list(islice(new, count)):
-        kept = unmoved = _unmoved(old, new)
+    if list(old) != list(new)[:count]:
+        unmoved = _unmoved(old, new)
         removed = [name for name in paced(old) if name not in unmoved]
+        changed = [name for name in paced(unmoved) if old[name] is not new[name]]
         count = len(unmoved)
     updated: Document = {}
     inner: Document = {}
-    for name in kept if count <= CHUNK else paced(kept):
-        before, after = old[name], new[name]
-        if before is not after:
-            _diff_values(name, before, after, updated, inner, levels, along)
+    for name in changed if count <= CHUNK else paced(changed):
+        _diff_values(name, old[name], new[name], updated, inner, levels, along)
     added = dict(islice(new.items(), count, None)) if len(new) > count else {}
     delta: Document = {}
     if removed:

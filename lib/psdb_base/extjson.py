@@ -99,10 +99,11 @@ def _encode_date(value: DatetimeMS) -> Any:
     ms = value.__int__()  # a direct call is faster than a call back from `int`
     if 0 <= ms < _ISO_END_MS:
         # Table lookups take a third of the time of `datetime.isoformat`.
+        days, ms = divmod(ms, 86_400_000)  # the rest is a small integer, which is cheaper
         hour, minute, second = ms // 3_600_000, ms // 60_000 % 60, ms // 1000 % 60
         return _Fragment(
-            f"{_date_prefix(hour // 24)}{_TWO_DIGITS[hour % 24]}:{_TWO_DIGITS[minute]}:"
-            f'{_TWO_DIGITS[second]}.{_TWO_DIGITS[ms // 10 % 100]}{ms % 10}Z"}}'
+            f"{_date_prefix(days)}{_TWO_DIGITS[hour]}:{_TWO_DIGITS[minute]}:"
+            f'{_TWO_DIGITS[second]}.{_TWO_DIGITS[ms // 10 % 100]}{"0123456789"[ms % 10]}Z"}}'
         )
     return {"$date": {"$numberLong": str(ms)}}
 
@@ -128,7 +129,7 @@ _ENCODERS: Final[dict[type, Callable[[Any], Any]]] = {
     Int64: lambda value: _Fragment(b'{"$numberLong":"%d"}' % value),
     MaxKey: lambda _: {"$maxKey": 1},
     MinKey: lambda _: {"$minKey": 1},
-    ObjectId: lambda value: _Fragment(f'{{"$oid":"{value.binary.hex()}"}}'),
+    ObjectId: lambda value: {"$oid": value.binary.hex()},
     Regex: _encode_regex,
     Timestamp: lambda value: {"$timestamp": {"t": value.time, "i": value.inc}},
 }
@@ -136,6 +137,8 @@ _ENCODERS: Final[dict[type, Callable[[Any], Any]]] = {
 
 
 def _hook(value: Any) -> Any:
+    if type(value) is ObjectId:  # most documents have one, so it is worth saving a call
+        return _Fragment(f'{{"$oid":"{value.binary.hex()}"}}')
     return _ENCODERS[type(value)](value)
 
 
@@ -227,14 +230,14 @@ def joined_lines(docs: list[Document]) -> bytes:
 
 def document_lines(docs: list[Document]) -> list[bytes]:
     """Serialize documents like `document_line`, in one batch if all are plain."""
-    if docs and bson_codec.has_plain_names(docs):
-        try:
-            text = joined_lines(docs)
-        except orjson.JSONEncodeError:
-            pass
-        else:
-            if b"null" not in text:  # orjson also writes NaN and infinity as null
-                return text.split(LINE_SEPARATOR)
+    try:
+        text = joined_lines(docs)
+    except orjson.JSONEncodeError:
+        pass
+    else:
+        # orjson also writes NaN and infinity as null. A `$` is usually part of a type tag.
+        if docs and b"null" not in text and (0x24 not in text or bson_codec.has_plain_names(docs)):
+            return text.split(LINE_SEPARATOR)
     return [document_line(bson_codec.encode(doc), doc) for doc in docs]
 
 

@@ -53,7 +53,7 @@ _FIELDS: Final[dict[str, tuple[tuple[str, ...], tuple[str, ...]]]] = {
     "aggregate": (("pipeline",), ("cursor",)),
     "commitTransaction": ((), ("autocommit", "recoveryToken")),
     "find": (("filter",), ("batchSize", "limit", "projection", "singleBatch", "skip", "sort")),
-    "findAndModify": (("new", "query", "update", "upsert"), ()),
+    "findAndModify": (("new", "query", "sort", "update", "upsert"), ()),
     "insert": (("documents",), ("autocommit", "ordered", "readConcern", "startTransaction")),
     "ping": ((), ()),
     "update": (("updates",), ("ordered",)),

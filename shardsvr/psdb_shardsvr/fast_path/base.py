@@ -37,6 +37,7 @@ from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_shardsvr.sharding.state import ShardingState
 from psdb_shardsvr.transactions.sessions import Transactions
 from psdb_shardsvr.writes.documents import DocumentPreparer
+from psdb_store.engine import Engine
 from psdb_store.records.collection import Collection
 from psdb_wire.connection import SENT, Connection
 from psdb_wire.frames import BODY_AT, OP_MSG, Message
@@ -99,7 +100,8 @@ class FastPathCommand:
     ) -> None:
         self.context = context
         node = context.node
-        stack = context.stack if template.generic.autocommit is None else context.transaction_stack
+        self._in_transaction = template.generic.autocommit is not None
+        stack = context.transaction_stack if self._in_transaction else context.stack
         self._per_request, self._per_epoch = stack.fast_path_conditions(node.table[template.name])
         self.is_unsharded = False
         self.ownership: Ownership | None = None
@@ -139,43 +141,57 @@ class FastPathCommand:
             return None
         if self._router is not None and self._router.watches_requests:
             return None
-        journal = engine.journal
-        if journal.end is not epoch.end:
+        if engine.journal.end is not epoch.end:
             epoch.begin(engine)
         for is_no_op in self._per_request:
             if not is_no_op(template):
                 return None
         if self._epoch != epoch.number and not self._admit(template):
             return None
-        if self.writes and not self._is_plain_write(template):
-            return None
-        collection, started = engine.catalog.by_name[template.db][template.target], self._now()
         if self.writes:
-            journal.hold(connection.id)
+            return self._write(template, connection, engine)
+        collection, started = engine.catalog.by_name[template.db][template.target], self._now()
         try:
             elements = self.execute(collection, template)
         except MongoError as error:
             without_traceback(error)
-            return self._failure(template, error) if self.writes and journal.failure else None
-        finally:
-            if self.writes:
-                journal.release()
+            return None
         if elements is None:
             return None
-        if self.writes:
-            context.fsync_lock.entered += 1
-            epoch.end = epoch.end and journal.end
-            if context.replica_set is not None or journal.end.index > engine.versions.commit_index:
-                return self._when_committed(template, connection, elements, engine.writer.term)
+        reply = node.success(template.request_id, elements)
+        if self._in_transaction:  # a router may extend the reply
+            self._count(template, connection, collection, started, reply)
+            return reply
+        template.send(reply)
+        self._count(template, connection, collection, started, reply)
+        return SENT
+
+    def _write(self, template: RequestTemplate, connection: Connection, engine: Engine) -> Answer:
+        """Execute a request that appends to the log, and reply once its entry is committed."""
+        context, journal = self.context, engine.journal
+        if not self._is_plain_write(template, engine):
+            return None
+        collection, started = engine.catalog.by_name[template.db][template.target], self._now()
+        journal.hold(connection.id)
+        try:
+            elements = self.execute(collection, template)
+        except MongoError as error:
+            without_traceback(error)
+            return self._failure(template, error) if journal.failure else None
+        finally:
+            journal.release()
+        if elements is None:
+            return None
+        context.fsync_lock.entered += 1
+        context.epoch.end = context.epoch.end and journal.end
+        if context.replica_set is not None or journal.end.index > engine.versions.commit_index:
+            return self._when_committed(template, connection, elements, engine.writer.term)
         reply, self._sent = self._sent, b""
         if not reply:
-            reply = node.success(template.request_id, elements)
-            if (
-                template.generic.autocommit is None
-            ):  # in a transaction, a router may extend the reply
-                template.send(reply)
+            reply = context.node.success(template.request_id, elements)
+            template.send(reply)
         self._count(template, connection, collection, started, reply)
-        return SENT if template.generic.autocommit is None else reply
+        return SENT
 
     def acknowledge(self, template: RequestTemplate, elements: bytes, at: int) -> None:
         """Reply to a write that committed at time `at` and takes effect in this loop iteration."""
@@ -201,10 +217,9 @@ class FastPathCommand:
         self._epoch = context.epoch.number
         return True
 
-    def _is_plain_write(self, template: RequestTemplate) -> bool:
+    def _is_plain_write(self, template: RequestTemplate, engine: Engine) -> bool:
         """Return whether the handler would neither wait for log space nor treat this as a retry."""
         context, lsid, number = self.context, template.lsid, template.txn_number
-        engine = context.storage.engine
         if engine.versions.tail_bytes > engine.options.uncommitted_bytes:
             return False
         if lsid is None or number is None:

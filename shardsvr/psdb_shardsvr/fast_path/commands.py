@@ -8,13 +8,14 @@ from typing import Any, Final
 from psdb_base import bson_codec, order
 from psdb_base.pausing import LARGE_BYTES
 from psdb_base.shard_versions import UNSHARDED, RoutingMetadata
+from psdb_query.updates import Update
 from psdb_query.updates.templates import UpdateTemplates
 from psdb_server.dispatch.replies import close_body, document_elements
 from psdb_server.dispatch.templates import FastPath, RequestTemplate
 from psdb_shardsvr.fast_path.base import FastPathCommand, FastPathContext, varying_fields
-from psdb_shardsvr.fast_path.reads import Aggregate, Find
+from psdb_shardsvr.fast_path.reads import Aggregate, Find, order_of
 from psdb_shardsvr.fast_path.transactions import Commit, Decide, Prepare, StagedInsert
-from psdb_shardsvr.planning.lookups import is_by_id
+from psdb_shardsvr.planning.lookups import Order, is_by_id
 from psdb_shardsvr.writes import documents
 from psdb_store.log.entry import SessionPart
 from psdb_store.records.collection import Collection
@@ -86,6 +87,8 @@ class UpdateOne(FastPathCommand):
     ) -> None:
         super().__init__(context, template, routed)
         self._templates = UpdateTemplates()
+        self._latest = b""
+        self._update: Update | None = None
 
     def execute(self, collection: Collection, template: RequestTemplate) -> bytes | None:
         raw = template.statement or template.only_element()
@@ -106,16 +109,21 @@ class UpdateOne(FastPathCommand):
         spec: Any,
         *,
         wants_new: bool = False,
+        wanted: Order = (),
     ) -> bytes | None:
         """Modify a document and return the reply's elements, or None to use the general path."""
-        update = self._templates.bind(spec)
+        text = bson_codec.encode(spec) if type(spec) is dict else b""
+        if text != self._latest:
+            self._latest, self._update = b"", None  # `bind` may fail halfway
+            self._latest, self._update = text, self._templates.bind(spec)
+        update = self._update
         if update is None:
             return None
         lookup = None
         if is_by_id(query):
             record = collection.by_id(order.key(query["_id"]))
         else:
-            lookup = self.lookup(collection, query)
+            lookup = self.lookup(collection, query, wanted)
             record = None if lookup is None else next(iter(lookup.records(1) or ()), None)
         if record is None or not record.is_plain or len(record.raw) >= LARGE_BYTES:
             return None
@@ -140,7 +148,8 @@ class UpdateOne(FastPathCommand):
         except BaseException:
             unit.abort()
             raise
-        self.used(lookup)
+        if lookup is not None or not self.looks_up:
+            self.used(lookup)
         return elements
 
 
@@ -154,8 +163,12 @@ class FindAndModify(UpdateOne):
         wants_new = fields.get("new", False)
         if type(wants_new) is not bool or type(fields.get("upsert", False)) is not bool:
             return None
+        try:
+            wanted = order_of(fields.get("sort", {}))
+        except ValueError:
+            return None
         query, spec = fields.get("query"), fields.get("update")
-        return self.modify(collection, template, query, spec, wants_new=wants_new)
+        return self.modify(collection, template, query, spec, wants_new=wants_new, wanted=wanted)
 
 
 _FAST_PATHS: Final[dict[str, type[FastPathCommand]]] = {

@@ -34,6 +34,7 @@ _BY_OBJECT_ID: Final = b"\x03filter\0\x16\0\0\0\x07_id\0"
 _ID_AT: Final = len(_BY_INT)
 _CURSOR: Final = struct.Struct("<8si12s")
 _CURSOR_OF_ONE: Final = struct.Struct("<8si12si3s")
+_int32_at: Final = struct.Struct("<i").unpack_from
 _FIRST_STAGE_AT: Final = len(b"\x04pipeline\0size\x030\0")
 _SECOND_NAME_AT: Final = len(b"\x031\0size\x03")
 _SECOND_STAGES: Final = (b"$count", b"$group", b"$limit", b"$project", b"$skip", b"$sort")
@@ -56,7 +57,7 @@ class _Selection(Struct):
     others: Document = field(default_factory=dict)
 
 
-def _order_of(sort: Any) -> Order:
+def order_of(sort: Any) -> Order:
     """Return the order of a sort specification. Raises ValueError unless it is a plain one."""
     if type(sort) is not dict or not all(
         type(way) is int and way in (1, -1) for way in sort.values()
@@ -84,6 +85,7 @@ def _only_fields(spec: Any) -> Document:
 class _Read(FastPathCommand):
     """A command that replies with an exhausted cursor."""
 
+    returns = 1
     writes = False
     serves_sharded = True
 
@@ -124,13 +126,13 @@ class _Read(FastPathCommand):
         size = len(batch) + len(self._end) + 16
         return _CURSOR.pack(b"\x03cursor", size, b"\x04firstBatch") + batch + self._end
 
-    def reply_with(self, record: Record | None, projector: Projector | None) -> bytes | None:
+    def reply_with(self, record: Record | None, projector: Projector | None = None) -> bytes | None:
         """Return the reply to a lookup by `_id`, or None if it found nothing."""
         if record is None or not (self.ownership is None or self.ownership.owns(record.peek())):
             return None
         if projector is not None and len(record.raw) >= LARGE_BYTES:
             return None
-        if self.returns != 1 or not self.looks_up:
+        if not self.looks_up:
             self.returns = 1
             self.used(None)
         raw, end = record.raw if projector is None else projector(record), self._end
@@ -160,29 +162,31 @@ class Find(_Read):
             self._selection: _Selection | None = _selection_of_find(template.body)
         except (MongoError, ValueError):
             self._selection = None
-        self._is_unordered = not (template.body.get("sort") or template.body.get("skip"))
+        self._returns_as_stored = self._selection is not None and not any(
+            map(template.body.get, ("projection", "skip", "sort"))
+        )
 
     def execute(self, collection: Collection, template: RequestTemplate) -> bytes | None:
         """Run the query, reading an ObjectId or int `_id` directly from the request bytes."""
+        if self._returns_as_stored:
+            elements = template.elements
+            kind, value = elements[:_ID_AT], elements[_ID_AT:]
+            if kind == _BY_OBJECT_ID and value[12:] == b"\0":
+                return self.reply_with(collection.by_id(order.OBJECT_ID_LEAD + value[:12]))
+            if kind == _BY_INT and value[4:] == b"\0":
+                return self.reply_with(collection.by_id(order.key(*_int32_at(value))))
         selection = self._selection
         if selection is None:
             return None
-        kind, value = template.elements[:_ID_AT], template.elements[_ID_AT:]
-        if self._is_unordered and kind == _BY_OBJECT_ID and value[12:] == b"\0":
-            key = order.OBJECT_ID_LEAD + value[:12]
-        elif self._is_unordered and kind == _BY_INT and value[4:] == b"\0":
-            key = order.key(int.from_bytes(value[:4], "little", signed=True))
-        else:
-            spec = varying_fields(template).get("filter") if template.varying else {}
-            if "batchSize" in template.body and selection.limit != 1 and not is_by_id(spec):
-                return None
-            return self.select(collection, spec, selection)
-        return self.reply_with(collection.by_id(key), selection.projector)
+        spec = varying_fields(template).get("filter") if template.varying else {}
+        if "batchSize" in template.body and selection.limit != 1 and not is_by_id(spec):
+            return None
+        return self.select(collection, spec, selection)
 
 
 def _selection_of_find(body: Document) -> _Selection:
     selection = _Selection(
-        _order_of(body.get("sort", {})),
+        order_of(body.get("sort", {})),
         _amount(body.get("skip", 0), 0),
         _amount(body.get("limit", 0), 0) or None,
     )
@@ -240,7 +244,7 @@ def _selection_of_stages(stages: list[tuple[str, Any]]) -> _Selection:
         return bool(stages) and stages[0][0] == name
 
     if is_next("$sort") and stages[0][1]:
-        selection.order = _order_of(stages.pop(0)[1])
+        selection.order = order_of(stages.pop(0)[1])
     if is_next("$skip"):
         selection.skip = _amount(stages.pop(0)[1], 0)
     if is_next("$limit"):

@@ -91,9 +91,9 @@ def history(db, seed, padding, **options):
     return [bson.encode({name: one[name] for name in one if "Time" not in name}) for one in seen]
 
 
-@pytest.mark.parametrize("padding", ["", "x" * 2000], ids=["small", "large"])
-@pytest.mark.parametrize("seed", sample(range(4)))
-def test_same_replies_documents_and_events(db, seed, padding):
+@pytest.mark.parametrize("seed", sample(range(6)))
+def test_same_replies_documents_and_events(db, seed):
+    padding = "" if seed % 2 else "x" * 2000  # large documents are decoded only in part
     reference = history(db, seed, padding, changeStreamPreAndPostImages={"enabled": True})
     assert history(db, seed, padding) == reference
 

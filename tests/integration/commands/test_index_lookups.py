@@ -127,6 +127,18 @@ def test_a_lookup_follows_changes_to_the_indexes(things):
     check(["x", "y"])
 
 
+def test_a_sorted_find_and_modify_takes_documents_in_order(things):
+    things.update_many({"n": {"$lt": 40}}, {"$set": {"b": "new"}})
+    before = fast_requests(things)
+    taken = [
+        things.find_one_and_update({"b": "new"}, {"$set": {"b": number}}, sort=[("n", -1)])
+        for number in range(41)
+    ]
+    assert [one and one["n"] for one in taken] == [*range(39, -1, -1), None]
+    assert [things.find_one(39 - number)["b"] for number in range(40)] == list(range(40))
+    assert fast_requests(things) > before + 45  # a document with a NaN is not plain
+
+
 def test_a_count_reads_only_the_index(things):
     def counters():
         scanned = things.database.client.admin.command("serverStatus")["metrics"]["queryExecutor"]
