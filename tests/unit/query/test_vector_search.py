@@ -146,6 +146,8 @@ def test_nested_vectors_are_filtered_and_combined_per_document() -> None:
     assert scores(filter={"g": 1}) == []
     contents.put(1, {"a": [{"v": [-1]}]})
     assert scores() == [(2, 0.875), (1, 0)]
+    contents.put(1, {"a": [{}] * 9999 + [{"v": [0]}, {"v": [1]}]})
+    assert scores() == [(2, 0.875), (1, 0.5)]
 
 
 def test_an_index_may_have_only_filter_fields() -> None:

@@ -47,7 +47,8 @@ class Blocks:
     def view(self, rows: slice) -> Array:
         """Return consecutive rows of one block. A resize may detach the view from the block."""
         number, start = divmod(rows.start, self.block_rows)
-        return self._blocks[number][start : start + rows.stop - rows.start]
+        found: Array = self._blocks[number][start : start + rows.stop - rows.start]
+        return found
 
     def row(self, row: int) -> Array:
         """Return a writable view of one row."""

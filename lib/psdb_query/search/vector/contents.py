@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, Final
 
 from msgspec import Struct
 
@@ -14,6 +14,9 @@ from psdb_query.search.vector.filters import Cell, cell_of
 from psdb_query.search.vector.matrix import Matrix
 from psdb_query.search.vector.similarity import unsuitable
 from psdb_query.search.vector.values import Array, InvalidVectorError, dimensions_of, read_vector
+
+NESTED_VECTORS_MAX: Final = 10_000
+"""A document is indexed in one step, so later elements of its `nestedRoot` are left out."""
 
 
 class VectorField(Struct, frozen=True):
@@ -86,7 +89,7 @@ class VectorContents:
         is_nested = self.is_nested(field.path)
         for holder in self._elements(document) if is_nested else (document,):
             value = paths.get(holder, paths.split(field.path))
-            if value is MISSING:
+            if value is MISSING or (type(value) is list and len(value) != field.dimensions):
                 continue
             try:
                 vector = read_vector(value)
@@ -104,7 +107,7 @@ class VectorContents:
         """Yield, for each element of the `nestedRoot`, a document that has only that element."""
         assert self._nested_root is not None
         parts = paths.split(self._nested_root)
-        for element in paths.values_along(document, parts):
+        for element in paths.values_along(document, parts)[:NESTED_VECTORS_MAX]:
             if type(element) is dict:
                 for part in reversed(parts):
                     element = {part: element}
