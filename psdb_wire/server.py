@@ -30,6 +30,7 @@ from psdb_wire.frames import (
     parse,
     replace_ids,
 )
+from psdb_wire.rate_limit import RateLimiter
 from psdb_wire.states import (
     ANSWERING,
     CLIENT_EOF,
@@ -142,7 +143,7 @@ class ServerConnection(Connection, asyncio.Protocol):
     # -- asyncio.Protocol callbacks -----------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Register the connection, or close it if the server is at its connection limit."""
+        """Register the connection, or close it if the server is at one of its limits."""
         self._transport = cast("asyncio.Transport", transport)
         address = transport.get_extra_info("peername")
         if isinstance(address, tuple) and len(address) >= 2:
@@ -153,11 +154,16 @@ class ServerConnection(Connection, asyncio.Protocol):
         self.log = self._server.log.bind(
             ctx=self.context, remote=self.peer_name, connectionId=self.id
         )
-        if self._server.admit(self):
-            self._write = self._transport.write
-        else:
+        limiter = self._server.rate_limiter
+        delay = 0.0 if limiter is None else limiter.reserve()
+        if delay is None or not self._server.admit(self):
             self._phase = CLOSING
             transport.close()
+            return
+        self._write = self._transport.write
+        if delay:
+            self._transport.pause_reading()
+            asyncio.get_running_loop().call_later(delay, self._transport.resume_reading)
 
     def data_received(self, data: bytes) -> None:
         """Consume bytes from the socket and dispatch the complete messages."""
@@ -423,6 +429,7 @@ class Server:
         connections_max: int = CONNECTIONS_MAX,
         quiet: bool = False,
         enforces_auth: bool = False,
+        rate_limiter: RateLimiter | None = None,
     ) -> None:
         self.log = world.log.bind(component="NETWORK")
         self.handler = handler
@@ -431,6 +438,7 @@ class Server:
         self.rejected = 0
         self.traffic = Traffic()
         self.enforces_auth = enforces_auth
+        self.rate_limiter = rate_limiter
         self.is_encrypted = world.tls is not None
         self._network = world.network
         self._connections: dict[int, ServerConnection] = {}

@@ -62,9 +62,7 @@ class ScriptEngine(Protocol):
 
     used: bool
 
-    def compile_where(
-        self, source: str, scope: dict[str, Any] | None
-    ) -> Callable[[Any, Env], bool]:
+    def compile_where(self, source: str) -> Callable[[Any, Env], bool]:
         """Compile `$where`: `(document, environment) -> whether it matches`."""
         ...
 

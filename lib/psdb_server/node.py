@@ -39,6 +39,7 @@ from psdb_server.parameters import COMPONENTS, LOG_LEVEL, Parameters, settings_a
 from psdb_server.sessions.cursors import Cursors
 from psdb_server.sessions.logical import LogicalSessions
 from psdb_wire.connection import SENT, Connection, Handler
+from psdb_wire.rate_limit import RateLimit
 from psdb_wire.server import Server
 from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import World
@@ -319,18 +320,28 @@ class Node:
         """Return how many cursors were ever opened."""
         return self.cursors.total_opened
 
+    def connection_rate_limit(self) -> RateLimit | None:
+        """Return the limit on new connections that the server parameters set, if any."""
+        parameters, prefix = self.parameters, "ingressConnectionEstablishment"
+        if not parameters[f"{prefix}RateLimiterEnabled"]:
+            return None
+        names = ("RatePerSec", "BurstCapacitySecs", "MaxQueueDepth")
+        return RateLimit(*(parameters[prefix + name] for name in names))
+
     def connection_counts(self) -> Document:
         """Return the `connections` section of `serverStatus`."""
         if self.server is None:
             busy = len({op.connection for op in self.operations.running.values()} - {None})
             return {"current": busy, "available": 0, "totalCreated": busy, "active": busy}
         server = self.server
+        limited = 0 if server.rate_limiter is None else server.rate_limiter.rejected
         return {
             "current": server.current,
             "available": server.available,
             "totalCreated": server.total_created,
-            "rejected": server.rejected,
+            "rejected": server.rejected + limited,
             "active": server.active,
+            "establishmentRateLimit": {"rejected": Int64(limited)},
         }
 
     def reply_times(self, op: Operation | None = None) -> bytes:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from typing import Any, Final
 
 from bson.int64 import Int64
@@ -77,6 +78,12 @@ PARAMETERS: Final[dict[str, Parameter]] = {
     ),
     "flowControlTargetLagSeconds": Parameter(10, "int", above=0, idle=_NO_LAG),
     "flowControlWarnThresholdSeconds": Parameter(10, "int", least=0, idle=_NO_LAG),
+    "ingressConnectionEstablishmentBurstCapacitySecs": Parameter(
+        sys.float_info.max, "double", above=0
+    ),
+    "ingressConnectionEstablishmentMaxQueueDepth": Parameter(0, "int", least=0),
+    "ingressConnectionEstablishmentRateLimiterEnabled": Parameter(False, "bool"),
+    "ingressConnectionEstablishmentRatePerSec": Parameter(2**31 - 1, "int", least=1),
     "internalQueryMaxBlockingSortMemoryUsageBytes": Parameter(100 * 1024 * 1024, "int", least=0),
     "journalCommitInterval": Parameter(100, "int", least=1, most=500, idle=_DURABLE),
     "localLogicalSessionTimeoutMinutes": Parameter(30, "int", at_startup=False, at_runtime=False),

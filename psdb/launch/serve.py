@@ -30,6 +30,7 @@ from psdb_server.node import Node
 from psdb_store.files import seed_marker
 from psdb_store.options import StoreOptions
 from psdb_wire.channel import LocalChannel
+from psdb_wire.rate_limit import RateLimiter
 from psdb_wire.server import Server
 from psdb_world import collector, descriptors, lifeline
 from psdb_world.liveness import RealLiveness
@@ -176,6 +177,7 @@ async def _serve(
         quiet=front.parameters["quiet"],
         connections_max=descriptors.client_limit(limit, options.maxConns),
         enforces_auth=front.enforces_auth,
+        rate_limiter=RateLimiter(front.connection_rate_limit, world.clock.monotonic),
     )
     try:
         port = await _listen(server, options, front)

@@ -331,7 +331,7 @@ def _match_json_schema(node: tree.JsonSchema, _ctx: CompileContext) -> Match:
 def _match_where(node: tree.Where, ctx: CompileContext) -> Match:
     if ctx.javascript is None:
         raise MongoError(Code.BAD_VALUE, "no globalScriptEngine in $where parsing")
-    match: Match = ctx.javascript.compile_where(node.code, node.scope)
+    match: Match = ctx.javascript.compile_where(node.code)
     return match
 
 

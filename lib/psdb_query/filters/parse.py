@@ -220,7 +220,9 @@ def _parse_where(_name: str, value: Any, scope: Scope) -> tree.Node:
     from bson.code import Code as JavaScript
 
     if value.__class__ is JavaScript:
-        return tree.Where(str(value), None if value.scope is None else dict(value.scope))
+        if value.scope is not None:
+            raise MongoError(4649201, "$where no longer supports deprecated BSON type CodeWScope")
+        return tree.Where(str(value))
     if value.__class__ is not str:
         raise bad_value("$where got bad type")
     return tree.Where(value)

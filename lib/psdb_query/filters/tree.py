@@ -162,7 +162,6 @@ class Where(Struct, frozen=True):
     """`$where`: JavaScript over the whole document."""
 
     code: str
-    scope: Document | None = None
 
 
 class Text(Struct, frozen=True):

@@ -54,13 +54,12 @@ class Scripts:
         self._slot: ScriptSlot | None = None
         self.used = False
 
-    def compile_where(self, source: str, scope: Document | None) -> Callable[[Document, Env], bool]:
+    def compile_where(self, source: str) -> Callable[[Document, Env], bool]:
         """Compile `$where`: an expression, a function body, or a function that reads `this`."""
         self.used = True
-        bound = None if scope is None else to_script(scope)
 
         def match(document: Document, _env: Env) -> bool:
-            answer: bool = self._call("where", source, [[to_script(document), []]], bound)[0]
+            answer: bool = self._call("where", source, [[to_script(document), []]])[0]
             return answer
 
         return match

@@ -6,8 +6,9 @@ of the MVCC history. Otherwise a read of it fails with SnapshotUnavailable (246)
 
 from __future__ import annotations
 
+from collections import deque
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from psdb_base.errors import Code, MongoError
 from psdb_store.records.collection import Collection
@@ -15,13 +16,15 @@ from psdb_store.records.collection import Collection
 if TYPE_CHECKING:
     from psdb_store.records.mvcc import MvccStore
 
-_NAMESPACES_MAX: Final = 10_000
+K = TypeVar("K")
+_TENURES_MAX: Final = 1000
 
 
 @dataclass(slots=True)
 class _Tenure:
     """The period in which a namespace referred to a collection, which is None if it was freed."""
 
+    ns: str
     since: int
     until: int
     collection: Collection | None
@@ -40,8 +43,9 @@ class CatalogHistory:
 
     def __init__(self, versions: MvccStore) -> None:
         self._versions = versions
-        self._ended: dict[str, list[_Tenure]] = {}
-        """Ordered by the end of the last tenure."""
+        self._ended: deque[_Tenure] = deque()
+        self._by_name: dict[str, deque[_Tenure]] = {}
+        self._by_collection: dict[Collection, deque[_Tenure]] = {}
         self._kept_bytes = 0
         self._known_since = 0
 
@@ -53,38 +57,37 @@ class CatalogHistory:
     def name_removed(self, c: Collection) -> None:
         """Record that a collection is losing its name. Views have no history."""
         self.prune()
-        versions = self._versions
         if c.is_view:
             return
-        if not (versions.view_count or versions.history_ms):
+        if not (self._versions.view_count or self._versions.history_ms):
             self._known_since = self.now
             return
-        tenures = self._ended.pop(c.ns, [])
-        self._ended[c.ns] = [*tenures, _Tenure(c.named_at, self.now, c)]
+        tenure = _Tenure(c.ns, c.named_at, self.now, c)
+        self._ended.append(tenure)
+        self._by_name.setdefault(c.ns, deque()).append(tenure)
+        self._by_collection.setdefault(c, deque()).append(tenure)
 
     def dropped(self, c: Collection) -> None:
         """Keep a dropped collection readable if possible, or else release it."""
-        tenures = [t for row in self._ended.values() for t in row if t.collection is c]
-        is_resident = c.data is None or not c.data.cached_file.evicted_count
-        fits = self._kept_bytes + c.data_size_bytes <= self._versions.history_bytes
-        if is_resident and fits:
-            self._kept_bytes += c.data_size_bytes if tenures else 0
+        if c not in self._by_collection:
             return
-        for tenure in tenures:
+        is_resident = c.data is None or not c.data.cached_file.evicted_count
+        if is_resident and self._kept_bytes + c.data_size_bytes <= self._versions.history_bytes:
+            self._kept_bytes += c.data_size_bytes
+            return
+        for tenure in self._by_collection.pop(c):
             tenure.collection = None
 
     def prune(self, now_ms: int = 0) -> None:
-        """Forget the namespaces whose last tenure ended before any possible snapshot."""
-        oldest, before = self._versions.oldest_readable(now_ms), len(self._ended)
-        while self._ended:
-            ns, tenures = next(iter(self._ended.items()))
-            if tenures[-1].until > oldest and len(self._ended) < _NAMESPACES_MAX:
-                break
-            self._known_since = max(self._known_since, tenures[-1].until)
-            del self._ended[ns]
-        if len(self._ended) < before:
-            kept = {t.collection for row in self._ended.values() for t in row}
-            self._kept_bytes = sum(c.data_size_bytes for c in kept if c is not None and c.dropped)
+        """Forget the tenures that ended before any possible snapshot."""
+        oldest, ended = self._versions.oldest_readable(now_ms), self._ended
+        while ended and (ended[0].until <= oldest or len(ended) >= _TENURES_MAX):
+            tenure = ended.popleft()
+            self._known_since = max(self._known_since, tenure.until)
+            _remove_oldest(self._by_name, tenure.ns)
+            c = tenure.collection
+            if c is not None and _remove_oldest(self._by_collection, c) and c.dropped:
+                self._kept_bytes -= c.data_size_bytes
 
     def as_of(self, ns: str, latest: Collection | None, at: int) -> Collection | None:
         """Return the collection that a namespace referred to at a time, given the current one.
@@ -93,7 +96,7 @@ class CatalogHistory:
         """
         if latest is not None and (latest.named_at <= at or latest.is_view):
             return latest
-        for tenure in self._ended.get(ns, ()):
+        for tenure in self._by_name.get(ns, ()):
             if tenure.since <= at < tenure.until:
                 if tenure.collection is None:
                     raise snapshot_unavailable(ns)
@@ -101,3 +104,12 @@ class CatalogHistory:
         if at < self._known_since:
             raise snapshot_unavailable(ns)
         return None
+
+
+def _remove_oldest(index: dict[K, deque[_Tenure]], key: K) -> bool:
+    """Remove the first tenure under a key, and return whether it was the only one."""
+    index[key].popleft()
+    if index[key]:
+        return False
+    del index[key]
+    return True

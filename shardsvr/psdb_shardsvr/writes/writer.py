@@ -138,7 +138,9 @@ class RetryableWriter(Writer):
     def result(self, index: int) -> Document | None:
         number = self._number(index)
         earlier = self._history.get(number)
-        if earlier is not None and number not in self._retried:
+        # MongoDB stores no result of an update that changed nothing, and so sees no retry of it.
+        has_written = earlier is not None and (earlier.get("nModified", 1) or "upserted" in earlier)
+        if has_written and number not in self._retried:
             counters = self._request.node.operations.counters
             counters.retried_commands += not self._retried
             counters.retried_statements += 1

@@ -14,6 +14,7 @@ from pymongo import MongoClient
 from pymongo.database import Database
 from pymongo.errors import ExecutionTimeout, OperationFailure
 
+from support.errors import code_of
 from support.servers import Server
 
 Db = Database[dict[str, Any]]
@@ -36,7 +37,8 @@ def test_find_with_where(things: Any) -> None:
     found = list(things.find(query, {"_id": 1}).sort("_id", -1).skip(2).limit(3))
     assert found == [{"_id": 573}, {"_id": 563}, {"_id": 553}]
     assert len(list(things.find({"$where": "this._id % 2"}, batch_size=7))) == 300
-    assert things.find_one({"$where": Code("this.a == least", {"least": 9})})["a"] == 9
+    assert things.find_one({"$where": Code("this.a == 9")})["a"] == 9
+    assert code_of(things.find_one, {"$where": Code("this.a == least", {"least": 9})}) == 4649201
 
 
 def test_count_and_distinct(things: Any) -> None:

@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from typing import Any
 
+import pytest
 from bson.int64 import Int64
+
+from support.servers import RawClient, Server
+from support.waiting import wait_until
 
 
 def _counters(client: Any) -> tuple[int, int]:
@@ -47,3 +52,18 @@ def test_replies_of_a_router(client: Any, db: Any) -> None:
     own = [{"$currentOp": {"localOps": True}}, {"$match": {"command.comment": "own"}}]
     (operation,) = client.admin.aggregate(own, comment="own")
     assert list(operation["lsid"]) == ["id", "uid"]
+
+
+@pytest.mark.long
+def test_connections_beyond_the_rate_limit_are_closed_and_counted(fresh_server: Server) -> None:
+    address, prefix = ("127.0.0.1", fresh_server.port), "ingressConnectionEstablishment"
+    with closing(RawClient(address)) as admin:
+        for name, value in (("RatePerSec", 1), ("BurstCapacitySecs", 1), ("RateLimiterEnabled", 1)):
+            assert admin.command({"setParameter": 1, prefix + name: value, "$db": "admin"})["ok"]
+
+        def rejected() -> int:
+            RawClient(address).close()
+            counts = admin.command({"serverStatus": 1, "$db": "admin"})["connections"]
+            return counts["establishmentRateLimit"]["rejected"]
+
+        wait_until(rejected)

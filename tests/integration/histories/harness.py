@@ -24,7 +24,15 @@ CLUSTER: Final = "cluster"
 HISTORIES: Final[dict[str, Callable[[Run], None]]] = {}
 """The histories, by `topology/name`."""
 
-_REPORTED: Final = ("n", "nModified", "nErrors", "retriedStmtIds", "value", "values")
+_REPORTED: Final = (
+    "n",
+    "nModified",
+    "nErrors",
+    "retriedStmtId",
+    "retriedStmtIds",
+    "value",
+    "values",
+)
 _UNSTABLE: Final = frozenset(
     {"clusterTime", "collectionUUID", "commitTimestamp", "dropTarget", "lsid", "prevOpTime"}
     | {"indexBuildUUID", "ts", "ui", "uuid", "wall", "wallTime"}

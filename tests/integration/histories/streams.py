@@ -129,6 +129,7 @@ def update_descriptions(run: Run) -> None:
         ({"o": {"a": 1, "b": 2}}, {"$set": {"o": {"a": 1, "b": 3}}}),
         ({"a": 1, "b": 2}, {"$rename": {"a": "b"}}),
         ({}, {"$set": {"x.y.z": 1}}),
+        ({"z": 1, "y": 1, "b": 1, "a": 1}, {"$set": {"z": 2, "a": 2}, "$unset": {"y": 1, "b": 1}}),
     ]
     run.fill("c", *({"_id": n, **document} for n, (document, _) in enumerate(cases)))
     stream = Stream(run, "c")
@@ -199,6 +200,9 @@ def oplog_of_writes(run: Run) -> None:
     run.other.update("c", {"_id": {"$gt": 1}}, INC, multi=True)
     run.other.delete("c", {"_id": {"$gt": 1}}, 0)
     run.other.delete("c", {"_id": {"$gt": 0}}, 0)
+    run.do({"create": "images", "changeStreamPreAndPostImages": {"enabled": True}})
+    run.fill("images", {"_id": 1}, {"_id": 2})
+    run.other.delete("images", {}, 0)
     s = run.session()
     s.retryable().insert("c", {"_id": 1}, {"_id": 2})
     s.retryable().insert("c", {"_id": 3})

@@ -346,6 +346,9 @@ def retries_name_their_statements(run: Run) -> None:
     for command in (
         {"insert": "s", "documents": [{"_id": 5}, {"_id": -5}]},
         {"update": "s", "updates": [{"q": {"_id": n}, "u": INC} for n in (5, 7, -5)]},
+        {"update": "s", "updates": [{"q": {"_id": 5}, "u": {"$set": {"v": 1}}}]},
+        {"findAndModify": "s", "query": {"_id": 5}, "update": INC},
+        {"findAndModify": "s", "query": {"_id": 5}, "remove": True},
         {"delete": "s", "deletes": [{"q": {"_id": -5}, "limit": 1}]},
     ):
         s.retryable()(command)

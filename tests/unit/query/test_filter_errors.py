@@ -313,12 +313,12 @@ def test_nesting_is_limited() -> None:
 
 def test_where_goes_through_the_script_engine() -> None:
     class Engine:
-        def compile_where(self, code: str, scope: dict[str, Any] | None) -> Any:
-            assert (code, scope) == ("this.a > 1", {"x": 1})
+        def compile_where(self, code: str) -> Any:
+            assert code == "this.a > 1"
             return lambda document, _env: document["a"] > 1
 
     ctx = CompileContext(javascript=Engine())
-    spec = {"$where": Code("this.a > 1", {"x": 1})}
+    spec = {"$where": Code("this.a > 1")}
     assert find([0, 1, 2, 3], spec, ctx) == [2, 3]
 
 

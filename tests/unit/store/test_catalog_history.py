@@ -40,6 +40,20 @@ def test_a_collection_is_kept_until_the_last_view_closes() -> None:
         catalog.history.as_of("db.a", None, 2)
 
 
+def test_a_name_that_is_reused_many_times_keeps_a_bounded_history() -> None:
+    catalog, versions = _catalog_at_time_2()
+    with versions.open_view(2):
+        for at in range(3, 2400, 2):
+            versions.committed_at = at
+            catalog.apply("db.a", UUID, {"drop": "a"}, 0)
+            versions.committed_at = at + 1
+            catalog.apply("db.a", UUID, {"create": "a", "options": {}}, 0)
+        latest = catalog.by_uuid[UUID]
+        assert catalog.history.as_of("db.a", latest, 2000).named_at == 2000
+        with pytest.raises(MongoError, match="Unable to read from a snapshot"):
+            catalog.history.as_of("db.a", latest, 2)
+
+
 @pytest.mark.parametrize(("size", "evicted"), [(1001, 0), (10, 1)])
 def test_a_large_or_evicted_collection_is_not_kept(size: int, evicted: int) -> None:
     catalog, versions = _catalog_at_time_2()

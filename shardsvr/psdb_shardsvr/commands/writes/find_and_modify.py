@@ -66,7 +66,7 @@ async def find_and_modify(request: Request[Member]) -> Reply:
     if earlier is None and collection is not None and collection.is_timeseries:
         timeseries.check_find_and_modify(args, retryable=writer.retryable)
     if args.get("remove"):
-        return await _remove(request, name, selection, project, writer, earlier)
+        return _marked(await _remove(request, name, selection, project, writer, earlier), writer)
     if earlier is not None:
         result = updates.update_from_record(earlier)
     else:
@@ -93,8 +93,16 @@ async def find_and_modify(request: Request[Member]) -> Reply:
             )
         upserted = result.upserted_id is not MISSING
         request.node.operations.counters.updated(result.modified, upserted=upserted)
-    reply = _update_reply(result, project, want_new=args.get("new", False))
+    reply = _marked(_update_reply(result, project, want_new=args.get("new", False)), writer)
     return reply if result.leaving is None else {**reply, LEAVING: [result.leaving]}
+
+
+def _marked(reply: Document, writer: Writer) -> Document:
+    """Add `retriedStmtId` to the reply if it repeats an earlier one."""
+    retried = writer.retried().get("retriedStmtIds")
+    if retried is None:
+        return reply
+    return {"lastErrorObject": reply["lastErrorObject"], "retriedStmtId": retried[0], **reply}
 
 
 def _check_retry(earlier: Document, *, removes: bool) -> None:

@@ -91,6 +91,8 @@ def _is_batch(entry: LogEntry) -> bool:
     """Return whether an entry is a batch of inserts or deletes, which MongoDB groups."""
     if len(entry.line) > DOCUMENT_BYTES_MAX // 4:  # a group might exceed the size limit
         return False
+    if "before" in entry.effects[0].body:  # deletes that keep their pre-images
+        return False
     kinds = {(effect.by, effect.op) for effect in entry.effects}
     # Each statement of a retryable delete removes one document, and is logged separately.
     return kinds in _BATCHED and not (entry.lsid is not None and ("delete", "d") in kinds)
