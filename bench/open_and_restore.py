@@ -2,9 +2,8 @@
 
     .venv/bin/python bench/open_and_restore.py [--mongod PATH] [--runs N]
 
-Prints the tables in `docs/guides/embedded.md` and `docs/guides/pytest.md`. Every start is measured
-in a new Python process, from before its first import to its first acknowledged write. The servers
-take turns, and each figure is a median.
+Every start is measured in a new Python process, from before its first import to its first
+acknowledged write. The servers take turns, and each figure is a median.
 """
 
 from __future__ import annotations

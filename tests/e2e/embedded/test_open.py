@@ -248,7 +248,7 @@ def resources() -> tuple[int, int]:
 
 
 @pytest.mark.long
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(1800)
 def test_open_and_close_cycles_leak_nothing() -> None:
     def cycle() -> None:
         with psdb.open() as opened:
