@@ -41,18 +41,26 @@ def elections_during_writes(cluster: Cluster, count: int, share: float) -> int:
     }
     client.busy.transactions.insert_one({})
     before, errors = max(terms(cluster, addresses)), 0
+    pid = cluster.pids()["{}:{}".format(*client.primary)]
     with throttled(cluster.tree()[1:], share):
         for name, write in writes.items():
             for _ in range(count):
-                began, outcome = time.monotonic(), "ok"
+                began, used, outcome = time.monotonic(), _cpu_seconds(pid), "ok"
                 try:
                     write()
                 except PyMongoError as error:
                     errors, outcome = errors + 1, str(error)[:80]
-                print(f"{name}: {time.monotonic() - began:.1f} s, {outcome}", flush=True)
+                seconds, used = time.monotonic() - began, _cpu_seconds(pid) - used
+                print(f"{name}: {seconds:.1f} s, primary's CPU {used:.1f} s, {outcome}", flush=True)
     elections = max(terms(cluster, addresses)) - before
-    print(f"{elections} elections, {errors} errors")
+    loads = [cluster.direct(one).admin.command("serverStatus")["load"] for one in addresses]
+    stalls = [load["longestStallMillis"] for load in loads]
+    print(f"{elections} elections, {errors} errors; the members' longest stalls in ms: {stalls}")
     return elections + errors
+
+
+def _cpu_seconds(pid: int) -> float:
+    return time.clock_gettime(~pid << 3 | 2)  # what clock_getcpuclockid(3) returns
 
 
 def failover_seconds(cluster: Cluster, number: signal.Signals) -> float:

@@ -19,6 +19,7 @@ from __future__ import annotations
 import sys
 import types
 from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator
+from contextlib import suppress
 from contextvars import ContextVar
 from itertools import chain, islice
 from operator import length_hint
@@ -59,6 +60,12 @@ class LargeDocuments:
     seen = False
 
 
+class Pause:
+    """Whether the running request has missed a pause, so that its next checkpoint should yield."""
+
+    is_overdue = False
+
+
 def pausable(function: F) -> F:
     """Declare that other requests may run during any call that a function makes. Costs nothing."""
     codes = [function.__code__]
@@ -79,11 +86,15 @@ def pace(steps: int) -> None:
     if _pending[0] >= PAUSE_STEPS:
         _pending[0] = 0
         runner = getcurrent()
-        if type(runner) is _Runner and may_pause(sys._getframe()):  # noqa: SLF001
-            runner.switch_back(_PAUSED)
-            check = CHECK.get()
-            if check is not None:
-                check(0)
+        if type(runner) is not _Runner:
+            return
+        if not may_pause(sys._getframe()):  # noqa: SLF001
+            Pause.is_overdue, _pending[0] = True, PAUSE_STEPS * 7 // 8
+            return
+        runner.switch_back(_PAUSED)
+        check = CHECK.get()
+        if check is not None:
+            check(0)
 
 
 def raise_if_interrupted() -> None:
@@ -201,6 +212,16 @@ async def hosted(coroutine: Coroutine[Any, Any, T]) -> T:
     return await _host(coroutine)
 
 
+async def hosted_for_all(coroutine: Coroutine[Any, Any, T]) -> T:
+    """Like `hosted`, for work that belongs to no single operation and so cannot be interrupted."""
+    token = CHECK.set(None)
+    try:
+        return await _host(coroutine)
+    finally:
+        with suppress(ValueError):  # an abandoned coroutine is closed in another context
+            CHECK.reset(token)
+
+
 @types.coroutine
 def _host(coroutine: Coroutine[Any, Any, T]) -> Generator[Any, Any, T]:
     if type(getcurrent()) is _Runner:  # an in-process router calls its shard
@@ -216,6 +237,7 @@ def _host(coroutine: Coroutine[Any, Any, T]) -> Generator[Any, Any, T]:
         runner.parent, runner.gr_context = host, host.gr_context
         _pending[0] = 0  # pauses must not depend on earlier requests, or a seed would not replay
         outcome = runner.switch((resume, argument))
+        Pause.is_overdue = False
         while outcome is _PAUSED:
             argument = None
             try:
@@ -224,6 +246,7 @@ def _host(coroutine: Coroutine[Any, Any, T]) -> Generator[Any, Any, T]:
                 argument = error
             runner.parent, _pending[0] = getcurrent(), 0
             outcome = runner.switch(argument)
+            Pause.is_overdue = False
         runner.gr_context = argument = None
         runner.idle.append(runner)
         if outcome[1] is not None:

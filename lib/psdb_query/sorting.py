@@ -26,6 +26,7 @@ from psdb_base import order
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import INDEX_FIELDS_MAX
 from psdb_base.paths import array_index
+from psdb_base.pausing import paced
 from psdb_base.values import MISSING, UNDEFINED, Document
 from psdb_query.context import Collation, CompileContext, Env
 from psdb_query.describe import text_of
@@ -436,7 +437,7 @@ def _expand_into(entries: list[tuple[Any, ...]], fields: list[_PathCursor]) -> N
     if array is None:
         entries.append(tuple(_entry_value(p.value) for p in fields))
         return
-    for element in array or [_EMPTY]:
+    for element in paced(array or [_EMPTY], 3):
         branch = [_PathCursor(p.value, p.rest, p.path) for p in fields]
         for at in traversing:
             branch[at] = _enter(array, element, fields[at])

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from psdb_base.pausing import pace, paced
 from psdb_query.text.languages import Language
 from psdb_query.text.words import fold, is_delimiter, searchable, strip_diacritics, terms
 
@@ -59,7 +60,9 @@ def parse_search(
 ) -> Search:
     """Parse a `$search` string."""
     search = Search(language, case_sensitive, diacritic_sensitive)
-    for part, is_phrase, is_negated in _parts(searchable(text, language), language.version):
+    for part, is_phrase, is_negated in paced(
+        _parts(searchable(text, language), language.version), 40
+    ):
         if is_phrase:
             (search.negated_phrases if is_negated else search.phrases).append(part)
             if not is_negated:
@@ -95,6 +98,7 @@ def _parts(text: str, version: int) -> list[tuple[str, bool, bool]]:
     at, count = 0, len(text)
     negated, before = False, " "
     while at < count:
+        pace(1)
         character = text[at]
         if character == '"':
             end = text.find('"', at + 1)

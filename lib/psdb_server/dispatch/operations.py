@@ -19,6 +19,7 @@ from bson.timestamp import Timestamp
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
+from psdb_base.pausing import Pause
 from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_server.auth.secrets import without_secrets
@@ -211,7 +212,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
     async def checkpoint(self, documents: int) -> None:
         """Account for processed documents, and periodically yield and check for interruption."""
         self._countdown -= documents
-        if self._countdown <= 0:
+        if self._countdown <= 0 or Pause.is_overdue:
             self._countdown = YIELD_DOCUMENTS
             self.yields += 1
             self._steps = 0

@@ -28,6 +28,7 @@ from bson.timestamp import Timestamp
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.extjson import document_line
+from psdb_base.pausing import hosted_for_all, pausable
 from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_store.files import compaction
@@ -265,7 +266,7 @@ class Checkpointer:
             await writer.add(header_line(captured.ns, captured.uuid), 0)
         rows = iter(captured.unsaved.items())
         while batch := list(islice(rows, self._options.slice_documents)):
-            await _append_slice(writer, batch, captured.saved_rid)
+            await hosted_for_all(_append_slice(writer, batch, captured.saved_rid))
             await asyncio.sleep(0)
         await writer.finish()
         if captured.c.data is None and captured.c.dropped:
@@ -342,6 +343,7 @@ def _abandoned() -> MongoError:
     )
 
 
+@pausable
 async def _append_slice(
     writer: FileWriter, rows: list[tuple[int, Record | bytes | None]], saved_rid: int
 ) -> None:
@@ -364,6 +366,7 @@ async def _append_slice(
             await writer.add(line, 1)
 
 
+@pausable
 def _line(rid: int, unsaved: Record | bytes | None, saved_rid: int) -> bytes:
     """Return the line for a dirty record; b"" if it was deleted before it was ever saved."""
     if unsaved is None:

@@ -14,7 +14,7 @@ from typing import Final, TypeAlias
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
-from psdb_base.pausing import pausable
+from psdb_base.pausing import chunks, hosted_for_all, pausable
 from psdb_base.values import Document
 from psdb_store.indexes.btree import SortedRuns
 from psdb_store.indexes.index import Index, duplicate_key_error
@@ -59,7 +59,7 @@ async def build(
         step = slice_documents if is_whole else max(1, slice_documents // _YIELDS_PER_BATCH)
         for start in range(0, len(records), step):
             batch = records[start : start + step]
-            runs.extend(_latest_entries(index, c, batch))
+            await hosted_for_all(_collect(runs, index, c, batch))
             done += len(batch)
             if progress is not None:
                 progress(done, max(done, c.count))
@@ -94,6 +94,14 @@ def _aborted(index: Index, reason: str) -> MongoError:
     return MongoError(Code.INDEX_BUILD_ABORTED, f"Index build aborted: '{index.name}': {reason}")
 
 
+@pausable
+async def _collect(runs: SortedRuns, index: Index, c: Collection, records: list[Record]) -> None:
+    """Add the entries of these records. `index.removed` notes those that go stale in a pause."""
+    for entries in chunks(_latest_entries(index, c, records)):
+        runs.extend(entries)
+
+
+@pausable
 def _latest_entries(index: Index, c: Collection, records: list[Record]) -> list[bytes]:
     """Compute the index entries of the current versions of these records."""
     latest = list(filter(None, map(c.records.get, [record.rid for record in records])))
@@ -108,6 +116,7 @@ def _latest_entries(index: Index, c: Collection, records: list[Record]) -> list[
     return batch[0]
 
 
+@pausable
 def _entries_of(index: Index, doc: Document, rid: int) -> list[bytes]:
     try:
         keys, paths = _new_keys(index, doc)
@@ -129,6 +138,7 @@ def _record_conflicts(index: Index, entries: list[bytes]) -> None:
         index.conflicts.update(dict.fromkeys(index.duplicate_keys(unchecked[0], unchecked[-1])))
 
 
+@pausable
 def _new_keys(index: Index, doc: Document) -> tuple[list[bytes], MultikeyPaths | None]:
     """Return a document's keys and multikey paths. Raises if the index rejects it."""
     keys, paths = index.keys_and_paths(doc)

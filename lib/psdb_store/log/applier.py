@@ -29,10 +29,9 @@ from psdb_base.errors import MongoError
 from psdb_base.extjson import from_json
 from psdb_base.pausing import (
     BYTES_PER_STEP,
-    CHECK,
     LARGE_BYTES,
     LargeDocuments,
-    hosted,
+    hosted_for_all,
     pace,
     pausable,
 )
@@ -138,8 +137,7 @@ class Applier:
         if self._lines and is_catalog(self._lines[0]):
             await self._build_indexes(slice_documents)
         elif self._lines:
-            CHECK.set(None)  # this task may have inherited the context of a finished operation
-            await hosted(self._plan(self._lines[0]))
+            await hosted_for_all(self._plan(self._lines[0]))
 
     @pausable
     async def _plan(self, line: bytes) -> None:

@@ -48,10 +48,13 @@ from bson.timestamp import Timestamp
 from msgspec import Struct
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.extjson import from_json, raw_from_line
+from psdb_base.extjson import EXACT, from_json, raw_from_line
+from psdb_base.pausing import declare_pure, paced
 from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_store.records.sessions import Run, read_runs, runs_json, unpack_runs
+
+declare_pure(__name__)
 
 
 class Effect(Struct, frozen=True):
@@ -110,8 +113,13 @@ class Effect(Struct, frozen=True):
             return from_json(self.body["k"])
         if self.op == "c":
             return {}
-        whole = from_json(self.body["o"])
-        return {"_id": whole["_id"]} if "_id" in whole else {}
+        stored = self.body["o"]
+        whole = from_json(stored) if EXACT in stored else from_json(_only_id(stored))
+        return _only_id(whole)
+
+
+def _only_id(document: Document) -> Document:
+    return {"_id": document["_id"]} if "_id" in document else {}
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,7 +172,7 @@ class LogEntry:
         by = self.body.get("by", "")
         return [
             Effect(body["op"], body["ns"], bytes.fromhex(body["ui"]), body, body.get("by", by))
-            for body in self.body["effects"]
+            for body in paced(self.body["effects"], 2)
         ]
 
     @property

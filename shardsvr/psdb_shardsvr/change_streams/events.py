@@ -16,6 +16,7 @@ from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 
 from psdb_base import bson_codec, diff, order, resume_tokens
+from psdb_base.pausing import paced, pausable
 from psdb_base.values import Document
 from psdb_query.stages.change_stream import ChangeStreamOptions
 from psdb_server.arguments.namespaces import BUCKETS
@@ -122,12 +123,14 @@ class Change:
         return wanted.database is not None and wanted.scope in self.ends
 
     @property
+    @pausable
     def raw(self) -> bytes:
         """The encoded event for streams with default options."""
         if self._raw is None:
             self._raw = bson_codec.encode(self.document(expanded=False))
         return self._raw
 
+    @pausable
     def document(self, *, expanded: bool) -> Document:
         """Return the event as a new document."""
         entry, effect = self._entry, self.effect
@@ -196,13 +199,14 @@ def _described(kind: str, details: Document) -> Document:
 # -- entries -------------------------------------------------------------------------------------
 
 
+@pausable
 def changes_of(entry: LogEntry) -> list[Change]:
     """Return the changes in a log entry, in order."""
     if entry.kind not in ("catalogue", "commit", "write"):
         return []
     changes: list[Change] = []
     effects = entry.effects
-    for at, effect in enumerate(effects):
+    for at, effect in enumerate(paced(effects, 10)):
         place = _place(entry, effect, at)
         if effect.ns == _KEYS and effect.op in "iu":
             changes.append(_of_shard_key(entry, effect, place))
@@ -245,6 +249,7 @@ def _place(entry: LogEntry, effect: Effect, at: int) -> int:
     return (seconds << _STAGED_BITS | number) << _PLACE_BITS | at
 
 
+@pausable
 def _of_document(entry: LogEntry, effect: Effect, place: int) -> Change:
     kind = _KINDS[effect.op]
     if kind == "update" and "diff" not in effect.body:

@@ -15,6 +15,7 @@ from contextvars import Context
 from typing import TYPE_CHECKING, Any, Final
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import LARGE_BYTES, hosted_for_all, pace_bytes, pausable
 from psdb_base.resume_tokens import history_lost
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog.settings import OPLOG_NOTE
@@ -57,6 +58,7 @@ class ParsedEntry:
 
     __slots__ = ("changes", "index", "is_mark", "prepares", "size", "time", "transaction")
 
+    @pausable
     def __init__(self, entry: LogEntry) -> None:
         self.index = entry.index
         self.time = timestamp_to_int(entry.time)
@@ -124,12 +126,20 @@ class Feed:
             if error.code != Code.CAPPED_POSITION_LOST:
                 raise
             raise history_lost() from None
+        if any(len(entry.line) >= LARGE_BYTES for entry in entries):
+            return await hosted_for_all(self._keep_in_slices(entries))
         return [self._keep(entry) for entry in entries]
 
+    @pausable
+    async def _keep_in_slices(self, entries: list[LogEntry]) -> list[ParsedEntry]:
+        pace_bytes(sum(len(entry.line) for entry in entries))  # they have just been parsed
+        return [self._keep(entry) for entry in entries]
+
+    @pausable
     def _keep(self, entry: LogEntry) -> ParsedEntry:
-        known = self._kept.get(entry.index)
-        if known is None:
-            self._kept[entry.index] = known = ParsedEntry(entry)
+        known = self._kept.get(entry.index) or ParsedEntry(entry)
+        if entry.index not in self._kept:
+            self._kept[entry.index] = known
             self._kept_bytes += known.size
             # The newest entry stays whatever its size, or each woken stream would parse it again.
             while len(self._kept) > _KEPT_ENTRIES or (

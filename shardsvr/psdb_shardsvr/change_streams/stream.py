@@ -8,6 +8,7 @@ from typing import Any, Final, NamedTuple
 from psdb_base import bson_codec, order, resume_tokens
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX
+from psdb_base.pausing import pausable
 from psdb_base.values import Document
 from psdb_query.context import Env
 from psdb_query.event_pipeline import EventPipeline, check_size, with_full_document
@@ -257,6 +258,7 @@ class ChangeStreamSource:
             changes = changes[: len(changes) - len(self._held)]
         return changes
 
+    @pausable
     async def _build_slice(self, op: Operation) -> None:
         """Build the events of the next queued changes, so that a backlog is never built at once."""
         wanted, queued = self._wanted, self._queued
@@ -284,6 +286,7 @@ class ChangeStreamSource:
         await self._emit(events)
         await op.checkpoint(len(events) + looked_up_bytes // _BYTES_PER_DOCUMENT)
 
+    @pausable
     async def _emit(self, events: list[Document]) -> None:
         output = await self._pipeline.run(events, Run(self._ports, self._env))
         if events and self._last == events[-1]["_id"]["_data"] and not self.invalidated:
@@ -299,6 +302,7 @@ class ChangeStreamSource:
     def _looks_up(self, change: Change) -> bool:
         return change.kind == "update" and self._wanted.full_document == "updateLookup"
 
+    @pausable
     def _shown(self, change: Change, current: Record | None) -> Document:
         """Return an event with the full documents and images that the stream requests."""
         event = change.document(expanded=self._wanted.expanded)

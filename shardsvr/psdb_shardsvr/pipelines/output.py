@@ -6,11 +6,12 @@ documents or the new ones. `$merge` writes one document at a time.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from typing import TYPE_CHECKING, Any, Final
 
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import LARGE_BYTES, pausable
 from psdb_base.values import Document
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import compile_filter
@@ -37,14 +38,16 @@ from psdb_shardsvr.planning import Query, plan_query
 from psdb_shardsvr.planning.indexes import same_collation
 from psdb_shardsvr.planning.lookups import is_by_id
 from psdb_shardsvr.transactions.waiting import ended
-from psdb_shardsvr.writes import documents
+from psdb_shardsvr.writes import documents, large_documents
 from psdb_shardsvr.writes.documents import DocumentPreparer
+from psdb_shardsvr.writes.large_documents import PreparedWrite
 from psdb_shardsvr.writes.update_outcomes import Outcomes
 from psdb_shardsvr.writes.validation import Validators
 from psdb_shardsvr.writes.writer import Writer
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
 from psdb_store.transactions.write_intents import IntentConflictError
+from psdb_store.write_plan import WritePlan
 from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import Random
 
@@ -112,9 +115,11 @@ class OutputStages:
     async def _fill(
         self, op: Operation, collection: Collection, batch: Batch, env: Env, *, validates: bool
     ) -> None:
-        for start in range(0, len(batch), UNIT_DOCUMENTS):
+        for raws in _encoded_units(batch):
             await self.storage.engine.throttle()
-            raws = list(map(bson_codec.encode, batch[start : start + UNIT_DOCUMENTS]))
+            is_large = len(raws[0]) >= LARGE_BYTES and not collection.options
+            if is_large and await self._insert_large(op, collection, raws[0]):
+                continue
             unit = self.storage.engine.unit(_BY)
             try:
                 plain = None if collection.options else documents.try_plain_documents(raws)
@@ -130,6 +135,23 @@ class OutputStages:
             finally:
                 unit.commit()
             await op.checkpoint(UNIT_DOCUMENTS)
+
+    @pausable
+    async def _insert_large(self, op: Operation, collection: Collection, raw: bytes) -> bool:
+        """Insert a large document, or return False if it needs the ordinary path."""
+
+        def compute(write: PreparedWrite) -> None:
+            write.raw, write.document = self.preparer.prepare_insert(raw)
+
+        def plan(write: PreparedWrite, planned: WritePlan) -> None:
+            planned.insert(collection, write.raw, write.document)
+
+        writer = Writer(self.storage.engine, _BY)
+        prepared = await large_documents.prepare(op, writer, raw, compute, plan)
+        with writer.unit() as unit:
+            is_applied = prepared.apply(unit, collection)
+            writer.commit(unit)
+        return is_applied
 
     def merge_key(self, op: Operation, target: MergeTarget) -> MergeKey:
         """Return the key that `$merge` matches on, which a unique index must cover."""
@@ -192,6 +214,21 @@ class OutputStages:
         if collection is not None and collection.is_view:
             raise not_on_view(collection)
         return collection
+
+
+@pausable
+def _encoded_units(batch: Batch) -> Iterator[list[bytes]]:
+    """Encode documents and group them into write units. A large document has its own."""
+    raws: list[bytes] = []
+    size = 0
+    for raw in map(bson_codec.encode, batch):
+        size += len(raw)
+        if raws and (len(raws) == UNIT_DOCUMENTS or size >= LARGE_BYTES):
+            yield raws
+            raws, size = [], len(raw)
+        raws.append(raw)
+    if raws:
+        yield raws
 
 
 class _Merge:

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from psdb_base.errors import MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
+from psdb_base.pausing import pausable
 from psdb_base.values import Document
 from psdb_query.context import Collation, CompileContext, Env
 from psdb_query.filters import compile_filter
@@ -242,6 +243,7 @@ class Foreign:
             )
         return run_over(ports, collection, pipeline, env)
 
+    @pausable
     async def lookup(
         self, path: str, values: list[Any], collation: Collation | None
     ) -> Batch | None:
@@ -300,6 +302,7 @@ def _serves(index: Any, path: str, collation: Collation | None) -> bool:
 _EMPTY: Final[Document] = {}
 
 
+@pausable
 async def scan(
     ports: Ports,
     execution: Any,
@@ -336,6 +339,7 @@ async def nothing() -> AsyncIterator[Batch]:
         yield batch
 
 
+@pausable
 def run_over(
     ports: Ports,
     collection: Collection | None,

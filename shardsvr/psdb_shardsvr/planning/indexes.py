@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from psdb_base import order
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import pausable
 from psdb_query.bounds import intervals as bounds
 from psdb_query.bounds.index import IndexBounds, IndexField, Predicates, index_bounds
 from psdb_query.bounds.intervals import FieldBounds
@@ -93,7 +94,7 @@ class Access(Struct, frozen=True):
 
 def ready_indexes(collection: State) -> Iterator[Index]:
     """Yield the indexes that are fully built and not hidden."""
-    for index in collection.indexes.values():
+    for index in list(collection.indexes.values()):  # the caller may pause
         if not index.hidden and index.ready:
             yield index
 
@@ -106,6 +107,7 @@ def usable_indexes(query: Query) -> Iterator[Index]:
             yield index
 
 
+@pausable
 def access_of(
     query: Query, index: Index, predicates: Predicates, *, forced: bool = False
 ) -> Access | None:

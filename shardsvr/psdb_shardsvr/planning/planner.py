@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import Final
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import pausable
 from psdb_query.bounds.index import Predicates
 from psdb_query.filters import tree
 from psdb_query.filters.normalization import fold_constants
@@ -29,6 +30,7 @@ from psdb_shardsvr.planning.query import Query, QuerySettingsHint
 from psdb_shardsvr.planning.scan_report import is_internal
 
 
+@pausable
 def plan_query(query: Query) -> Plan:
     """Choose the plan for a query.
 
@@ -120,6 +122,7 @@ _NON_POINT_TYPES: Final = (list, type(None))
 """Types for which equality also matches array elements or missing fields."""
 
 
+@pausable
 def _candidates(query: Query, predicates: Predicates) -> tuple[list[Candidate], bool]:
     """Return the primary candidates, and whether skip scans are worth considering as well."""
     forced = required_index.candidates(query, predicates) or hints.candidates(query, predicates)
@@ -170,6 +173,7 @@ def _table_scan_error() -> MongoError:
     )
 
 
+@pausable
 def scan_candidate(predicates: Predicates) -> Candidate:
     """Return the candidate that scans the whole collection."""
     return Candidate(nodes.CollectionScan(enumeration.residual_of(predicates, frozenset())))

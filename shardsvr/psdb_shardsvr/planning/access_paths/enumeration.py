@@ -9,6 +9,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import astuple
 
+from psdb_base.pausing import paced, pausable
 from psdb_query.bounds.index import Predicates
 from psdb_query.bounds.intervals import FieldBounds, looseness
 from psdb_query.bounds.ranges import KeyRanges
@@ -50,10 +51,11 @@ class Candidate(Struct, frozen=True):
     access: Access | None = None
 
 
+@pausable
 def residual_of(predicates: Predicates, answered: frozenset[int]) -> tree.Node | None:
     """Return the residual filter: the conjuncts that the index bounds do not enforce."""
     return conjunction(
-        [node for number, node in enumerate(predicates.conjuncts) if number not in answered]
+        [node for number, node in enumerate(paced(predicates.conjuncts)) if number not in answered]
     )
 
 
@@ -64,6 +66,7 @@ def conjunction(conjuncts: list[tree.Node]) -> tree.Node | None:
     return conjuncts[0] if len(conjuncts) == 1 else tree.And(tuple(conjuncts))
 
 
+@pausable
 def candidates(query: Query, predicates: Predicates) -> list[Candidate]:
     """Return the candidate plans that use an index, if any. A unique lookup has no rivals."""
     by_path = predicates.by_path
@@ -114,11 +117,14 @@ def _candidate(access: Access, scan: Node, predicates: Predicates, *, is_sorted:
     return Candidate(with_fetch(access, scan, predicates), is_sorted, access)
 
 
+@pausable
 def with_fetch(access: Access, scan: Node, predicates: Predicates) -> Node:
     """Wrap an index scan in a FETCH node with the residual filter."""
     if access.exact:
         return nodes.Fetch(scan, None, (access.index,), checked=access.index.multikey)
-    rest = [n for at, n in enumerate(predicates.conjuncts) if at not in access.bounds.answered]
+    rest = [
+        n for at, n in enumerate(paced(predicates.conjuncts)) if at not in access.bounds.answered
+    ]
     if type(scan) is nodes.IndexScan and not access.is_unique_lookup:
         on_keys = [node for node in rest if is_on_keys(access, node)]
         if (condition := conjunction(on_keys)) is not None:
@@ -171,17 +177,20 @@ def skip_scan_candidates(query: Query, predicates: Predicates) -> list[Candidate
 # Plans for `$or`.
 
 
+@pausable
 def or_candidate(
     query: Query, predicates: Predicates, hinted: Index | None = None
 ) -> Candidate | None:
     """Return a plan that unions one index scan per `$or` branch; None if a branch has no index."""
     indexes = list(usable_indexes(query)) if hinted is None else [hinted]
-    for number, conjunct in enumerate(predicates.conjuncts):
+    for number, conjunct in enumerate(paced(predicates.conjuncts)):
         if not isinstance(conjunct, tree.Or) or len(conjunct.children) > OR_BRANCHES_MAX:
             continue
-        rest = [node for position, node in enumerate(predicates.conjuncts) if position != number]
+        rest = [
+            node for position, node in enumerate(paced(predicates.conjuncts)) if position != number
+        ]
         accesses = []
-        for child in conjunct.children:
+        for child in paced(conjunct.children, 100):
             branch = _branch(query, child, rest, indexes)
             if branch is None:
                 break
@@ -191,6 +200,7 @@ def or_candidate(
     return None
 
 
+@pausable
 def _branch(
     query: Query, child: tree.Node, rest: list[tree.Node], indexes: list[Index]
 ) -> Access | None:
@@ -206,6 +216,7 @@ def _branch(
     return None if best is None else best[1]
 
 
+@pausable
 def _branch_accesses(
     query: Query, index: Index, branch_predicates: Predicates, all_predicates: Predicates
 ) -> Iterator[Access]:
@@ -224,6 +235,7 @@ def selectivity_rank(access: Access) -> tuple[float, ...]:
     return (0.0 if access.is_unique_lookup else 1.0, *(float(kind) for kind, _ in ranks))
 
 
+@pausable
 def _union(branches: list[Access], predicates: Predicates, *, rooted: bool) -> Node:
     scans = tuple(branch.scan() for branch in branches)
     indexes = tuple(branch.index for branch in branches)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from psdb_base.pausing import pausable
 from psdb_query.bounds import intervals
 from psdb_query.bounds.index import Predicates
 from psdb_query.projection import Projection
@@ -48,6 +49,7 @@ def _keeps_values(access: Access) -> bool:
     )
 
 
+@pausable
 def candidate(query: Query, predicates: Predicates) -> Candidate | None:
     """Return a COUNT_SCAN or DISTINCT_SCAN plan, or None if no index supports one."""
     for index in usable_indexes(query):

@@ -7,6 +7,7 @@ from functools import partial
 from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import pausable
 from psdb_query.bounds.index import Predicates
 from psdb_query.describe import text_of
 from psdb_query.filters import tree
@@ -27,6 +28,7 @@ from psdb_shardsvr.planning.stages.scanning import Selector, Stage
 _NEAR_STAGES: Final = {"2d": "GEO_NEAR_2D", "2dsphere": "GEO_NEAR_2DSPHERE"}
 
 
+@pausable
 def candidates(query: Query, predicates: Predicates) -> list[Candidate] | None:
     """Return the candidates for a `$near` or `$text` query, or None for any other query.
 

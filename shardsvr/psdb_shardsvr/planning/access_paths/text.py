@@ -13,6 +13,7 @@ from typing import Any
 from msgspec import Struct
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import paced, pausable
 from psdb_base.values import Document
 from psdb_query.bounds import intervals
 from psdb_query.bounds.index import IndexField, Predicates, index_bounds
@@ -121,6 +122,7 @@ def selector_of(query: Query, *, is_plain: bool) -> Selector | None:
     return None if filter_.is_trivial else Selector(filter_, query.env)
 
 
+@pausable
 def candidate(query: Query, predicates: Predicates) -> Candidate:
     """Return the plan for a `$text` query, and rewrite `query.filter` to evaluate `$text`.
 
@@ -172,6 +174,7 @@ def _text_index(query: Query) -> Index:
     raise MongoError(Code.INDEX_NOT_FOUND, "text index required for $text query")
 
 
+@pausable
 def _search(node: tree.Text, fields: TextFields) -> Search:
     version = fields.language.version
     language = fields.language if node.language is None else find_language(node.language, version)
@@ -188,6 +191,7 @@ def _search(node: tree.Text, fields: TextFields) -> Search:
     )
 
 
+@pausable
 def _text_node(
     query: Query, index: Index, search: Search, predicates: Predicates, text: tree.Text
 ) -> Node:
@@ -205,6 +209,7 @@ def _text_node(
     return TextMatch(child, index, prefix, search)
 
 
+@pausable
 def _scans(
     index: Index, search: Search, predicates: Predicates
 ) -> tuple[tuple[nodes.IndexScan, ...], Document]:
@@ -228,7 +233,7 @@ def _scans(
     }
     columns = layout_of(index).columns
     scans = []
-    for term in search.bounds:
+    for term in paced(search.bounds, 20):
         fields = [*found, FieldBounds((intervals.point(term),))]
         fields += [intervals.UNBOUNDED] * (len(names) - len(fields))
         # Omit the fields after the term, so that the range's lower bound ends where scores begin.

@@ -1,0 +1,130 @@
+"""Requests on a large document or operand are sliced, and their work grows linearly.
+
+The pause interval is shortened, so that small inputs show what `bench/stalls.py` measures on large
+ones. Work is counted in function calls.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from psdb_base import paced_sort, pausing
+from psdb_base.pausing import LargeDocuments
+from support.slices import sample
+from support.stall_kit import IN_TRANSACTION, Deployment, Doc, on_deployment
+from support.work import LoopWork
+
+COUNT = 3000
+
+
+@pytest.fixture(autouse=True)
+def _frequent_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pausing, "PAUSE_STEPS", 200)
+    monkeypatch.setattr(pausing, "CHUNK", 64)
+    monkeypatch.setattr(paced_sort, "RUN", 256)
+    monkeypatch.setattr(LargeDocuments, "seen", True)
+
+
+def ring(count: int) -> Doc:
+    angles = [2 * math.pi * n / count for n in range(count)]
+    points = [[math.cos(angle), math.sin(angle)] for angle in angles]
+    return {"type": "Polygon", "coordinates": [[*points, points[0]]]}
+
+
+def find(filter_: Doc, **options: Any) -> Doc:
+    return {"find": "c", "filter": filter_, "projection": {"_id": 1}, **options}
+
+
+def aggregate(*stages: Doc) -> Doc:
+    return {"aggregate": "c", "pipeline": [*stages, {"$count": "n"}], "cursor": {}}
+
+
+def value(expression: Doc) -> Doc:
+    return aggregate({"$project": {"r": expression}}, {"$match": {"r": {"$size": 0}}})
+
+
+REQUESTS: dict[str, Callable[[int], Doc]] = {
+    "$in": lambda n: find({"n": {"$in": list(range(n))}}),
+    "$elemMatch": lambda _: find({"a": {"$elemMatch": {"$gt": 5, "$lt": 3}}}),
+    "$setUnion": lambda _: value({"$setUnion": ["$a", "$a"]}),
+    "$or": lambda n: find({"$or": [{"n": v, "g": 1} for v in range(n // 8)]}),
+    "$all": lambda n: find({"a": {"$all": list(range(n // 4))}}),
+    "$text": lambda n: find({"$text": {"$search": " ".join(f"w{v}" for v in range(n // 8))}}),
+    "$geoWithin": lambda n: find({"at": {"$geoWithin": {"$geometry": ring(n // 4)}}}),
+    "$jsonSchema": lambda _: find({"$jsonSchema": {"properties": {"a": {"uniqueItems": True}}}}),
+    "array scan": lambda _: find({"a": {"$mod": [10**9, -1]}}),
+    "count": lambda n: {"count": "c", "query": {"n": {"$in": list(range(n))}}},
+    "distinct": lambda _: {"distinct": "c", "key": "a"},
+    "delete": lambda n: {
+        "delete": "c",
+        "deletes": [{"q": {"n": {"$in": list(range(1, n))}}, "limit": 0}],
+    },
+    "createIndexes": lambda _: {"createIndexes": "c", "indexes": [{"key": {"a": 1}, "name": "a"}]},
+    "$sortArray": lambda _: value({"$sortArray": {"input": "$a", "sortBy": -1}}),
+    "$cmp": lambda _: value({"$cmp": ["$a", {"$slice": ["$a", 10**6]}]}),
+    "$toHashedIndexKey": lambda _: value({"$toHashedIndexKey": "$a"}),
+    "$stdDevPop": lambda _: value({"$stdDevPop": "$a"}),
+    "$add": lambda n: value({"$add": [f"$f{v}" for v in range(n // 2)]}),
+    "$project": lambda n: aggregate({"$project": {f"f{v}": 1 for v in range(n // 2)}}),
+    "$sort": lambda _: aggregate({"$sort": {"a": 1}}, {"$skip": 1}),
+    "$group": lambda _: aggregate({"$group": {"_id": "$a"}}),
+    "$redact": lambda _: aggregate({"$redact": "$$DESCEND"}),
+}
+
+
+async def load(server: Deployment, count: int) -> None:
+    await server.run({"dropDatabase": 1})
+    indexes = [{"key": {"n": 1}, "name": "n"}, {"key": {"s": "text"}, "name": "s"}]
+    await server.run({"createIndexes": "c", "indexes": indexes})
+    await server.run({"insert": "c", "documents": [{"_id": 0, "n": 0, "a": list(range(count))}]})
+
+
+@pytest.mark.parametrize("name", sample(list(REQUESTS), 2))
+def test_a_large_request_is_sliced_and_linear(name: str) -> None:
+    async def scenario(server: Deployment) -> None:
+        works: list[LoopWork] = []
+        for count in (16, COUNT // 2, COUNT * 2):  # the first run imports modules
+            await load(server, count)
+            works.append(await server.work_of(REQUESTS[name](count)))
+        _, small, large = works
+        assert large.total < 6 * small.total
+        assert large.longest < large.total / 3
+
+    on_deployment(scenario)
+
+
+@pytest.mark.parametrize("name", sample(["$in", "$setUnion", "$geoWithin", "array scan"], 1))
+def test_a_time_limit_ends_it_at_the_next_pause(name: str) -> None:
+    async def scenario(server: Deployment) -> None:
+        await load(server, COUNT)
+        reply = asyncio.ensure_future(server.send({**REQUESTS[name](COUNT), "maxTimeMS": 1000}))
+        running = server.cluster.members[-1].operations.running
+        while not any(op.has_paused for op in running.values()):
+            assert not reply.done()
+            await asyncio.sleep(0)
+        asyncio.get_running_loop().now += 2  # type: ignore[attr-defined]
+        for _ in range(3):
+            await asyncio.sleep(0)
+        assert reply.result()["code"] == 50
+
+    on_deployment(scenario)
+
+
+@pytest.mark.long
+def test_a_snapshot_catches_up_with_many_updates_in_slices() -> None:
+    async def scenario(server: Deployment) -> None:
+        await load(server, 0)
+        await server.run({"insert": "c", "documents": [{"n": n} for n in range(1, COUNT)]})
+        await server.run({**find({"_id": 0}), **IN_TRANSACTION, "startTransaction": True})
+        change = {"q": {}, "u": {"$inc": {"n": COUNT}}, "multi": True}
+        await server.run({"update": "c", "updates": [change]})
+        work, reply = await server.measure({**find({"n": 0}), **IN_TRANSACTION})
+        assert reply["cursor"]["firstBatch"] == [{"_id": 0}]
+        assert work.longest < work.total / 3
+
+    on_deployment(scenario)
