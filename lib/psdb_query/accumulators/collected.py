@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from psdb_base.errors import MongoError
+from psdb_base.pausing import paced
 from psdb_base.values import MISSING, Document
 from psdb_query.accumulators.core import (
     Accumulator,
@@ -43,7 +44,7 @@ class PushColumn(Column):
 
     def add(self, slots: Sequence[int], values: list[Any]) -> None:
         lists = self._lists
-        for slot, value in zip(slots, values, strict=True):
+        for slot, value in zip(paced(slots), values, strict=True):
             if value is not MISSING:
                 lists[slot].append(value)
         self._bytes += sizes_of(values)
@@ -85,7 +86,9 @@ class SetColumn(Column):
     def add(self, slots: Sequence[int], values: list[Any]) -> None:
         sets = self._sets
         before = self._bytes
-        for slot, value, key in zip(slots, values, keys_of(values, self._collation), strict=True):
+        for slot, value, key in zip(
+            paced(slots), values, keys_of(values, self._collation), strict=True
+        ):
             if value is not MISSING and key not in sets[slot]:
                 sets[slot][key] = value
                 self._bytes += size_of(value)

@@ -14,6 +14,7 @@ from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 
 from psdb_base import order
+from psdb_base.pausing import paced
 from psdb_base.values import MISSING, Symbol
 from psdb_query.context import Collation
 
@@ -55,4 +56,4 @@ def keys_of(values: list[Any], collation: Collation | None = None) -> list[Any]:
     kinds = set(map(type, values))
     if kinds <= (_SELF if collation is None else _SELF_COLLATED):
         return values
-    return [key_of(value, collation) for value in values]
+    return [key_of(value, collation) for value in paced(values)]

@@ -11,6 +11,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from psdb_base.errors import MongoError
+from psdb_base.pausing import with_pause_points
 from psdb_query.context import CompileContext, Env
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import (
@@ -110,7 +111,8 @@ def _compile_switch(spec: Any, ctx: CompileContext) -> Expr:
                 "without a default.",
             )
         return default
-    pairs = [(case.evaluate, then.evaluate) for case, then in branches]
+    cases = with_pause_points([case.evaluate for case, _ in branches])
+    pairs = [(case, then.evaluate) for case, (_, then) in zip(cases, branches, strict=True)]
     otherwise = _no_branch if default is None else default.evaluate
 
     def evaluate(doc: Any, env: Env) -> Any:

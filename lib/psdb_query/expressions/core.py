@@ -24,6 +24,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import counting, pace, paced, with_pause_points
 from psdb_base.values import MISSING, UNDEFINED
 from psdb_query import steps
 from psdb_query.context import SCRIPT, SLOT_BASED, VOLATILE, CompileContext, Env, Evaluate
@@ -34,6 +35,7 @@ from psdb_query.sizes import check_expanded, checked_text, repeats
 T = TypeVar("T")
 EMPTY: Final[frozenset[str]] = frozenset()
 WHOLE_DOCUMENT: Final[frozenset[str]] = frozenset(("",))
+_OPERANDS_PER_COUNT: Final = 64
 FOLD_STEPS_MAX: Final = 100_000
 """The step budget for constant folding. Costlier expressions are evaluated at run time."""
 PATH_PARTS_MAX: Final = 200
@@ -95,6 +97,7 @@ def compile_expression(spec: Any, ctx: CompileContext) -> Expr:
 
     Raises MongoDB's error for a malformed expression, and any error from constant folding.
     """
+    pace(4)
     kind = type(spec)
     if kind is str:
         if spec.startswith("$"):
@@ -128,13 +131,14 @@ def derive(
 ) -> Expr:
     """Build an expression with the dependencies of its operands; constant if they all are."""
     is_constant = True
-    paths = EMPTY
-    variables = EMPTY
     operands = tuple(operands)
-    for operand in operands:
+    all_paths: set[str] = set()
+    all_variables: set[str] = set()
+    for operand in paced(operands):
         is_constant = is_constant and operand.is_constant
-        paths |= operand.paths
-        variables |= operand.variables
+        all_paths |= operand.paths
+        all_variables |= operand.variables
+    paths, variables = frozenset(all_paths), frozenset(all_variables)
     return Expr(
         evaluate, is_constant, paths, MISSING, None, variables, operator, argument, operands
     )
@@ -190,10 +194,11 @@ def _operators_of(family: str) -> dict[str, Operator]:
 
 
 def _compile_object(spec: dict[str, Any], ctx: CompileContext) -> Expr:
-    for name in spec:
+    for name in paced(spec):
         check_field_name(name)
     operands = {name: compile_expression(value, ctx) for name, value in spec.items()}
-    pairs = [(name, operand.evaluate) for name, operand in operands.items()]
+    evaluates = with_pause_points([operand.evaluate for operand in operands.values()])
+    pairs = list(zip(operands, evaluates, strict=True))
 
     def build(doc: Any, env: Env) -> Any:
         result = {}
@@ -208,7 +213,7 @@ def _compile_object(spec: dict[str, Any], ctx: CompileContext) -> Expr:
 
 
 def _compile_array(spec: list[Any], ctx: CompileContext) -> Expr:
-    operands = [compile_expression(value, ctx) for value in spec]
+    operands = with_counts([compile_expression(value, ctx) for value in spec])
     evaluates = [operand.evaluate for operand in operands]
 
     def build(doc: Any, env: Env) -> Any:
@@ -285,7 +290,7 @@ def split_path(path: str) -> tuple[str, ...]:
     if path.endswith("."):
         raise MongoError(40353, "FieldPath must not end with a '.'.")
     parts = tuple(path.split("."))
-    for part in parts:
+    for part in paced(parts):
         check_field_name(part)
     if len(parts) > PATH_PARTS_MAX:
         raise too_long()
@@ -372,7 +377,7 @@ def walk_path(value: Any, parts: tuple[str, ...], start: int) -> Any:
             value = value.get(parts[start], MISSING)
             start += 1
         elif kind is list:
-            found = (walk_path(e, parts, start) for e in value if type(e) is dict)
+            found = (walk_path(e, parts, start) for e in paced(value) if type(e) is dict)
             return [e for e in found if e is not MISSING]
         else:
             return MISSING
@@ -488,7 +493,15 @@ def compile_args(
     compiled = []
     for operand in operands:  # a comprehension would add a frame to each level of nesting
         compiled.append(compile_expression(operand, ctx))  # noqa: PERF401
-    return compiled
+    return with_counts(compiled)
+
+
+def with_counts(operands: list[Expr]) -> list[Expr]:
+    """Make some of many operands count steps, so that a loop over them has pause points."""
+    for at in range(_OPERANDS_PER_COUNT, len(operands), _OPERANDS_PER_COUNT):
+        operand = operands[at]
+        operands[at] = replace(operand, evaluate=counting(operand.evaluate, _OPERANDS_PER_COUNT))
+    return operands
 
 
 def commutative(name: str, build: Callable[[list[Expr], CompileContext], Expr]) -> Operator:

@@ -8,6 +8,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from psdb_base.errors import MongoError
+from psdb_base.pausing import paced
 from psdb_base.values import Document
 from psdb_query.context import SCRIPT, CompileContext, Env
 from psdb_query.filters import tree
@@ -17,6 +18,7 @@ from psdb_query.filters.operands import bad_value
 from psdb_query.filters.parse import parse_filter
 from psdb_query.filters.positions import NO_INDEX, Position, compile_position
 
+_REORDERED_NODES_MAX: Final = 32
 _REORDERED_BATCH_MIN: Final = 32
 """Below this batch size, compiling the conditions one by one costs more than it saves."""
 _ORDINARY_NODES: Final = frozenset(
@@ -47,6 +49,7 @@ class Filter:
     __slots__ = (
         "_conditions",
         "_ctx",
+        "_is_long",
         "_position",
         "guard",
         "is_costly",
@@ -72,7 +75,10 @@ class Filter:
         self.guard: tree.GuardRule | None = None
         self.near: Near | None = None
         self.text: tree.Text | None = None
-        special = [found for found in walk(node) if type(found) not in _ORDINARY_NODES]
+        nodes = list(paced(walk(node)))
+        # `matches` merges the many equalities of an `$all` into a set, which `batch` would undo.
+        self._is_long = len(nodes) > _REORDERED_NODES_MAX
+        special = [found for found in nodes if type(found) not in _ORDINARY_NODES]
         can_fail = tree.ExprNode in map(type, special)
         self.matches: Match = compile_match(_cheapest_first(node) if can_fail else node, ctx)
         if special:
@@ -80,31 +86,31 @@ class Filter:
 
     def _note_special(self, nodes: list[tree.Node]) -> None:
         """Set the attributes that depend on costly conditions, the guard, `$near` and `$text`."""
-        self.is_costly = any(map(is_costly, nodes))
+        self.is_costly = any(map(is_costly, paced(nodes)))
         self.is_scripted = self._ctx.javascript is not None and (
-            self.is_costly or any(map(_is_scripted, nodes))
+            self.is_costly or any(map(_is_scripted, paced(nodes)))
         )
-        nears = [found for found in nodes if isinstance(found, tree.Near)]
-        texts = [found for found in nodes if isinstance(found, tree.Text)]
+        nears = [found for found in paced(nodes) if isinstance(found, tree.Near)]
+        texts = [found for found in paced(nodes) if isinstance(found, tree.Text)]
         if len(nears) > 1:
             raise bad_value("Too many geoNear expressions")
         if len(texts) > 1:
             raise bad_value("Too many text expressions")
         if nears and texts:
             raise bad_value("text and geoNear not allowed in same query")
-        guards = [found.rule for found in nodes if isinstance(found, tree.Guard)]
+        guards = [found.rule for found in paced(nodes) if isinstance(found, tree.Guard)]
         self.guard = guards[0] if guards else None
         self.near = Near(nears[0]) if nears else None
         self.text = texts[0] if texts else None
 
     def batch(self, documents: list[Any], env: Env) -> list[Any]:
         """Return the documents that match, in order."""
-        if len(documents) < _REORDERED_BATCH_MIN or self.is_scripted:
-            return [document for document in documents if self.matches(document, env)]
+        if len(documents) < _REORDERED_BATCH_MIN or self.is_scripted or self._is_long:
+            return [document for document in paced(documents) if self.matches(document, env)]
         if self._conditions is None:
             self._conditions = [compile_match(part, self._ctx) for part in conjuncts(self.tree)]
         for match in self._conditions:
-            documents = [document for document in documents if match(document, env)]
+            documents = [document for document in paced(documents) if match(document, env)]
         return list(documents) if self.guard is None else self.guard.select(documents)
 
     def match_position(self, document: Document, env: Env) -> str | None:
@@ -142,7 +148,7 @@ class Filter:
     def without_scripts(self) -> Filter:
         """Return a filter without scripts that matches a superset of this filter's documents."""
         parts = self.tree.children if isinstance(self.tree, tree.And) else (self.tree,)
-        plain = tuple(weaker for part in parts if (weaker := _unscripted(part)) is not None)
+        plain = tuple(weaker for part in paced(parts) if (weaker := _unscripted(part)) is not None)
         return Filter(self.spec, plain[0] if len(plain) == 1 else tree.And(plain), self._ctx)
 
     def guarded(self, rule: tree.GuardRule) -> Filter:
@@ -238,7 +244,7 @@ def _cheapest_first(node: tree.Node) -> tree.Node:
 
 
 def _cost(node: tree.Node) -> int:
-    if not all(is_leaf(part) or isinstance(part, _LOGICAL) for part in walk(node)):
+    if not all(is_leaf(part) or isinstance(part, _LOGICAL) for part in paced(walk(node))):
         return 2
     return 1 if isinstance(node, tree.Regex) else 0
 
@@ -290,14 +296,14 @@ def _replaced(node: tree.Node, kinds: Any, make: Callable[[Any], tree.Node]) -> 
     if isinstance(node, kinds):
         return make(node)
     if isinstance(node, (tree.And, tree.Nor, tree.Or)):
-        children = tuple(_replaced(child, kinds, make) for child in node.children)
+        children = tuple(_replaced(child, kinds, make) for child in paced(node.children))
         return replace(node, children=children)
     return node
 
 
 def _paths(node: tree.Node) -> Iterator[str]:
     if isinstance(node, (tree.And, tree.Or, tree.Nor)):
-        for child in node.children:
+        for child in paced(node.children):
             yield from _paths(child)
     elif isinstance(node, tree.Not):
         yield from _paths(node.child)

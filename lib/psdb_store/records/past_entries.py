@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 from sortedcontainers import SortedDict, SortedList
 
 from psdb_base.errors import MongoError
+from psdb_base.pausing import pace, pausable
 from psdb_store.indexes.index import Index
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
@@ -35,10 +36,13 @@ class PastEntries:
         self._kept: dict[int, tuple[Index, Collection, Any, list[int]]] = {}
         self._tail_cache: tuple[tuple[TailEntry, TailEntry, int], dict[int, Any]] | None = None
 
+    @pausable
     def entries(self, c: Collection, index: Index) -> list[Any]:
         """Return the old entries of an index, as up to two sorted collections that may overlap."""
-        return [tree for tree in (self._committed(c, index), self._uncommitted(c, index)) if tree]
+        committed = self._committed(c, index)
+        return [tree for tree in (committed, self._uncommitted(c, index)) if tree]
 
+    @pausable
     def _committed(self, c: Collection, index: Index) -> Any:
         versions = self._versions
         superseded = versions.superseded
@@ -56,6 +60,7 @@ class PastEntries:
             counted[0] = versions.discarded + end
             if end == len(superseded):
                 return tree
+            pace(20 * _SLICE_VERSIONS)  # the state is consistent here, and is read again afterward
         return None
 
     def _uncommitted(self, c: Collection, index: Index) -> Any:

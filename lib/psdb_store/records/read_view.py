@@ -8,6 +8,7 @@ from itertools import chain
 from typing import TYPE_CHECKING, Any, Self
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import pausable
 from psdb_store.indexes.index import Index
 from psdb_store.records.collection import Collection
 from psdb_store.records.past_entries import version_keys
@@ -69,6 +70,7 @@ class ReadView:
             record = next((version for version in versions if version is not None), None)
         return record
 
+    @pausable
     def index_scan(
         self,
         c: Collection,
@@ -92,6 +94,8 @@ class ReadView:
             "low_inclusive": low_inclusive, "high_inclusive": high_inclusive, "reverse": reverse,
         }  # fmt: skip
         old = self._versions.past.entries(c, index)
+        if self._versions is None:  # closed during a pause
+            raise MongoError(Code.NO_SUCH_TRANSACTION, "Transaction has been aborted.")
         while True:
             batches = [
                 index.scan(low, high, after=after, limit=limit, tree=tree, **bounds)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from psdb_base.pausing import pausable
 from psdb_store.indexes.index import Index
 from psdb_store.records.collection import Collection
 from psdb_store.records.read_view import ReadView
@@ -70,6 +71,7 @@ class Snapshot:
     def scan(self, after: int | None, limit: int, reverse: bool = False) -> list[Record]:
         return self.view.scan(self.collection, after, limit, reverse)
 
+    @pausable
     def index_scan(
         self,
         index: Index,

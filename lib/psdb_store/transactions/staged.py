@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from sortedcontainers import SortedSet
 
+from psdb_base.pausing import pausable
 from psdb_base.values import Document
 from psdb_store.indexes.index import Index, duplicate_key_error
 from psdb_store.indexes.restrictions import restriction_error
@@ -97,6 +98,7 @@ class StagedCollection(Snapshot):
                 return visible
         return []
 
+    @pausable
     def index_scan(
         self,
         index: Index,

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from psdb_base.pausing import pausable
 from psdb_query.context import Env
 from psdb_query.filters import compile_filter, tree
 from psdb_query.filters.filter import walk
@@ -41,6 +42,7 @@ class PlannedSource(Struct, frozen=True):
     wanted: frozenset[str] = frozenset()
 
 
+@pausable
 def plan_source(
     state: State, pipeline: Pipeline, env: Env, hint: Any, scope: Scope | None = None
 ) -> PlannedSource:
@@ -96,6 +98,7 @@ def plan_source(
     return PlannedSource(plain, leading.after_match)
 
 
+@pausable
 def plan_lazy_source(
     state: State, pipeline: Pipeline, env: Env, hint: Any, scope: Scope | None = None
 ) -> PlannedSource:

@@ -6,8 +6,11 @@ from collections.abc import Iterator
 from typing import Any
 
 from psdb_base import paths
+from psdb_base.pausing import declare_pure, paced
 from psdb_base.values import MISSING, UNDEFINED, Document
 from psdb_shardsvr.planning import nodes
+
+declare_pure(__name__)
 
 
 def reads_index_keys(node: nodes.Node) -> bool:
@@ -40,6 +43,6 @@ def _follow(value: Any, parts: tuple[str, ...]) -> Iterator[Any]:
         if position is not None and position < len(value):
             yield from _follow(value[position], parts[1:])
     elif type(value) is list:
-        for element in value:
+        for element in paced(value):
             if type(element) is dict:
                 yield from _follow(element, parts)

@@ -8,7 +8,7 @@ from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.sharding.critical_sections import CriticalSections
 from psdb_shardsvr.transactions.waiting import ended
 from psdb_shardsvr.writes import units
-from psdb_shardsvr.writes.selections import DocumentSelector, Selection, matching, still_matching
+from psdb_shardsvr.writes.selections import DocumentSelector, Selection, planned, still_matching
 from psdb_shardsvr.writes.writer import Writer
 from psdb_store.records.collection import Collection, Record
 from psdb_store.transactions.write_intents import IntentConflictError
@@ -108,7 +108,7 @@ class DeleteExecutor:
         self, request: Request, collection: Collection, selection: Selection, writer: Writer
     ) -> int:
         """Delete all matches, in several write units."""
-        execution = matching(
+        execution = await planned(
             self._collections.state_of(request.op, collection), selection, limit=None
         )
         request.op.ran(execution)

@@ -52,6 +52,13 @@ class Selection:
         return self._filter
 
 
+@pausable
+async def planned(state: State, selection: Selection, *, limit: int | None) -> AnyExecution:
+    """Like `matching`, but planning a large filter can pause."""
+    return matching(state, selection, limit=limit)
+
+
+@pausable
 def matching(state: State, selection: Selection, *, limit: int | None) -> AnyExecution:
     """Open an execution over the documents a statement selects."""
     plan = plan_query(
@@ -174,7 +181,8 @@ class DocumentSelector:
         """Return the current versions of an execution's next records that still match."""
         found: list[Record] = []
         records = await next_records(execution, request.op, units.DOCUMENTS_MAX)
-        if selection.filter.is_scripted and not self.still_writable(request, collection):
+        has_waited = selection.filter.is_scripted or request.op.has_paused
+        if has_waited and not self.still_writable(request, collection):
             if await self.writable(request, collection.name) is not collection:
                 return []
         state = self._collections.state_of(request.op, collection)
@@ -201,7 +209,7 @@ class DocumentSelector:
         if is_point and selection.scope.shows_all:
             return record
         while True:
-            execution = matching(state, selection, limit=1)
+            execution = await planned(state, selection, limit=1)
             request.op.ran(execution)
             while not execution.done:
                 for record in await next_records(execution, request.op, 1):

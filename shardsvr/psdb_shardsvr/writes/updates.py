@@ -19,7 +19,7 @@ from psdb_shardsvr.sharding.critical_sections import CriticalSections
 from psdb_shardsvr.transactions.waiting import ended
 from psdb_shardsvr.writes import documents, large_documents, shard_key_change, units
 from psdb_shardsvr.writes.large_documents import PreparedWrite
-from psdb_shardsvr.writes.selections import DocumentSelector, Selection, matching, still_matching
+from psdb_shardsvr.writes.selections import DocumentSelector, Selection, planned, still_matching
 from psdb_shardsvr.writes.update_batches import update_batch
 from psdb_shardsvr.writes.update_outcomes import Outcomes
 from psdb_shardsvr.writes.upsert_retry import ATTEMPTS_MAX, should_retry
@@ -171,7 +171,7 @@ class _Updater:
     async def many(self, request: Request) -> None:
         """Update each matching document once, in several write units."""
         state = self._collections.state_of(request.op, self.collection)
-        execution = matching(state, self.selection, limit=None)
+        execution = await planned(state, self.selection, limit=None)
         request.op.ran(execution)
         seen: set[int] = set()
         while True:

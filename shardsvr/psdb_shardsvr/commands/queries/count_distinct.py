@@ -9,6 +9,8 @@ from bson.int64 import Int64
 from psdb_base import bson_codec, order, paths
 from psdb_base.errors import MongoError
 from psdb_base.limits import DOCUMENT_BYTES_MAX, YIELD_DOCUMENTS
+from psdb_base.paced_sort import paced_sorted
+from psdb_base.pausing import paced, pausable
 from psdb_base.values import Document
 from psdb_query.filters import compile_filter
 from psdb_query.filters.restricted import reject_near
@@ -30,6 +32,7 @@ from psdb_store.records.collection import Collection
 from psdb_store.records.record import documents_of
 
 
+@pausable
 def query_plan(request: Request[Member], collection: Collection) -> Plan:
     """Plan the `query` of a count or distinct."""
     args, member = request.args, request.node
@@ -57,6 +60,7 @@ def query_plan(request: Request[Member], collection: Collection) -> Plan:
     )
 
 
+@pausable
 async def count(request: Request[Member]) -> Reply:
     """Count the documents a query matches, within skip and limit."""
     args = request.args
@@ -92,6 +96,7 @@ def is_whole(request: Request[Member]) -> bool:
     return not args.get("query") and args.get("hint", {}) == {} and scope.shows_all
 
 
+@pausable
 async def _count_matching(request: Request[Member], collection: Collection, enough: int) -> int:
     plan = query_plan(request, collection)
     execution = plan.open()
@@ -106,6 +111,7 @@ async def _count_matching(request: Request[Member], collection: Collection, enou
         await request.op.checkpoint(YIELD_DOCUMENTS)
 
 
+@pausable
 async def distinct(request: Request[Member]) -> Reply:
     """Return the distinct values of a field, in order."""
     args = request.args
@@ -134,7 +140,7 @@ async def distinct(request: Request[Member]) -> Reply:
         records = await next_records(execution, request.op, YIELD_DOCUMENTS)
         _collect(found, documents_of(records), key, context.collation, as_keys=as_keys)
         await request.op.checkpoint(len(records) if execution.done else YIELD_DOCUMENTS)
-    values = [found[key] for key in sorted(found)]
+    values = [found[key] for key in paced(paced_sorted(found))]
     if len(bson_codec.encode({"values": values})) > DOCUMENT_BYTES_MAX:
         raise MongoError(17217, "distinct too big, 16mb cap")
     at = time_of(request.op)
@@ -173,6 +179,7 @@ async def _distinct_on_view(request: Request[Member], view: Collection) -> list[
     return [found[key] for key in sorted(found)]
 
 
+@pausable
 def _collect(
     found: dict[bytes, Any], documents: Any, key: str, collation: Any, *, as_keys: bool = False
 ) -> None:
@@ -184,8 +191,8 @@ def _collect(
     for document in documents:
         values = values_at(document, parts, as_keys=as_keys)
         if len(values) > 1:
-            values.sort(key=order.key)
-        for item in values:
+            values = paced_sorted(values, order.key)
+        for item in paced(values):
             found.setdefault(order.key(item, collation), item)
 
 

@@ -9,6 +9,7 @@ from typing import Any, Final
 from psdb_base import bson_codec, order
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import FIRST_BATCH_COUNT, REPLY_BATCH_BYTES_MAX, YIELD_BYTES, YIELD_DOCUMENTS
+from psdb_base.pausing import pausable
 from psdb_base.values import MISSING, Document
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import compile_filter
@@ -62,6 +63,7 @@ class FindSource:
         self._held: list[Any] = []
         self.exhausted = False
 
+    @pausable
     async def fetch(self, op: Operation, count: int) -> list[bytes]:
         """Return up to `count` documents, or fewer if they reach the size limit of a batch."""
         wanted = count or YIELD_DOCUMENTS
@@ -101,6 +103,7 @@ class FindSource:
             self._execution = self._spilled
             return await self._next(op, count)
 
+    @pausable
     def _project_some(self, records: list[Any], result: list[bytes]) -> int:
         """Project records up to a size limit, buffer the rest, and return the projected bytes."""
         size, project = 0, self._projector or self._project
@@ -113,6 +116,7 @@ class FindSource:
                 break
         return size
 
+    @pausable
     def _project(self, record: Any) -> bytes:
         document = record.document()
         if self._shape is not None:
@@ -138,6 +142,7 @@ def check_options(args: Document) -> None:
             )
 
 
+@pausable
 async def find(request: Request[Member]) -> Reply:
     """Run a query."""
     args = request.args
@@ -200,6 +205,7 @@ def _point(
 _POINT_ARGS: Final = frozenset({"find", "filter", "limit", "batchSize", "singleBatch", "skip"})
 
 
+@pausable
 def compile_find(request: Request[Member], collection: Collection | None) -> tuple[Any, ...]:
     """Compile a find's parts: context, environment, filter, sorter, projection."""
     args = request.args
@@ -232,10 +238,12 @@ def compile_find(request: Request[Member], collection: Collection | None) -> tup
     return context, env, chosen, sorter, projection
 
 
+@pausable
 def _compile_only(request: Request[Member]) -> None:
     compile_find(request, None)
 
 
+@pausable
 def make_plan(
     request: Request[Member], collection: Collection, *, bounds_memory: bool = True
 ) -> tuple[Any, Projection | None, Env]:
@@ -266,6 +274,7 @@ def make_plan(
     return plan, projection, env
 
 
+@pausable
 def open_find(request: Request[Member], collection: Collection) -> FindSource:
     """Plan a find and open its source."""
     plan, projection, env = make_plan(request, collection)
@@ -319,6 +328,7 @@ def _opened(request: Request[Member], plan: Any) -> Any:
     return execution
 
 
+@pausable
 def _projected(projection: Projection, env: Env, document: Document) -> Document:
     return projection.apply(document, env)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
+from psdb_base.pausing import pausable
 from psdb_base.values import Document
 from psdb_shardsvr.planning.query import Query
 from psdb_shardsvr.planning.stages.scanning import CollectionScan, Selector, check_collection
@@ -73,6 +74,7 @@ class ColumnScan(CollectionScan):
         """Whether `pull_batch` may be used: it applies the whole filter, and nothing was read."""
         return self._after is None and self._column_filter.rest is None
 
+    @pausable
     def pull(self, want: int) -> list[Record]:
         if want < _PULL_MIN or self._filter is None or not self._column_filter.is_selective:
             return super().pull(want)

@@ -6,6 +6,8 @@ from typing import Any, Final
 
 from psdb_base import order
 from psdb_base.errors import MongoError
+from psdb_base.paced_sort import paced_sorted
+from psdb_base.pausing import paced, pausable
 from psdb_base.values import Document
 from psdb_query.bounds.keys import component_ends
 from psdb_query.context import Env
@@ -36,6 +38,7 @@ class Union(Stage):
         self._seen: set[int] = set()
         self.dups_dropped = 0
 
+    @pausable
     def pull(self, want: int) -> list[Any]:
         child = self.children[self._child_index]
         rows = child.pull(want)
@@ -183,6 +186,7 @@ class Sort(Stage):
         self._position = 0
         self.total_bytes = 0
 
+    @pausable
     def pull(self, want: int) -> list[Record]:
         """Buffer rows until the child is exhausted, then return them in order."""
         if self._sorted is None:
@@ -199,6 +203,7 @@ class Sort(Stage):
         self.advanced += len(rows)
         return rows
 
+    @pausable
     def _add_rows(self, rows: list[Record]) -> None:
         self.works += len(rows)
         size = sum([len(row.raw) for row in rows])
@@ -211,11 +216,13 @@ class Sort(Stage):
             if self._held_bytes > self._memory_bytes:
                 raise SortOverflowError(self._memory_bytes)
 
+    @pausable
     def _trim(self, limit: int) -> None:
         """Discard all but the first `limit` rows in sort order."""
         self._rows, self._keyed = self._order()[:limit], None
         self._held_bytes = sum([len(row.raw) for row in self._rows])
 
+    @pausable
     def _buffer(self, rows: list[Record]) -> None:
         if self._keyed is not None:
             self._buffer_with_keys(rows)
@@ -233,30 +240,33 @@ class Sort(Stage):
         self._buffer_with_keys(self._rows)
         self._rows = []
 
+    @pausable
     def _buffer_with_keys(self, rows: list[Record]) -> None:
         keyed = self._keyed
         assert keyed is not None
         at = len(keyed)
-        keyed += [(self._key(row), at + n, row) for n, row in enumerate(rows)]
+        keyed += [(self._key(row), at + n, row) for n, row in enumerate(paced(rows, 5))]
 
+    @pausable
     def _key(self, row: Record) -> bytes:
         env = self._env
         if self._sorter.needs_meta:
             env = {**env, META: self._child.meta(row.rid) or {}}
         return self._sorter.key(row.document(), env)
 
+    @pausable
     def _ordered(self, rows: list[Record]) -> list[Record]:
         if self._sorter.needs_meta:
             return sorted(rows, key=self._key)
         positions = self._sorter.order(documents_of(rows), self._env)
         return [rows[position] for position in positions]
 
+    @pausable
     def _order(self) -> list[Record]:
         if self._keyed is None:
             rows = self._ordered(self._rows)
         else:
-            self._keyed.sort()
-            rows = [row for _key, _number, row in self._keyed]
+            rows = [row for _key, _number, row in paced(paced_sorted(self._keyed))]
         self._rows, self._keyed = [], None
         return rows if self._limit is None else rows[: self._limit]
 
@@ -282,6 +292,7 @@ class Skip(Stage):
         self._child = child
         self._remaining = count
 
+    @pausable
     def pull(self, want: int) -> list[Any]:
         rows = self._child.pull(want)
         self.done = self._child.done
@@ -315,6 +326,7 @@ class Limit(Stage):
         self._step = needed
         self.done = count <= 0
 
+    @pausable
     def pull(self, want: int) -> list[Any]:
         step = min(want, self._step)
         rows = self._child.pull(step)[: self._remaining]

@@ -5,6 +5,8 @@ examined) and returns the resulting rows, possibly none. `done` is set when no m
 follow. Between pulls a stage holds only positions and record ids, so writes may happen in between;
 each row is the latest version at the time of its pull. Index stages produce `(key, rid)` pairs, and
 all other stages produce records.
+
+A pull that filters or sorts large documents can pause, so a writer rechecks its records.
 """
 
 from __future__ import annotations
@@ -13,6 +15,7 @@ from operator import itemgetter
 from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import pausable
 from psdb_base.values import Document
 from psdb_query.bounds.ranges import KeyRanges
 from psdb_query.context import Env
@@ -118,6 +121,7 @@ class CollectionScan(Stage):
         self._reverse = reverse
         self._after: int | None = None
 
+    @pausable
     def pull(self, want: int) -> list[Record]:
         check_collection(self._collection)
         records = self._collection.scan(self._after, want, self._reverse)
@@ -160,9 +164,11 @@ class Selector:
         self._env = env
         self._filter = filter_
 
+    @pausable
     def matches(self, record: Record) -> bool:
         return self._filter.matches(record.document(), self._env)
 
+    @pausable
     def select(self, records: list[Record]) -> list[Record]:
         """Return the matching records in order."""
         if len(records) < 4:
@@ -196,6 +202,7 @@ class IdLookup(Stage):
         self._key = key
         self._filter = filter_
 
+    @pausable
     def pull(self, want: int) -> list[Record]:  # noqa: ARG002
         self.done = True
         self.works += 1
@@ -246,6 +253,7 @@ class IndexScan(Stage):
         self.dups_dropped = 0
         self.done = not ranges.ranges
 
+    @pausable
     def pull(self, want: int) -> list[tuple[bytes, int]]:
         check_index(self._collection, self._index)
         found: list[tuple[bytes, int]] = []
@@ -265,6 +273,7 @@ class IndexScan(Stage):
         self.dups_dropped += len(pairs) - len(unseen)
         return unseen
 
+    @pausable
     def _next(self, want: int) -> list[tuple[bytes, int]]:
         """Return entries from the current range, and advance to the next range at its end."""
         ranges = self._ranges.ranges
@@ -298,6 +307,7 @@ class IndexScan(Stage):
         if self._range_index >= len(self._ranges.ranges):
             self.done = True
 
+    @pausable
     def _scan(self, low: bytes, high: bytes, limit: int) -> list[tuple[bytes, int]]:
         index = self._index
         if isinstance(index, IdIndex) and not index.is_built and high[:-1] == low:
@@ -378,6 +388,7 @@ class Fetch(Stage):
         self._filter = filter_
         self._trusted = trusted
 
+    @pausable
     def pull(self, want: int) -> list[Record]:
         found = self._child.pull(want)
         self.done = self._child.done
