@@ -14,7 +14,7 @@ from typing import Final, TypeAlias
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
-from psdb_base.pausing import chunks, hosted_for_all, pausable
+from psdb_base.pausing import LONG_SCAN_BYTES, LargeDocuments, chunks, hosted_for_all, pausable
 from psdb_base.values import Document
 from psdb_store.indexes.btree import SortedRuns
 from psdb_store.indexes.index import Index, duplicate_key_error
@@ -105,6 +105,9 @@ async def _collect(runs: SortedRuns, index: Index, c: Collection, records: list[
 def _latest_entries(index: Index, c: Collection, records: list[Record]) -> list[bytes]:
     """Compute the index entries of the current versions of these records."""
     latest = list(filter(None, map(c.records.get, [record.rid for record in records])))
+    if LargeDocuments.seen and any(len(record.raw) >= LONG_SCAN_BYTES for record in latest):
+        # The batch path below has no pause points.
+        return [entry for one in latest for entry in _entries_of(index, one.peek(), one.rid)]
     rids = [record.rid for record in latest]
     docs = peek_all(latest, index.key_fields if index.is_ordinary else None)
     batch = index.batch_entries(docs, rids)

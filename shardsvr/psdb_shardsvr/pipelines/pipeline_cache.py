@@ -7,6 +7,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from psdb_base import bson_codec
+from psdb_base.pausing import pausable
 from psdb_query.context import CompileContext
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.stages.match import MatchStage, make_match
@@ -28,6 +29,7 @@ class PipelineCache:
     def __init__(self) -> None:
         self._pipelines: dict[tuple[Any, ...], Pipeline] = {}
 
+    @pausable
     def compile(
         self, spec: list[Any], context: CompileContext, db: str, name: str | None, place: str
     ) -> Pipeline:

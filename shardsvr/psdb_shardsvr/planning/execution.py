@@ -105,6 +105,7 @@ class Execution:
                 return record
         return None
 
+    @pausable
     def advance(self, work: int) -> None:
         """Do up to `work` units of work and buffer the results for `next_batch`."""
         if self.root.done or self.failed is not None:

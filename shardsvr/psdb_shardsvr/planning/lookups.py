@@ -222,8 +222,9 @@ def remember_lookup(query: Query, winner: nodes.Node, entry: Entry | None = None
         winner = winner.children[0]
     if not isinstance(winner, (nodes.IndexScan, nodes.CountScan)) or not _has_no_options(query):
         return
-    shape = filter_shape(query.filter.spec)
-    if shape is None:
+    shape, index = filter_shape(query.filter.spec), winner.index
+    # Planning may have paused, and the index may have been dropped or hidden meanwhile.
+    if shape is None or index.hidden or query.collection.indexes.get(index.name) is not index:
         return
     wanted = COUNT if query.count else ()
     if query.sort is not None:
@@ -231,7 +232,7 @@ def remember_lookup(query: Query, winner: nodes.Node, entry: Entry | None = None
     cache = cache_of(query.collection)
     if (shape, wanted) not in cache.lookups(query.collection):
         keys_max = KEYS_MAX if entry is None else min(KEYS_MAX, entry.allowance // 2)
-        cache.add_lookup((shape, wanted), _derive(winner.index, dict(shape), wanted, keys_max))
+        cache.add_lookup((shape, wanted), _derive(index, dict(shape), wanted, keys_max))
 
 
 def _has_no_options(query: Query) -> bool:

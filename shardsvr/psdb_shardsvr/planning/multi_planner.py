@@ -6,6 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
+from psdb_base.pausing import pausable
 from psdb_base.values import Document
 from psdb_shardsvr.planning import cardinality
 from psdb_shardsvr.planning.execution import Execution
@@ -57,6 +58,7 @@ class Trial:
         """Rows produced per key or document examined."""
         return self.execution.found / max(self.work, 1)
 
+    @pausable
     def work_up_to(self, limit: int, query: Query) -> None:
         """Run in growing steps until the work reaches `limit` or the plan has enough rows."""
         step = FIRST_ROUND
@@ -93,6 +95,7 @@ class Outcome:
     entry: Entry | None = None
 
 
+@pausable
 def choose(query: Query, plans: list[Node], fallbacks: Callable[[], list[Node]]) -> Outcome:
     """Choose a plan from the plan cache or by trial.
 
@@ -141,6 +144,7 @@ def choose(query: Query, plans: list[Node], fallbacks: Callable[[], list[Node]])
     return Outcome(number, winner.execution, trials if len(plans) > 1 else [])
 
 
+@pausable
 def _creation_stats(query: Query, number: int, trials: list[Trial]) -> Document:
     """Return the statistics that `$planCacheStats` reports for a winning plan."""
     created: Document = {
@@ -165,6 +169,7 @@ def _creation_stats(query: Query, number: int, trials: list[Trial]) -> Document:
     }
 
 
+@pausable
 def race(query: Query, plans: list[Node]) -> tuple[int, list[Trial]]:
     """Run plans against each other, and return the winner's position and all trials.
 

@@ -7,6 +7,7 @@ from typing import Any
 
 from msgspec import Struct
 
+from psdb_base.pausing import paced, pausable
 from psdb_base.values import Document
 from psdb_query.bounds.formatting import bounds_text
 from psdb_query.bounds.index import IndexBounds
@@ -43,10 +44,11 @@ class Node:
         """Create the execution stages for this node and its descendants."""
         raise NotImplementedError
 
+    @pausable
     def explain(self) -> Document:
         """Describe this node and its descendants in the format of `winningPlan`."""
         document = {"stage": self.stage, **self.describe()}
-        inputs = [child.explain() for child in self.children]
+        inputs = [child.explain() for child in paced(self.children, 20)]
         if len(inputs) == 1 and not isinstance(self, Or):
             document["inputStage"] = inputs[0]
         elif inputs:
@@ -60,6 +62,7 @@ def _selector(query: Query, *, needed: bool = True) -> Selector | None:
     return Selector(query.filter, query.env)
 
 
+@pausable
 def filter_field(residual: tree.Node | None) -> Document:
     """Return the `filter` field of `explain` for a residual filter, if there is one."""
     return {} if residual is None else {"filter": filter_document(residual)}
@@ -81,6 +84,7 @@ class CollectionScan(Node, Struct, frozen=True):
     reverse: bool = False
     stage = "COLLSCAN"
 
+    @pausable
     def describe(self) -> Document:
         direction = "backward" if self.reverse else "forward"
         return {**filter_field(self.filter), "direction": direction}
@@ -193,6 +197,7 @@ class Fetch(Node, Struct, frozen=True):
     def children(self) -> tuple[Node, ...]:  # type: ignore[override]
         return (self.child,)
 
+    @pausable
     def describe(self) -> Document:
         return filter_field(self.filter)
 

@@ -30,11 +30,12 @@ class Union(Stage):
     The children must either all produce records or all produce index entries.
     """
 
-    __slots__ = ("_child_index", "_seen", "dups_dropped")
+    __slots__ = ("_child_index", "_finished_totals", "_seen", "dups_dropped")
 
     def __init__(self, *children: Stage) -> None:
         super().__init__(*children)
         self._child_index = 0
+        self._finished_totals: dict[str, tuple[int, int]] = {}
         self._seen: set[int] = set()
         self.dups_dropped = 0
 
@@ -52,6 +53,15 @@ class Union(Stage):
         self.dups_dropped += len(rows) - len(unseen)
         self.advanced += len(unseen)
         return unseen
+
+    def total(self, name: str) -> int:
+        """Sum a counter, reading each finished child only once: a trial asks after every pull."""
+        counted, finished = self._finished_totals.get(name, (0, 0))
+        at = self._child_index
+        finished += sum(child.total(name) for child in self.children[counted:at])
+        self._finished_totals[name] = at, finished
+        own: int = getattr(self, name)
+        return own + finished + sum(child.total(name) for child in self.children[at : at + 1])
 
     def counters(self) -> Document:
         return {"dupsTested": len(self._seen) + self.dups_dropped, "dupsDropped": self.dups_dropped}
