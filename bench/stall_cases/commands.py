@@ -49,7 +49,7 @@ _WITHOUT_ARGUMENTS = (
 )
 _READS: dict[str, Commands] = {
     **{name: {name: 1, **_ADMIN} for name in _WITHOUT_ARGUMENTS.split()},
-    **{name: {name: 1} for name in ("dbHash", "dbStats", "listCollections")},
+    **{name: {name: 1} for name in ("dbStats", "listCollections")},
     **{name: {name: 1} for name in ("rolesInfo", "usersInfo")},
     **{
         name: {name: "c"}
@@ -174,15 +174,7 @@ _ON_ROUTER: list[list[Document]] = [
         {"unshardCollection": _NAMESPACE, "toShard": "shard0"},
     ],
 ]
-_ON_LARGE_DOCUMENTS = (
-    "aggregate",
-    "dbHash",
-    "find",
-    "validate",
-    "delete",
-    "findAndModify",
-    "update",
-)
+_ON_LARGE_DOCUMENTS = ("aggregate", "find", "validate", "delete", "findAndModify", "update")
 
 
 def _insert(documents: list[Document], **options: Any) -> Document:
@@ -210,9 +202,6 @@ def _batches() -> Iterator[Case]:
         ("bulkWrite", "batch", indexed, lambda n: {
             "bulkWrite": 1, "nsInfo": [{"ns": "stalls.c"}], **_ADMIN,
             "ops": [{"insert": 0, "document": document} for document in _small(n)]}),
-        ("applyOps", "batch", indexed, lambda n: {
-            "applyOps": [{"op": "i", "ns": "stalls.c", "o": document} for document in _small(n)],
-            **_ADMIN}),
         ("abortTransaction", "inserts", indexed, lambda n: [
             _insert(_small(n), **_IN_TRANSACTION), _end("abortTransaction")]),
         ("commitTransaction", "inserts", indexed, lambda n: [

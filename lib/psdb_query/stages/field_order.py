@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from psdb_base.pausing import paced
 from psdb_query.projections import placeholders, tree
 from psdb_query.stages.model import Stage, Transform
 from psdb_query.stages.pipeline import needed_paths
@@ -24,7 +25,7 @@ def emulate(stages: list[Stage]) -> None:
     is_projected = isinstance(end, ProjectionStage) and needed_paths(stages) is not None
     read: set[str] = set()
     is_source_query, after_changes = True, False
-    for at, stage in enumerate(stages):
+    for at, stage in enumerate(paced(stages, len(stages))):  # each looks at all later ones
         is_source_query = is_source_query and stage.name in _KEEP_DOCUMENTS
         if not is_source_query:
             read |= {path.partition(".")[0] for path in stage.reads}

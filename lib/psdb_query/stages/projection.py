@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from psdb_base.errors import MongoError
+from psdb_base.pausing import paced
 from psdb_base.values import MISSING, Document
 from psdb_query.accumulators.core import Values, values_of
 from psdb_query.context import Env
@@ -40,13 +41,13 @@ class ProjectionStage(Transform):
         self.spec = spec
         self.projection = projection
         self.reads_exhaustive = projection.kind == "inclusion"
-        leaves = list(tree_leaves(projection.tree, ""))
+        leaves = list(paced(tree_leaves(projection.tree, ""), 2))
         if self.reads_exhaustive:
             self.reads = EVERYTHING if projection.paths is None else projection.paths
         else:
             self.reads = frozenset(
                 path
-                for _, leaf in leaves
+                for _, leaf in paced(leaves)
                 if isinstance(leaf, tree.Compute)
                 for path in leaf.expression.paths
             )

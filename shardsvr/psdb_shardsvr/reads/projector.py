@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from psdb_base import bson_codec
+from psdb_base.pausing import pausable
 from psdb_base.raw_fields import FieldSelector
 from psdb_query.context import Env
 from psdb_query.projection import Projection
@@ -29,6 +30,7 @@ class Projector:
             if all(type(leaf) in (tree.Drop, tree.Keep) for leaf in leaves):
                 self._selector = FieldSelector(sorted(paths))
 
+    @pausable
     def __call__(self, record: Record) -> bytes:
         if self._selector is not None and record.doc is not NOT_PLAIN:
             return self._selector.select(record.raw)
