@@ -132,9 +132,9 @@ class Step(Struct, frozen=True):
         """Return the positions in this step of the elements with a name."""
         name += b"\0"
         head = name[:8]
-        (found,) = (
+        found: Ints = np.flatnonzero(
             (self.heads & _BYTE_MASKS[len(head)]) == int.from_bytes(head, "little")
-        ).nonzero()
+        )
         for at in range(8, len(name), 8):
             piece = name[at : at + 8]
             words = buffer.words[self.starts[found] + (at + 1)] & _BYTE_MASKS[len(piece)]

@@ -24,6 +24,9 @@ def change(generator, collection, **options):
     ids = generator.sample(range(COUNT + 30), 40)
     writes = [ReplaceOne({"_id": n}, generator.document(), upsert=True) for n in ids[:30]]
     collection.bulk_write(writes, **options)
+    collection.update_many(
+        {"_id": {"$mod": [9, ids[0] % 9]}}, {"$set": {"d": ids[1] / 8}}, **options
+    )
     collection.delete_many({"_id": {"$in": ids[30:]}}, **options)
 
 

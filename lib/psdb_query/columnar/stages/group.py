@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from typing import Any, Final
 
+from msgspec import Struct
+
 from psdb_base.numpy_import import np
 from psdb_base.values import MISSING
 from psdb_query.accumulators.core import Accumulator
@@ -17,7 +19,7 @@ from psdb_query.columnar.nested import distinct_rows, pruned
 from psdb_query.columnar.ordering import sort_keys
 from psdb_query.columnar.segments import factorize
 from psdb_query.columnar.stages.model import Batches, ColumnStage, Needs, materialized, stream_of
-from psdb_query.context import SCRIPT, Env
+from psdb_query.context import SCRIPT
 from psdb_query.stages.bucket import BucketKey
 from psdb_query.stages.group import GroupStage, GroupTable
 from psdb_query.stages.model import Run, close
@@ -25,6 +27,29 @@ from psdb_query.stages.ports import Batch
 
 _FEW_GROUPS: Final = 500
 _LONG_STEP_ROWS: Final = 30_000
+"""Each step makes Python calls for each of its groups. If many recur, batches are combined."""
+
+
+class _Inputs(Struct, frozen=True):
+    """The evaluated expressions of some rows.
+
+    Attributes:
+        keys: The components of `_id`.
+        arguments: For each accumulator its argument or, if it has no reducer, the documents.
+    """
+
+    keys: list[Column]
+    arguments: list[Column]
+
+    def __len__(self) -> int:
+        return len(self.keys[0])
+
+    @staticmethod
+    def concat(parts: list[_Inputs]) -> _Inputs:
+        return _Inputs(
+            list(map(Column.concat, zip(*[part.keys for part in parts], strict=True))),
+            list(map(Column.concat, zip(*[part.arguments for part in parts], strict=True))),
+        )
 
 
 class Group(ColumnStage[GroupStage]):
@@ -48,62 +73,55 @@ class Group(ColumnStage[GroupStage]):
         finally:
             await close(results)
 
-    async def _inputs(self, source: Batches, run: Run) -> AsyncIterator[list[Column] | Batch]:
-        """Yield the evaluated inputs of one step, or else documents for row code."""
-        pending: list[list[Column]] = []
+    async def _inputs(self, source: Batches, run: Run) -> AsyncIterator[_Inputs | Batch]:
+        """Yield the inputs of one step at a time, or else documents for row code."""
+        pending: list[_Inputs] = []
         async for batch in source:
             await run.ports.checkpoint(len(batch))
-            evaluated = attempt(self._evaluate, batch, run.env)
-            if evaluated is not None:
+            inputs = attempt(self._evaluate, Scope(batch, run.env))
+            if inputs is not None:
                 self.vectorized_rows += len(batch)
-                pending.append(evaluated)
-            size = sum(len(columns[0]) for columns in pending)
-            if pending and (evaluated is None or size >= self._step_rows):
-                yield [Column.concat(parts) for parts in zip(*pending, strict=True)]
+                pending.append(inputs)
+            if pending and (inputs is None or sum(map(len, pending)) >= self._step_rows):
+                yield _Inputs.concat(pending)
                 pending = []
-            if evaluated is None:
+            if inputs is None:
                 self.fallback_rows += len(batch)
                 async for documents in materialized(stream_of([batch]), self.needs, run):
                     yield documents
         if pending:
-            yield [Column.concat(parts) for parts in zip(*pending, strict=True)]
+            yield _Inputs.concat(pending)
 
-    async def _take(self, table: GroupTable, inputs: list[Any]) -> None:
-        if not isinstance(inputs[0], Column):
-            await table.take(inputs)
-            return
-        run, count = table.run, len(self.stage.key.expressions)
-        groups = self._groups(table, inputs[:count])
-        accumulators = self.stage.accumulators.values()
-        for accumulator, states, values in zip(
-            accumulators, table.columns, inputs[count:], strict=True
-        ):
-            if accumulator.name in VECTORIZED:
-                REDUCERS[accumulator.name](states, values, groups)
-                await run.ports.checkpoint(len(groups))
-                continue
-            slots, at = groups.slots[groups.of_rows].tolist(), 0
-            async for documents in materialized(stream_of([values]), Needs(), run):
-                states.take(slots[at : at + len(documents)], documents, run.env)
-                at += len(documents)
-        # Each step costs Python calls for each of its groups. If those recur, take longer steps.
-        recurring = np.count_nonzero(groups.slots < groups.known)
-        if recurring > _FEW_GROUPS and all(values.kinds.isdisjoint(IN_HEAP) for values in inputs):
-            self._step_rows = _LONG_STEP_ROWS
-
-    def _evaluate(self, batch: Column, env: Env) -> list[Column]:
-        """Return the components of `_id`, followed by the input of each accumulator."""
-        scope = Scope(batch, env)
+    def _evaluate(self, scope: Scope) -> _Inputs:
         key = self.stage.key
         buckets = attempt(_buckets, key, scope) if isinstance(key, BucketKey) else None
         keys = [buckets] if buckets is not None else [evaluate(e, scope) for e in key.expressions]
         arguments = [
             evaluate(accumulator.operands[0], scope)
             if accumulator.name in VECTORIZED
-            else pruned(batch, accumulator.reads)[0]
+            else pruned(scope.documents, accumulator.reads)[0]
             for accumulator in self.stage.accumulators.values()
         ]
-        return [*([keys[0].null_if_missing()] if len(keys) == 1 else keys), *arguments]
+        return _Inputs([keys[0].null_if_missing()] if len(keys) == 1 else keys, arguments)
+
+    async def _take(self, table: GroupTable, inputs: _Inputs | Batch) -> None:
+        if not isinstance(inputs, _Inputs):
+            await table.take(inputs)
+            return
+        run, groups = table.run, self._groups(table, inputs.keys)
+        names = [accumulator.name for accumulator in self.stage.accumulators.values()]
+        for name, states, values in zip(names, table.columns, inputs.arguments, strict=True):
+            if name in VECTORIZED:
+                REDUCERS[name](states, values, groups)
+                await run.ports.checkpoint(len(groups))
+                continue
+            slots, at = groups.slots[groups.of_rows].tolist(), 0
+            async for documents in materialized(stream_of([values]), Needs(), run):
+                states.take(slots[at : at + len(documents)], documents, run.env)
+                at += len(documents)
+        are_scalars = all(c.kinds.isdisjoint(IN_HEAP) for c in (*inputs.keys, *inputs.arguments))
+        if are_scalars and np.count_nonzero(groups.slots < groups.known) > _FEW_GROUPS:
+            self._step_rows = _LONG_STEP_ROWS
 
     @staticmethod
     def _groups(table: GroupTable, keys: list[Column]) -> Groups:

@@ -109,10 +109,8 @@ class Sample(ColumnStage[SampleStage]):
             await run.ports.checkpoint(len(batch))
             self.vectorized_rows += len(batch)
             keys = np.concatenate((keys, random.random(len(batch))))
-            kept, count = (
-                np.sort(np.argsort(keys, kind="stable")[: self.stage.size]),
-                len(documents),
-            )
+            count = len(documents)
+            kept = np.sort(np.argsort(keys, kind="stable")[: self.stage.size])
             added = self.needs.documents(batch.take(kept[kept >= count] - count))
             documents, keys = [documents[at] for at in kept[kept < count]] + added, keys[kept]
         if documents:

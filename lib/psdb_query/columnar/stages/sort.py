@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
@@ -9,6 +10,7 @@ from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.numpy_import import np
 from psdb_query.columnar.column import ARRAY, OBJECT, Column, batch_of
 from psdb_query.columnar.fallback import attempt
+from psdb_query.columnar.segments import Ints
 from psdb_query.columnar.sorting import SortKeys, can_sort, row_bytes
 from psdb_query.columnar.stages.model import Batches, ColumnStage, stream_of
 from psdb_query.sizes import sizes_of
@@ -17,56 +19,66 @@ from psdb_query.stages.sort import SortStage
 
 _FEW_ROWS: Final = 256
 """Up to this limit, the results are decoded, so that later stages load no further columns."""
+_BATCH_BYTES: Final = 8 * 1024 * 1024
 _PREFETCHED_FIELDS_MAX: Final = 16
 
 
 class Sort(ColumnStage[SortStage]):
     """Sorts in memory. At the memory limit, row code takes over, and spills or fails."""
 
+    _document_bytes = 1
+
     @property
     def is_supported(self) -> bool:
         return can_sort(self.stage.sorter) and not self.stage.sets_metadata
 
     async def run(self, source: Batches, run: Run) -> Batches:
-        limit = self.stage.limit
-        is_small = limit is not None and limit <= _FEW_ROWS
-        keys, size_bytes, order = SortKeys(self.stage.sorter, limit), 0, None
         batches: list[Column] = []
-        read = 0
-        async for batch in source:
-            await run.ports.checkpoint(len(batch))
-            rows = attempt(keys.add, batch, run.env)
-            read += len(batch)
-            if rows is not None and not len(rows):
-                continue
-            batches.append(batch if rows is None else batch.take(rows))
-            size_bytes += self._size_of(batches[-1], run)
-            if rows is None or size_bytes > run.memory_bytes:
-                break
-            if not is_small:
-                attempt(self._prefetch, batch)
-        else:
-            order = attempt(keys.order)
+        order = await self._sort(source, batches, run)
         if order is None:
-            del keys
             async for batch in self.fall_back(stream_of(batches, source), run):
                 yield batch
             return
-        self.vectorized_rows += read
         documents = Column.concat(batches) if batches else batch_of([])
+        step = 1 + _BATCH_BYTES // self._document_bytes
         for rows in order:
             await run.ports.checkpoint(YIELD_DOCUMENTS)
-            if len(rows):
-                result = documents.take(rows)
-                yield batch_of(self.needs.documents(result)) if is_small else result
+            for start in range(0, len(rows), step):
+                result = documents.take(rows[start : start + step])
+                yield batch_of(self.needs.documents(result)) if self._keeps_few else result
 
-    def _size_of(self, batch: Column, run: Run) -> int:
-        """Estimate a batch's memory. Stored documents count only if the limit is an error."""
-        size = len(batch) * row_bytes(self.stage.sorter)
-        if batch.heap.is_stored and run.allow_disk_use:
-            return size
+    @property
+    def _keeps_few(self) -> bool:
+        return self.stage.limit is not None and self.stage.limit <= _FEW_ROWS
+
+    async def _sort(self, source: Batches, kept: list[Column], run: Run) -> Iterator[Ints] | None:
+        """Read the input into `kept` and return its order. None means that row code must go on."""
+        keys, size_bytes, read = SortKeys(self.stage.sorter, self.stage.limit), 0, 0
+        async for batch in source:
+            await run.ports.checkpoint(len(batch))
+            read += len(batch)
+            rows = attempt(keys.add, batch, run.env)
+            if rows is None:
+                kept.append(batch)
+                return None
+            if len(rows):
+                kept.append(batch.take(rows))
+                size_bytes += len(rows) * self._memory_per_row(kept[-1], run)
+                if size_bytes > run.memory_bytes:
+                    return None
+                if not self._keeps_few:
+                    attempt(self._prefetch, kept[-1])
+        order = attempt(keys.order)
+        self.vectorized_rows += 0 if order is None else read
+        return order
+
+    def _memory_per_row(self, batch: Column, run: Run) -> int:
+        """Estimate it from a sample. Stored documents count only if the limit is an error."""
         sample = self.needs.documents(batch.take(np.array([0, len(batch) // 2, -1])))
-        return max(size, sizes_of(sample) * len(batch) // len(sample))
+        document_bytes = sizes_of(sample) // len(sample)
+        self._document_bytes = max(self._document_bytes, document_bytes)
+        is_free = batch.heap.is_stored and run.allow_disk_use
+        return max(row_bytes(self.stage.sorter), 0 if is_free else document_bytes)
 
     def _prefetch(self, batch: Column) -> None:
         """Load the columns that later stages read.
