@@ -193,6 +193,10 @@ class SortedRuns:
 
     def drain(self, size: int) -> Iterator[list[bytes]]:
         """Yield sorted batches of at most `size` entries, freeing memory along the way."""
+        if not self._runs:
+            entries, self._latest = sorted(self._latest), []
+            yield from _batches(entries, size)
+            return
         self._end_run()
         # Merge whole leaves by their first entry in Python, and leave the ordering of individual
         # entries to `list.sort` in C.

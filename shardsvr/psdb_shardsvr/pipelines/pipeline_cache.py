@@ -59,7 +59,7 @@ def _shape(spec: Any) -> tuple[Any, bytes] | None:
     """Return the shape of the leading filter and the other stages' BSON, or None if uncacheable."""
     if type(spec) is not list or len(spec) < 2 or type(spec[0]) is not dict or len(spec[0]) != 1:
         return None
-    condition = spec[0].get("$match")
+    condition: Any = spec[0].get("$match")
     shape = filter_shape(condition) if type(condition) is dict else None
     if not shape or not has_only_constants(shape):
         return None

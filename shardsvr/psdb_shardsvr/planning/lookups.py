@@ -125,7 +125,7 @@ class BoundLookup:
         collection, keys_max = self._collection, self._lookup.keys_max
         records = map(collection.records.__getitem__, islice(self._rids(), keys_max + 1))
         if self._filter is None:
-            found = list(islice(records, limit))
+            found = list(islice(records, min(limit, keys_max + 1)))
             examined = len(found)
             collection.warm(found)
         else:

@@ -127,6 +127,24 @@ def test_a_lookup_follows_changes_to_the_indexes(things):
     check(["x", "y"])
 
 
+def test_a_hidden_index_has_no_lookup(things):
+    def accesses():
+        (stats,) = things.aggregate([{"$indexStats": {}}, {"$match": {"name": "tags_1"}}])
+        return stats["accesses"]["ops"]
+
+    for _ in range(10):
+        list(things.find({"tags": "a"}))
+    things.database.command("collMod", "c", index={"name": "tags_1", "hidden": True})
+    before = accesses()
+    assert list(things.find({"tags": "a"}))
+    assert accesses() == before
+
+
+def test_the_largest_skip(things):
+    for _ in range(10):
+        assert not list(things.find({"a": 1}, skip=2**63 - 1))
+
+
 def test_a_sorted_find_and_modify_takes_documents_in_order(things):
     things.update_many({"n": {"$lt": 40}}, {"$set": {"b": "new"}})
     before = fast_requests(things)

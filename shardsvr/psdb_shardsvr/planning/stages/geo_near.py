@@ -254,7 +254,8 @@ class Nearest(Stage):
 
     def _first_entries(self, span: tuple[int, int]) -> list[int]:
         """Return the record ids in a range of cell ids, up to one more than `SPLIT_THRESHOLD`."""
-        prefix, found = self._prefix, []
+        prefix = self._prefix
+        found: list[int] = []
         if prefix is None:
             scan = self._scan(span)
             while not scan.done and len(found) <= SPLIT_THRESHOLD:
