@@ -7,6 +7,8 @@ import pytest
 from support.errors import code_of
 from support.vectorized_kit import row_execution
 
+pytestmark = pytest.mark.slow
+
 COUNT = 1100
 
 

@@ -9,8 +9,7 @@ from support.slices import seeds
 from support.vectorized_kit import OPTIONS, outcome
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds("PSDB_COLUMN_SEEDS", 1, 3))
+@pytest.mark.parametrize("seed", seeds("PSDB_COLUMN_SEEDS", 0, 4))
 def test_shards_with_orphans_agree_with_row_execution(db, seed):
     generator, admin, c = Generator(seed, rare_types=False), db.client.admin, db.c
     admin.command("shardCollection", c.full_name, key={"_id": 1})

@@ -60,7 +60,7 @@ async def compare(generator, documents, spec, counts, *, is_sliced):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds("PSDB_COLUMN_SEEDS", 2, 12))
+@pytest.mark.parametrize("seed", seeds("PSDB_COLUMN_SEEDS", 1, 12, first=1))
 def test_generated_pipelines_agree(seed, monkeypatch):
     monkeypatch.setattr(reader, "_ENCODED_ROWS_MIN", 2)
     monkeypatch.setattr(reader, "_is_small", lambda _collection: seed % 4 > 1)
