@@ -75,5 +75,6 @@ nav:
       - internals/tools.md
       - internals/simulation.md
       - internals/reliability.md
+      - internals/parity.md
       - internals/decisions/index.md
       - contributing.md

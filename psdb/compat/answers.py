@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Final
 
-from psdb.compat.cases import Step, Topology, View
+from psdb.compat.cases import Scan, Step, Topology, View
 from psdb_base.values import Document
 
 _DEPLOYMENT_FIELDS: Final = frozenset(
@@ -119,14 +119,18 @@ def _oplog_entry(entry: Document) -> Document:
 def _plan(reply: Document) -> Document:
     explained = reply["stages"][0]["$cursor"] if "stages" in reply else reply
     stages = list(_plan_stages(explained["queryPlanner"]["winningPlan"]))
-    names = {stage["stage"] for stage in stages}
-    indexes = {stage["indexName"] for stage in stages if stage["stage"] in _INDEX_SCANS}
-    return {
-        "collectionScan": "COLLSCAN" in names,
-        "indexes": sorted(indexes),
-        "blockingSort": "SORT" in names,
-        "nReturned": value_at(explained, "executionStats.nReturned"),
-    }
+    scans = [stage for stage in stages if stage["stage"] in _INDEX_SCANS]
+    if any(stage["stage"] == "COLLSCAN" for stage in stages):
+        scan = Scan.COLLECTION
+    else:
+        scan = Scan.WHOLE_INDEX if any(map(_is_unbounded, scans)) else Scan.RANGE
+    return {"scan": scan.value, "nReturned": value_at(explained, "executionStats.nReturned")}
+
+
+def _is_unbounded(scan: Document) -> bool:
+    """Return whether an index scan has no bounds on its first field."""
+    bounds = next(iter(scan.get("indexBounds", {}).values()), None)
+    return bounds in (["[MinKey, MaxKey]"], ["[MaxKey, MinKey]"])
 
 
 def _plan_stages(plan: Document) -> Iterator[Document]:

@@ -33,7 +33,16 @@ class View(StrEnum):
     OPLOG = "oplog"
     """Oplog entries, without their times and identifiers."""
     PLAN = "plan"
-    """The index that an explained query scans, whether it sorts, and its result count."""
+    """The `Scan` of an explained query, and the number of its results."""
+
+
+class Scan(StrEnum):
+    """How much a plan reads."""
+
+    COLLECTION = "collection"
+    WHOLE_INDEX = "whole index"
+    RANGE = "range"
+    """A part of an index, or nothing at all."""
 
 
 class Leeway(StrEnum):
@@ -92,6 +101,11 @@ class Case(Struct, frozen=True, omit_defaults=True):
     name: str
     steps: tuple[Step, ...]
     effect: Effect = Effect.NONE
+
+    @property
+    def is_read(self) -> bool:
+        """Whether the case is a single command that changes nothing and needs no session."""
+        return self.effect is Effect.NONE and len(self.steps) == 1 and not self.steps[0].session
 
 
 class Collection(Struct, frozen=True, omit_defaults=True):

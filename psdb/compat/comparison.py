@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 import math
+import re
 from decimal import Decimal
 from typing import Any, Final
 
 import bson
 from bson import Decimal128
 from msgspec import Struct
+from msgspec.structs import replace
 
-from psdb.compat.cases import Answers, Case, Leeway, Step, View
+from psdb.compat.cases import Answers, Case, Leeway, Scan, Step, View
 from psdb_base.values import Document
 
 _ROUNDING_TOLERANCE: Final = 1e-9
 _RESULT_LISTS: Final = ("documents", "results", "values")
+_TRANSCENDENTAL: Final = re.compile(
+    r"'\$(a?(sin|cos|tan)h?|atan2|exp|ln|log|log10|pow|sigmoid|similarity\w+|geoNear)'"
+)
 
 
 class Difference(Struct, frozen=True):
@@ -35,6 +40,14 @@ def first_difference(case: Case, expected: Answers, actual: Answers) -> Differen
     return None
 
 
+def with_approximate_functions(case: Case) -> Case:
+    """Tolerate the last digits of transcendental functions, which depend on the math library."""
+    if not _TRANSCENDENTAL.search(repr(case.steps)):
+        return case
+    steps = (replace(step, leeway=(*step.leeway, Leeway.ROUNDING)) for step in case.steps)
+    return replace(case, steps=tuple(steps))
+
+
 def _both_fail_on_a_document(expected: Document, actual: Document) -> bool:
     if "duringExecution" in expected:
         return "error" in actual
@@ -48,12 +61,33 @@ def _agree(step: Step, expected: Document, actual: Document) -> bool:
         return _same(expected["error"], actual["error"], ())
     if list(expected) != list(actual):
         return False
+    if step.view in (View.EVENTS, View.OPLOG):
+        expected, actual = _with_sorted_removals(expected), _with_sorted_removals(actual)
+    if step.view is View.PLAN and expected["scan"] == Scan.WHOLE_INDEX:
+        # Such a plan is only one of the eligible ones, and no better than a collection scan.
+        return bool(expected["nReturned"] == actual["nReturned"])
     return all(
         _same_in_any_order(step, value, actual[name])
         if name in _RESULT_LISTS and Leeway.ORDER in step.leeway
         else _same(value, actual[name], step.leeway)
         for name, value in expected.items()
     )
+
+
+def _with_sorted_removals(value: Any) -> Any:
+    """Sort the removed fields and deleted documents in a log, whose order varies in MongoDB."""
+    if isinstance(value, list):
+        return [_with_sorted_removals(item) for item in value]
+    if not isinstance(value, dict):
+        return value
+    result = {name: _with_sorted_removals(field) for name, field in value.items()}
+    if "removedFields" in result:
+        result["removedFields"].sort()
+    if isinstance(result.get("d"), dict) and all(flag is False for flag in result["d"].values()):
+        result["d"] = dict(sorted(result["d"].items()))  # the deletions of an update's diff
+    if all(entry["op"] == "d" for entry in result.get("applyOps", ())) and "applyOps" in result:
+        result["applyOps"].sort(key=repr)
+    return result
 
 
 def _same_in_any_order(step: Step, expected: list[Any], actual: list[Any]) -> bool:

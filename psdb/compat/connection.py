@@ -72,6 +72,13 @@ class Connection:
             self._kill(step, cursor)
         return answers
 
+    def read(self, case: Case) -> Answers:
+        """Run a case that `is_read`. Several threads may call this method at once."""
+        (step,) = case.steps
+        reply = self._run_step(step, step.command)
+        reply.pop("cursor", None)
+        return [answer_of(step, reply, self.topology)]
+
     def _resolve(self, value: Any) -> Any:
         if isinstance(value, dict):
             if "$saved" in value:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from msgspec import Struct
 
 from psdb.compat import recordings
-from psdb.compat.cases import Case
-from psdb.compat.comparison import Difference, first_difference
+from psdb.compat.cases import Answers, Case
+from psdb.compat.comparison import Difference, first_difference, with_approximate_functions
 from psdb.compat.runner import Runner, SetupError
 
 
@@ -42,7 +42,7 @@ def replay(runner: Runner, area: str) -> Score:
                 score.skipped += 1
                 continue
             try:
-                difference = rejected or first_difference(
+                difference = rejected or _compare(
                     case, expected, runner.run(batch.collections, case)
                 )
             except SetupError as error:  # the other cases of the batch would fail likewise
@@ -52,3 +52,10 @@ def replay(runner: Runner, area: str) -> Score:
             else:
                 score.failures.append((case, difference))
     return score
+
+
+def _compare(case: Case, expected: Answers, actual: Answers) -> Difference | None:
+    # The recordings come from one platform, and the server may run on another.
+    return first_difference(case, expected, actual) and first_difference(
+        with_approximate_functions(case), expected, actual
+    )

@@ -50,15 +50,15 @@ def _without_common_parts(expected: Any, actual: Any) -> tuple[Any, Any]:
     right: Any
     if isinstance(expected, list) and isinstance(actual, list):
         left, right = (
-            [item for item in one if repr(item) not in others]
-            for one, others in ((expected, {*map(repr, actual)}), (actual, {*map(repr, expected)}))
+            [item for item in one if _json(item) not in others]
+            for one, others in ((expected, {*map(_json, actual)}), (actual, {*map(_json, expected)}))
         )
         if len(left) == len(right) == 1:
             left[0], right[0] = _without_common_parts(left[0], right[0])
     elif isinstance(expected, dict) and isinstance(actual, dict) and list(expected) == list(actual):
         left, right = {}, {}
         for name in expected:
-            if repr(expected[name]) != repr(actual[name]):
+            if _json(expected[name]) != _json(actual[name]):
                 left[name], right[name] = _without_common_parts(expected[name], actual[name])
     else:
         return expected, actual
@@ -67,8 +67,12 @@ def _without_common_parts(expected: Any, actual: Any) -> tuple[Any, Any]:
 
 def as_text(value: Any) -> str:
     """Return one line of Extended JSON in which the numeric types can be told apart."""
-    text = json_util.dumps(_with_explicit_longs(value), ensure_ascii=False)
+    text = _json(value)
     return text if len(text) <= _LINE_LENGTH_MAX else f"{text[:_LINE_LENGTH_MAX]}…"
+
+
+def _json(value: Any) -> str:
+    return json_util.dumps(_with_explicit_longs(value), ensure_ascii=False)
 
 
 def _with_explicit_longs(value: Any) -> Any:

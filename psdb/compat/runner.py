@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import Final
 
 from pymongo import MongoClient
 
 from psdb.compat.cases import DATABASE, Answers, Case, Collection, Effect, Topology
 from psdb.compat.connection import Connection
 from psdb_base.values import Document
+
+_CONCURRENT_READS: Final = 12
 
 
 class SetupError(Exception):
@@ -52,6 +56,12 @@ class Runner:
                     self._require({"drop": name})
         self._loaded = loaded
         return answers
+
+    def run_reads(self, collections: Sequence[Collection], cases: Sequence[Case]) -> list[Answers]:
+        """Return the answers to cases of a single read each, which run concurrently."""
+        self._loaded = self._load(collections)
+        with ThreadPoolExecutor(_CONCURRENT_READS) as pool:
+            return list(pool.map(self._connection.read, cases))
 
     def drop_database(self) -> None:
         self._loaded = None

@@ -11,10 +11,11 @@ from parity.known import known_differences
 from parity.reach import Reach
 from parity.shrinking import shrink
 from psdb.cli.columns import columns
+from psdb.compat.cases import View
 from psdb.compat.report import as_text, describe, percentage
 
 RESTART_EVERY = 40
-"""The number of batches after which PSDB is restarted in the middle of a batch."""
+"""PSDB is restarted between the setup and the cases of one batch in this many."""
 
 
 class Campaign:
@@ -36,20 +37,21 @@ class Campaign:
     def run(self, judge, batch):
         topology = judge.psdb.topology
         counts, differences = self.counts[topology, batch.area], []
+        known = known_differences(topology)
         self._batches += 1
-        for position, case in enumerate(batch.cases):
-            if position == 1 and self._batches % RESTART_EVERY == 1:
-                judge.psdb.restart()
-            outcome = judge.judge(batch.collections, case)
+        if self._batches % RESTART_EVERY == 1:
+            judge.psdb.restart_with(batch.collections)
+        for position, outcome in enumerate(judge.judge_batch(batch)):
+            case = outcome.case
             counts[outcome.verdict] += 1
             if outcome.expected is None:
                 print(f"\n{case.name}: MongoDB crashed or rejected the collections", flush=True)
                 if position == 0:
                     break
                 continue
-            counts["data"] += has_data(outcome.expected)
+            counts["data"] += has_data(case, outcome.expected)
             self.reach.add(case, outcome.expected)
-            if outcome.verdict is Verdict.DIFFERS and case.name not in known_differences(topology):
+            if outcome.verdict is Verdict.DIFFERS and case.name not in known:
                 differences.append(outcome)
                 if "setup" in outcome.difference.actual:
                     break
@@ -68,7 +70,8 @@ class Campaign:
 
     def summary(self):
         rows = []
-        for (topology, area), counts in self.counts.items():
+        totals = {("all", "areas"): sum(self.counts.values(), Counter())}
+        for (topology, area), counts in (self.counts | totals).items():
             agree, differ = counts[Verdict.AGREES], counts[Verdict.DIFFERS]
             unspecified = counts[Verdict.UNSPECIFIED]
             agreement = percentage(agree, agree + differ)
@@ -86,17 +89,22 @@ class Campaign:
         return lines
 
 
-def has_data(answers):
-    """Return whether a case returned or changed data, apart from the final read after a write."""
-    first = answers[0]
-    if len(answers) == 2 and "lastErrorObject" in first:
-        return bool(first["lastErrorObject"]["n"])
-    if len(answers) == 2 and "documents" not in first:
-        return bool(first.get("nModified", first.get("n")) or first.get("upserted"))
-    lists = ("documents", "values", "n", "nReturned")
-    return any(
-        answer.get(name) if name in answer else False for answer in answers for name in lists
-    ) or not any(name in first for name in (*lists, "error"))
+def has_data(case, answers):
+    """Return whether a case returned or changed data. The read that checks a write is ignored."""
+    is_checked_write = len(answers) == 2 and case.steps[0].view is View.REPLY
+    if is_checked_write and "aggregate" in case.steps[0].command:  # `$merge` or `$out`
+        return "error" not in answers[0]
+    return any(map(_is_productive, answers[:1] if is_checked_write else answers))
+
+
+def _is_productive(answer):
+    answer = answer.get("lastErrorObject", answer)
+    if "nInserted" in answer:  # bulkWrite
+        return any(answer[name] for name in ("nInserted", "nModified", "nUpserted", "nDeleted"))
+    for name in ("upserted", "nModified", "n", "documents", "values", "nReturned"):
+        if name in answer:
+            return bool(answer[name])
+    return bool(answer) and "error" not in answer
 
 
 def _lines(outcome):

@@ -7,14 +7,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from parity.reach import names_in
 from psdb.compat.cases import Case, Leeway
-from psdb.compat.comparison import first_difference
-
-TRANSCENDENTAL = frozenset(
-    {"$acos", "$acosh", "$asin", "$asinh", "$atan", "$atan2", "$atanh", "$cos", "$cosh", "$exp"}
-    | {"$ln", "$log", "$log10", "$pow", "$sigmoid", "$sin", "$sinh", "$tan", "$tanh"}
-)
+from psdb.compat.comparison import first_difference, with_approximate_functions
 
 
 def is_corrupt(answers):
@@ -26,15 +20,20 @@ def is_corrupt(answers):
 def documented_reason(case, difference):
     """Return the topic under which the reference page lists a difference, or None."""
     step = case.steps[difference.position]
-    names = {name for each in case.steps for _, name in names_in(each.command)}
 
-    def vanishes_with(leeway):
-        lenient = Case(case.name, (replace(step, leeway=(*step.leeway, leeway)),))
-        return first_difference(lenient, [difference.expected], [difference.actual]) is None
+    def vanishes_in(lenient):
+        single = Case(case.name, (lenient.steps[difference.position],))
+        return first_difference(single, [difference.expected], [difference.actual]) is None
 
-    has_decimal = "Decimal128" in repr(difference.expected)
-    if names & TRANSCENDENTAL and has_decimal and vanishes_with(Leeway.ROUNDING):
+    both_fail = "error" in difference.expected and "error" in difference.actual
+    if both_fail and len(step.command.get("indexes", ())) > 1:
+        return "which of several mistakes is reported"
+    if "getDefaultRWConcern" in step.command and "error" in difference.expected:
+        return "default read and write concerns on a standalone server"
+    if "Decimal128" in repr(difference.expected) and vanishes_in(with_approximate_functions(case)):
         return "last digits of transcendental functions of decimals"
-    if len(step.command.get("pipeline", ())) > 1 and vanishes_with(Leeway.FIELD_ORDER):
-        return "order of a field that is removed and set again"
+    any_order = replace(step, leeway=(*step.leeway, Leeway.FIELD_ORDER))
+    if len(step.command.get("pipeline", ())) > 1 or "$setField" in repr(step.command):
+        if vanishes_in(replace(case, steps=(any_order,) * len(case.steps))):
+            return "order of a field that is removed and set again"
     return None

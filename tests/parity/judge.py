@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass
 from enum import Enum
 
@@ -30,6 +32,7 @@ class Outcome:
     verdict: Verdict
     expected: list | None = None
     difference: Difference | None = None
+    actual: list | None = None
 
     @property
     def kind(self):
@@ -56,31 +59,53 @@ class Judge:
         except (Crash, SetupError):
             return Outcome(collections, case, Verdict.NO_REFERENCE)
         try:
-            self._actual = self.psdb.run(collections, case)
-            difference = first_difference(case, expected, self._actual)
+            return _outcome(collections, case, expected, self.psdb.run(collections, case))
         except Crash:
-            self._actual, difference = None, Difference(0, expected[0], {"crash": True})
+            difference = Difference(0, expected[0], {"crash": True})
         except SetupError as error:
-            self._actual, difference = None, Difference(0, {}, {"setup": str(error)})
-        if difference is not None and is_corrupt(expected):
-            return Outcome(collections, case, Verdict.NO_REFERENCE, expected)
-        verdict = Verdict.AGREES if difference is None else Verdict.DIFFERS
-        return Outcome(collections, case, verdict, expected, difference)
+            difference = Difference(0, {}, {"setup": str(error)})
+        return Outcome(collections, case, Verdict.DIFFERS, expected, difference)
+
+    def judge_batch(self, batch):
+        """Yield the outcome of each case. Reads first run concurrently, which saves round trips."""
+        answers = [None] * len(batch.cases)
+        if all(case.is_read for case in batch.cases):
+            with suppress(Crash, SetupError), ThreadPoolExecutor() as pool:
+                expected, actual = pool.map(
+                    lambda server: server.run_reads(batch.collections, batch.cases),
+                    (self.mongodb, self.psdb),
+                )
+                answers = zip(expected, actual, strict=True)
+        for case, both in zip(batch.cases, answers, strict=True):
+            outcome = _outcome(batch.collections, case, *both) if both else None
+            yield self._discounted(outcome or self.compare(batch.collections, case))
 
     def judge(self, collections, case):
         """Compare, and discount a difference that MongoDB also shows against itself."""
-        outcome = self.compare(collections, case)
-        if outcome.verdict is not Verdict.DIFFERS or self._actual is None:
+        return self._discounted(self.compare(collections, case))
+
+    def _discounted(self, outcome):
+        if outcome.verdict is not Verdict.DIFFERS or outcome.actual is None:
             return outcome
-        for number, variant in enumerate(equivalent_collections(collections, case)):
+        case = outcome.case
+        for number, variant in enumerate(equivalent_collections(outcome.collections, case)):
             try:
                 other = self.mongodb.run(variant, case)
             except (Crash, SetupError):
                 continue
             unstable = number == 0 and first_difference(case, outcome.expected, other) is not None
-            if unstable or first_difference(case, other, self._actual) is None:
-                return Outcome(collections, case, Verdict.UNSPECIFIED, outcome.expected)
+            if unstable or first_difference(case, other, outcome.actual) is None:
+                return Outcome(outcome.collections, case, Verdict.UNSPECIFIED, outcome.expected)
         return outcome
+
+
+def _outcome(collections, case, expected, actual):
+    difference = first_difference(case, expected, actual)
+    if difference is None:
+        return Outcome(collections, case, Verdict.AGREES, expected)
+    if is_corrupt(expected):
+        return Outcome(collections, case, Verdict.NO_REFERENCE, expected)
+    return Outcome(collections, case, Verdict.DIFFERS, expected, difference, actual)
 
 
 def equivalent_collections(collections, case):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 
@@ -64,11 +65,11 @@ def _with_rare_operators(name, batches):
     return replace(batches[0], cases=tuple(filter(is_needed, further)))
 
 
-def record(mongod, names):
-    """Replace the recordings of some areas."""
+def record(mongod, names, topologies):
+    """Replace the recordings of some areas. The suite skips them on the other topologies."""
     batches = {name: batches_of(name) for name in names}
     answers = {name: [{} for _ in batches[name]] for name in names}
-    for topology in Topology:
+    for topology in topologies:
         with MongoDB(topology, mongod) as server:
             version = server.version
             for name in names:
@@ -84,19 +85,26 @@ def record(mongod, names):
 
 def _stable_answers(server, batch):
     """Return the answers to each case, or None for a case whose answers depend on the run."""
-    answers = [_answers(server, batch.collections, case) for case in batch.cases]
     # The second form, if there is one, has the documents in reverse order.
     *_, variant = islice(equivalent_collections(batch.collections, batch.cases[0]), 2)
-    for position, case in enumerate(batch.cases):
-        first = answers[position]
-        again = first and _answers(server, variant, case)
-        if not again or is_corrupt(first) or first_difference(case, first, again) is not None:
-            answers[position] = None
+    runs = [_answers(server, each, batch.cases) for each in (batch.collections, variant)]
+    return [
+        first if first and again and _is_stable(case, first, again) else None
+        for case, first, again in zip(batch.cases, *runs, strict=True)
+    ]
+
+
+def _is_stable(case, first, again):
+    return not is_corrupt(first) and first_difference(case, first, again) is None
+
+
+def _answers(server, collections, cases):
+    """Return the answers to each case, or None for a case that crashes MongoDB."""
+    if all(case.is_read for case in cases):
+        with suppress(Crash, SetupError):
+            return server.run_reads(collections, cases)
+    answers = [None] * len(cases)
+    for position, case in enumerate(cases):
+        with suppress(Crash, SetupError):
+            answers[position] = server.run(collections, case)
     return answers
-
-
-def _answers(server, collections, case):
-    try:
-        return server.run(collections, case)
-    except (Crash, SetupError):
-        return None

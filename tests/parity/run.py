@@ -63,12 +63,13 @@ def main(arguments=None):
         print(f"MongoDB {VERSION} is needed: put mongod on PATH, or install micromamba.")
         return 0 if options.if_available else 2
     if options.record:
-        record(mongod, options.area or [*AREAS, "regressions"])
+        record(mongod, options.area or [*AREAS, "regressions"], options.topology or Topology)
         return 0
     replayed = options.replay and saved.load(options.replay)
     options.output.unlink(missing_ok=True)
     campaign = Campaign(options.shrink, options.output)
     print(f"Seed {options.seed}", flush=True)
+    interrupted = False
     try:
         for topology in options.topology or Topology:
             batches = replayed if options.replay else generated_batches(options, topology)
@@ -77,11 +78,13 @@ def main(arguments=None):
                     applies = topology is Topology.SHARDED or not batch.needs_two_shards
                     if applies and topology in AREAS[batch.area].topologies:
                         campaign.run(Judge(mongodb, psdb), batch)
+    except KeyboardInterrupt:
+        interrupted = True
     finally:
         print("", *campaign.summary(), sep="\n")
     if campaign.kinds:
         print(f"The differences are in {options.output}; --replay runs them again.")
-    return 1 if campaign.kinds else 0
+    return 1 if campaign.kinds or interrupted else 0
 
 
 if __name__ == "__main__":

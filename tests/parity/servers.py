@@ -6,7 +6,7 @@ import os
 import shutil
 import subprocess
 import tempfile
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from pymongo import MongoClient
@@ -29,7 +29,7 @@ class Crash(Exception):
     """A server ended or stopped answering during a case. It has been started again."""
 
 
-def find_mongod():
+def find_mongod(*, install=True):
     """Return the path of MongoDB 8.3's `mongod`, installing it if necessary, or None."""
     installed = INSTALLED / "bin" / "mongod"
     for path in (os.environ.get("PSDB_MONGOD"), shutil.which("mongod"), installed):
@@ -37,7 +37,7 @@ def find_mongod():
             banner = subprocess.run([path, "--version"], capture_output=True, text=True).stdout
             if banner.startswith(f"db version v{VERSION}."):
                 return Path(path)
-    if shutil.which("micromamba") is None:
+    if not install or shutil.which("micromamba") is None:
         return None
     create = ["micromamba", "create", "--yes", "--quiet", "--prefix", INSTALLED]
     subprocess.run([*create, "--channel", "conda-forge", f"mongodb={VERSION}"])
@@ -76,8 +76,15 @@ class Server:
 
     def run(self, collections, case):
         """Return the answers to a case. Raises Crash and SetupError."""
+        return self._guarded(self._runner.run, collections, case)
+
+    def run_reads(self, collections, cases):
+        """Return the answers to several cases that only read. Raises Crash and SetupError."""
+        return self._guarded(self._runner.run_reads, collections, cases)
+
+    def _guarded(self, run, *arguments):
         try:
-            answers = self._runner.run(collections, case)
+            answers = run(*arguments)
             if not self._has_exited():
                 return answers
         except SetupError:
@@ -174,10 +181,12 @@ class PSDB(Server):
             deployment.client().admin.command("balancerStop")
         return deployment.uri
 
-    def restart(self):
-        """Restart the servers that hold the data, so that later cases read it from the files."""
+    def restart_with(self, collections):
+        """Load collections and restart their servers, so that the next cases read the files."""
         if self._uri:
             return
+        with suppress(Crash, SetupError):  # the first case reports these
+            self.run_reads(collections, ())
         members = self._deployment.members
         if self.topology is Topology.SHARDED:
             members = [member for shard in self._deployment.shards.values() for member in shard]

@@ -23,6 +23,11 @@ _APPLICABLE_TYPES: Final[dict[str, tuple[int, ...]]] = {
 """The type codes to which a keyword applies. Other keywords apply to all types."""
 
 
+def applies(keyword: str, code: int | None) -> bool:
+    """Return whether a keyword restricts values with a type code. None stands for any type."""
+    return code is None or code in _APPLICABLE_TYPES.get(keyword, (code,))
+
+
 class Rule(Struct, frozen=True):
     """One compiled keyword of a schema.
 
@@ -67,8 +72,7 @@ class Schema(Struct, frozen=True):
         """
         found = []
         for rule in self.rules:
-            codes = _APPLICABLE_TYPES.get(rule.name)
-            tested = [value for value in values if codes is None or type_code(value) in codes]
+            tested = [value for value in values if applies(rule.name, type_code(value))]
             if tested and not any(map(rule.check, tested)):
                 found.append(rule.details(tested[0]))
         return found

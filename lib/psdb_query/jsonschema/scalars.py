@@ -43,6 +43,12 @@ def first_declared_type(spec: Document) -> int | None:
     return None
 
 
+def only_declared_type(spec: Document) -> int | None:
+    """Return the first type code of a schema that declares exactly one type, or None."""
+    names = spec.get("type", spec.get("bsonType"))
+    return None if names.__class__ is list and len(names) != 1 else first_declared_type(spec)
+
+
 def type_rule(spec: Document, keyword: str) -> Rule:
     """Compile `type` or `bsonType`."""
     value = spec[keyword]

@@ -9,7 +9,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_query.jsonschema import containers, operands, scalars
 from psdb_query.jsonschema.containers import Parse
-from psdb_query.jsonschema.rules import Rule, Schema
+from psdb_query.jsonschema.rules import Rule, Schema, applies
 
 __all__ = ["KEYWORDS", "Schema", "parse_schema"]
 
@@ -141,7 +141,9 @@ def _parse(spec: Document, depth: int) -> Schema:
         rule = KEYWORDS[keyword](spec, keyword, parse_nested)
         if rule is not None:
             found[keyword] = rule
-    rules = tuple(found[keyword] for keyword in _ORDER if keyword in found)
+    # With one declared type, MongoDB drops the keywords for other types, and does not report them.
+    only = scalars.only_declared_type(spec)
+    rules = tuple(found[name] for name in _ORDER if name in found and applies(name, only))
     return Schema(
         rules, spec.get("title"), spec.get("description"), scalars.first_declared_type(spec)
     )

@@ -143,6 +143,8 @@ def check(
             )
     _check_options(spec)
     key = spec["key"]
+    if not key:
+        raise _error("Index keys cannot be empty.")
     kind = index_kind(key)
     _check_kind(spec, kind)
     if is_id_pattern(key):
@@ -291,8 +293,6 @@ def _check_id(spec: Document) -> None:
 
 
 def _check_key(key: Document, spec: Document) -> None:
-    if not key:
-        raise _error("Index keys cannot be empty.")
     if len(key) > INDEX_FIELDS_MAX:
         raise _error("too many fields in compound index", _TOO_MANY_FIELDS)
     if spec["name"] == "_id_" or (list(key) == ["_id"] and _is_minus_one(key["_id"])):

@@ -50,11 +50,11 @@ class Area:
 
 
 AREAS = {
-    "queries": Area(queries.collections, queries.query, 100, 6, 900),
+    "queries": Area(queries.collections, queries.query, 100, 6, 800),
     "text-and-geo": Area(queries.search_collections, queries.search, 50, 1, 100),
     "writes": Area(writes.collections, writes.write, 50, 5, 400),
     "constraints": Area(writes.constrained_collections, writes.write, 25, 4, 150),
-    "expressions": Area(pipelines.expression_collections, pipelines.expression, 150, 3, 1500),
+    "expressions": Area(pipelines.expression_collections, pipelines.expression, 150, 3, 1200),
     "pipelines": Area(pipelines.collections, pipelines.pipeline, 100, 5, 700),
     "output-stages": Area(pipelines.collections, pipelines.output, 20, 1, 40),
     "large-scans": Area(pipelines.large_collections, pipelines.large_scan, 30, 1, 0),

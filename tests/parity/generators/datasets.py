@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from parity.generators.grammar import Repeat, Weighted
+from parity.generators.values import FIELD_TYPES
 from psdb.compat.cases import Collection
 
 SHARD_KEYS = (
@@ -14,6 +15,7 @@ SHARD_KEYS = (
     ({"k": 1, "i": 1}, {"k": 4, "i": 3}),
     ({"o.x": 1}, {"o.x": 4}),
 )
+CLUSTERED = {"clusteredIndex": {"key": {"_id": 1}, "unique": True}}
 LARGE_SIZE = 3000
 
 
@@ -37,12 +39,28 @@ def indexes(source, least, most, shard_key=()):
 
 
 def collection(source, name, size, *, sharded, options=None):
-    """Return a collection that has indexes half of the time, and sometimes a collation."""
+    """Return a collection that has indexes half of the time, and sometimes irregular documents."""
     placement = sharding(source, sharded)
     if options is None:
-        options = source.expand(Weighted((9, {}), (1, {"collation": "~collation"})))
+        options = source.expand(
+            Weighted((16, {}), (2, {"collation": "~collation"}), (1, CLUSTERED))
+        )
     chosen = indexes(source, 1, 4, placement.get("shard_key", ())) if source.chance(0.5) else []
-    return Collection(name, documents(source, size), options, chosen, **placement)
+    contents = documents(source, size)
+    if source.chance(0.25):
+        # Any field can then be an array, which only an index on a single field always accepts.
+        keys = {path.partition(".")[0] for path in placement.get("shard_key", ())}
+        untyped = {tuple(name for name in FIELD_TYPES if name not in keys): "~value"}
+        contents = [each | source.expand({"...": Repeat(untyped, 0, 4)}) for each in contents]
+        chosen = [index for index in chosen if list(index["key"].values()) in ([1], [-1])]
+    return Collection(name, contents, options, chosen, **placement)
+
+
+def view(source, on):
+    """Return a view named `view` that hides some documents and fields of a collection."""
+    pipeline = source.expand([{"$match": {"i": {"$ne": "~int"}}}, {"$unset": ("w", "o.z", "r.y")}])
+    collation = {name: value for name, value in on.options.items() if name == "collation"}
+    return Collection("view", options={"viewOn": on.name, "pipeline": pipeline, **collation})
 
 
 def has_scan_order(collection):

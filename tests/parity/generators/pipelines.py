@@ -7,9 +7,20 @@ fields reuse the names of the stored fields of their type, so that later stages 
 from __future__ import annotations
 
 from parity.generators import datasets
-from parity.generators.expressions import ANY, ARRAY, BOOL, DATE, INT, NUMBER, OBJECT, STRING, each
+from parity.generators.expressions import (
+    ANY,
+    ARRAY,
+    BOOL,
+    DATE,
+    INT,
+    NUMBER,
+    OBJECT,
+    STRING,
+    UNITS,
+    each,
+)
 from parity.generators.grammar import Repeat, Weighted
-from psdb.compat.cases import Collection, Effect, Leeway, Step
+from psdb.compat.cases import Effect, Leeway, Step
 
 OPERAND = Weighted((5, "~fieldReference"), (1, ANY))
 SUMMAND = Weighted((4, ("$i", "$n", "$n", "$o.x", 1)), (1, "$v"), (1, NUMBER))
@@ -68,6 +79,7 @@ JOIN_FIELDS = (
 CORRELATED = {"$expr": each(("$eq", "$eq", "$lt", "$gte"), ["~fieldReference", "$$x"])}
 SUBPIPELINE = [Repeat({"$match": "~filter"}, 0, 1), {"$sort": "~sort"}, {"$project": {"i": 1}}]
 FOREIGN = Weighted((6, "f"), (1, "c"), (1, "view"), (0.3, "absent"))
+INLINE = {"pipeline": [{"$documents": [Repeat({"i": "~int", "v": "~value"}, 0, 2)]}]}
 JOINED_IDS = {"$set": {"j": {"$sortArray": {"input": "$j._id", "sortBy": 1}}}}
 GRAPH = {
     "from": FOREIGN,
@@ -227,7 +239,7 @@ class Pipeline:
         self.add({"$graphLookup": GRAPH}, {"$set": {"e": {"$sum": "$j.depth"}}}, JOINED_IDS)
 
     def union(self):
-        self.add({"$unionWith": (FOREIGN, {"coll": FOREIGN, "pipeline": SUBPIPELINE})})
+        self.add({"$unionWith": (FOREIGN, {"coll": FOREIGN, "pipeline": SUBPIPELINE}, INLINE)})
         self.ordered = self.keyed = self.numbered = False
 
     def window(self):
@@ -235,7 +247,20 @@ class Pipeline:
             return
         fields = PARTITION | {"sortBy": {"_id": 1}}
         output = {"v": WINDOW_FUNCTIONS, "e?": WINDOW_FUNCTIONS}
-        if self.source.chance(0.1):
+        if self.source.chance(0.2):
+            frame = {"range": ([-40, 0], ["unbounded", 1], [-1, 400]), "unit": UNITS[:6]}
+            by_time = {"v": {"...": COMMUTATIVE_ACCUMULATORS, "window": frame}}
+            ranks = {"v": each(("$rank", "$denseRank"), {})}
+            self.add(
+                {"$match": {"d": {"$type": "date"}}},
+                {
+                    "$setWindowFields": (
+                        PARTITION | {"sortBy": {"d": 1}, "output": by_time},
+                        PARTITION | {"sortBy": {"~scalarPath": "~direction"}, "output": ranks},
+                    )
+                },
+            )
+        elif self.source.chance(0.1):
             sets = {"a": {"...": SET_ACCUMULATORS, "window?": DOCUMENT_WINDOW}}
             self.add({"$setWindowFields": fields | {"output": sets}}, SORT_SET)
         else:
@@ -249,7 +274,11 @@ class Pipeline:
         methods = {"i": {"method": ("locf", "linear")}, "v?": {"value": OPERAND}}
         bounds = ("full", "partition", [0, 6])
         densify = {"field": "_id", "range": {"step": (1, 2, 0.5), "bounds": bounds}}
-        if self.source.chance(0.6):
+        if self.source.chance(0.15):
+            years = {"step": (3, 20), "unit": ("year", "quarter"), "bounds": "full"}
+            self.add({"$project": {"d": 1}}, {"$densify": {"field": "d", "range": years}})
+            self.keyed = self.numbered = False
+        elif self.source.chance(0.6):
             self.add({"$fill": PARTITION | {"sortBy": {"_id": 1}, "output": methods}})
         else:
             self.add({"$project": {"b": 1}}, {"$densify": densify | {"partitionByFields": ["b"]}})
@@ -287,7 +316,15 @@ class Pipeline:
 
     def step(self, command):
         order = () if self.ordered else (Leeway.ORDER,)
+        if has_ties(self.stages):
+            self.leeway.add(Leeway.NUMBER_TYPE)
         return Step(command, leeway=(*sorted(self.leeway), *order, Leeway.SCAN_ORDER))
+
+
+def has_ties(stages):
+    """Return whether the stages use `$minN` or `$maxN`, which order equal numbers arbitrarily."""
+    text = repr(stages)
+    return "$minN" in text or "$maxN" in text
 
 
 STAGE_WEIGHTS = {
@@ -315,14 +352,12 @@ def collections(source, sharded):
     foreign = datasets.collection(
         source, "f", 6, sharded=sharded and source.chance(0.5), options=main.options
     )
-    definition = source.expand([{"$match": {"i": {"$ne": "~int"}}}, {"$unset": "w"}])
-    view = Collection("view", options={"viewOn": "f", "pipeline": definition, **main.options})
-    return main, foreign, view
+    return main, foreign, datasets.view(source, foreign)
 
 
 def pipeline(source, shared):
     options = source.expand(Weighted((19, {}), (1, {"collation": "~collation"})))
-    built = Pipeline(source, collated=bool(options or shared[0].options))
+    built = Pipeline(source, collated="collation" in options | shared[0].options)
     count = source.random.choice((1, 2, 2, 3, 3, 4))
     for add in source.random.choices(list(STAGE_WEIGHTS), STAGE_WEIGHTS.values(), k=count):
         add(built)
@@ -346,6 +381,8 @@ def expression(source, shared):
         leeway.append(Leeway.SCAN_ORDER)
     if any(name in repr(stages) for name in ("$sum", "$avg", "$stdDev")):
         leeway.append(Leeway.ROUNDING)
+    if has_ties(stages):
+        leeway.append(Leeway.NUMBER_TYPE)
     return [Step(command, leeway=tuple(leeway))], Effect.NONE
 
 

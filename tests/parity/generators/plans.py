@@ -11,16 +11,20 @@ from psdb.compat.cases import Collection, Effect, Step, View
 def collections(source, sharded):
     placement = {"shard_key": {"h": "hashed"}} if sharded else {}
     documents = [each | {"h": each["_id"]} for each in datasets.documents(source, 20)]
-    return (Collection("c", documents, {}, datasets.indexes(source, 1, 1), **placement),)
+    indexes = datasets.indexes(source, 1, 1)
+    # With an array position in its key, an index changes which documents MongoDB finds for null.
+    while any(part.isdigit() for path in indexes[0]["key"] for part in path.split(".")):
+        indexes = datasets.indexes(source, 1, 1)
+    return (Collection("c", documents, {}, indexes, **placement),)
 
 
 def explain(source, shared):
     (collection,) = shared
-    index = collection.indexes[0] if collection.indexes else {"key": {"i": 1}}
+    (index,) = collection.indexes
     paths = tuple(path.replace("$**", "x") for path in index["key"])
     condition = Weighted(
         (4, ("~int", "~scalar")),
-        (4, (comparison("~int"), comparison("~scalar"), comparison("~value"))),
+        (4, (comparison("~int"), comparison("~scalar"), "~value", comparison("~object"))),
         (3, "~condition"),
         (1, "~textCondition"),
         (1, ({"$elemMatch": comparison("~int")}, {"$all": ["~int"]}, {"$size": 1})),

@@ -25,11 +25,12 @@ FIND = Weighted(
 
 
 def collections(source, sharded):
-    return (datasets.collection(source, "c", 20, sharded=sharded),)
+    main = datasets.collection(source, "c", 20, sharded=sharded)
+    return main, datasets.view(source, main)
 
 
 def query(source, shared):
-    (collection,) = shared
+    collection, _ = shared
     command = source.expand(
         Weighted(
             (16, {"find": "c", "...": FIND}),
@@ -43,8 +44,20 @@ def query(source, shared):
     elif collated:  # any one of several equal strings could be returned
         command["collation"] = {"locale": "simple"}
     if collection.indexes and source.chance(0.15):
-        command["hint"] = source.random.choice(collection.indexes)["name"]
+        command |= hint(source, source.random.choice(collection.indexes), command)
+    elif source.chance(0.05):
+        command["hint"] = source.expand(({"$natural": "~direction"}, {"_id": 1}))
+    elif source.chance(0.1) and not (collated and "distinct" in command):
+        command[next(iter(command))] = "view"
     return [read_step(command, collection)], Effect.NONE
+
+
+def hint(source, index, command):
+    """Return the options that force an index, sometimes with explicit bounds on its keys."""
+    options = {"hint": (index["name"], index["key"])}
+    if "find" in command and set(index["key"].values()) <= {1, -1} and source.chance(0.3):
+        options["min", "max"] = dict.fromkeys(index["key"], ("~int", "~scalar"))
+    return source.expand(options)
 
 
 def read_step(command, collection):

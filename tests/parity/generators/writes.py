@@ -182,6 +182,8 @@ def write(source, shared):
     (collection,) = shared
     command = write_command(source, collection)
     statements = command.get("updates", command.get("ops", ()))
+    if "update" in command and source.chance(0.05) and not collection.shard_key:
+        (statements[0] if statements else command)["collation"] = source.expand("~collation")
     multi = any(statement.get("multi") for statement in statements)
     leeway = (Leeway.SCAN_ORDER,) if multi and not datasets.has_scan_order(collection) else ()
     database = "admin" if "bulkWrite" in command else DATABASE
