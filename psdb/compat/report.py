@@ -51,7 +51,10 @@ def _without_common_parts(expected: Any, actual: Any) -> tuple[Any, Any]:
     if isinstance(expected, list) and isinstance(actual, list):
         left, right = (
             [item for item in one if _json(item) not in others]
-            for one, others in ((expected, {*map(_json, actual)}), (actual, {*map(_json, expected)}))
+            for one, others in (
+                (expected, {*map(_json, actual)}),
+                (actual, {*map(_json, expected)}),
+            )
         )
         if len(left) == len(right) == 1:
             left[0], right[0] = _without_common_parts(left[0], right[0])
