@@ -124,6 +124,7 @@ def _topologies(runs: list[Results]) -> list[str]:
     ratios = [_ratios(run) for run in runs]
     rows = [
         ["Documents", *(f"{run['documents']:,}" for run in runs)],
+        ["Rounds", *(str(run["rounds"]) for run in runs)],
         *([title, *(_ratio(_mean(each[title])) for each in ratios)] for title in ratios[0]),
     ]
     method = (

@@ -2,20 +2,21 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
 from psdb_base.errors import Code, MongoError
 from psdb_query.context import Env
 from psdb_query.filters import Filter, tree
-from psdb_query.geo.regions import NearPoint
-from psdb_query.stages.geo_near import GeoNearStage
 from psdb_query.stages.match import MatchStage
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.slicing import LimitStage
 from psdb_shardsvr.planning.indexes import ready_indexes
 from psdb_store.records.collection import Collection
+
+if TYPE_CHECKING:
+    from psdb_query.geo.regions import NearPoint
 
 _KINDS: Final = ("2d", "2dsphere")
 
@@ -47,6 +48,10 @@ def nearest_first(collection: Collection, pipeline: Pipeline, env: Env) -> NearS
     ahead = stages[0] if stages and isinstance(stages[0], MatchStage) else None
     at = 0 if ahead is None else 1
     stage = stages[at] if at < len(stages) else None
+    if stage is None or stage.name != "$geoNear":
+        return None
+    from psdb_query.stages.geo_near import GeoNearStage  # it imports all of the geometry code
+
     if not isinstance(stage, GeoNearStage):
         return None
     path = geo_index(collection, collection.ns, stage.key)

@@ -5,17 +5,14 @@ from __future__ import annotations
 from typing import Any, Final
 
 from psdb_base.values import Document
-from psdb_shardsvr.planning.access_paths.text import TextMatch
 from psdb_shardsvr.planning.execution import Execution
 from psdb_shardsvr.planning.filter_text import filter_document
 from psdb_shardsvr.planning.index_filters import has_filter
-from psdb_shardsvr.planning.nodes import Count, FastCount, Node, Or, Project, Subplan
+from psdb_shardsvr.planning.nodes import Count, FastCount, Node, Or
 from psdb_shardsvr.planning.query import Query
 from psdb_shardsvr.planning.shapes import hash_text, key_text, shape_of_query
 from psdb_shardsvr.planning.stages.scanning import Stage
 
-_WITHOUT_STAGE: Final = (Count, Project, Subplan, TextMatch)
-"""Nodes that share their child's execution stage."""
 _COMMON_FIELDS: Final = ("isCached", "stage", "nReturned", "works", "advanced", "needTime", "isEOF")
 
 
@@ -97,7 +94,7 @@ def stage_statistics(node: Node, stage: Stage) -> Document:
     if isinstance(node, Count | FastCount):
         counted = stage.advanced if isinstance(node, Count) else node.number
         document |= {"nReturned": 0, "advanced": 0, "nCounted": counted, "nSkipped": 0}
-    if not isinstance(node, _WITHOUT_STAGE):
+    if not node.shares_stage:
         document |= stage.counters()
     inputs = _inputs(node, stage)
     if len(inputs) == 1 and not isinstance(node, Or):
@@ -110,7 +107,7 @@ def stage_statistics(node: Node, stage: Stage) -> Document:
 def _inputs(node: Node, stage: Stage) -> list[Any]:
     if not node.children:
         return []
-    if isinstance(node, _WITHOUT_STAGE):
+    if node.shares_stage:
         return [stage_statistics(node.children[0], stage)]
     pairs = zip(node.children, stage.children, strict=True)
     return [stage_statistics(child, child_stage) for child, child_stage in pairs]

@@ -31,9 +31,11 @@ class Node:
     Attributes:
         stage: MongoDB's name for the stage.
         children: The nodes that supply this node's input rows.
+        shares_stage: Whether it has no execution stage of its own, and opens that of its child.
     """
 
     stage = ""
+    shares_stage = False
     children: tuple[Node, ...] = ()
 
     def describe(self) -> Document:
@@ -251,6 +253,7 @@ class Subplan(Node, Struct, frozen=True):
 
     child: Node
     stage = "SUBPLAN"
+    shares_stage = True
 
     @property
     def children(self) -> tuple[Node, ...]:  # type: ignore[override]
@@ -362,6 +365,7 @@ class Project(Node, Struct, frozen=True):
     child: Node
     spec: Document
     stage: str = "PROJECTION_DEFAULT"
+    shares_stage = True
 
     @property
     def children(self) -> tuple[Node, ...]:  # type: ignore[override]
@@ -379,6 +383,7 @@ class Count(Node, Struct, frozen=True):
 
     child: Node
     stage = "COUNT"
+    shares_stage = True
 
     @property
     def children(self) -> tuple[Node, ...]:  # type: ignore[override]

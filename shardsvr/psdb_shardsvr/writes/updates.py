@@ -436,6 +436,34 @@ class UpdateExecutor:
                     runner.one(record, index, keep_images=keep_images)
         if result.matched or not upsert:
             return result
+        await self._insert_unmatched(
+            request,
+            name,
+            selection,
+            update,
+            result,
+            writer,
+            index,
+            validate=validate,
+            keep_images=keep_images,
+        )
+        return result
+
+    async def _insert_unmatched(
+        self,
+        request: Request,
+        name: str,
+        selection: Selection,
+        update: Update,
+        result: UpdateResult,
+        writer: Writer,
+        index: int,
+        *,
+        validate: bool,
+        keep_images: bool,
+    ) -> None:
+        """Build and insert the document of an upsert that matched nothing."""
+        db, op = request.db, request.op
         document = selection.scope.supplied
         if document is None:
             document = await Outcomes(update, selection.context, selection.env).upsert(
@@ -461,7 +489,7 @@ class UpdateExecutor:
             except IntentConflictError as conflict:
                 await ended(op, conflict)  # only the insert is repeated, so it may be a duplicate
             else:
-                return result
+                return
 
     @pausable
     async def _prepare_upsert(

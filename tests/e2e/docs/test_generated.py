@@ -85,3 +85,23 @@ def test_only_the_metrics_of_the_readme_are_replaced() -> None:
     assert f"-->\n- a figure\n{performance.END}" in made
     assert made.split(performance.BEGIN)[0] == readme.split(performance.BEGIN)[0]
     assert made.split(performance.END)[1] == readme.split(performance.END)[1]
+
+
+def test_the_comparison_shows_losses_and_every_topology() -> None:
+    comparison = importlib.import_module("comparison")
+    sides = {"psdb": 1.0, "mongodb": 2.0}
+    rates = {"operations_per_second": 4321.0, "median_ms": 1.0, "p99_ms": 9.0}
+    rows = [
+        {"group": "bulk", "name": name, "psdb_ms": ratio, "mongodb_ms": 1.0, "ratio": ratio}
+        for name, ratio in (("win", 0.125), ("loss", 2.0))
+    ]
+    run = {"documents": 10, "rounds": 3, "rows": rows, "clients": 16}
+    run |= {"start_seconds": sides, "idle_mib": sides, "final_mib": sides}
+    run |= {"throughput": dict.fromkeys(sides, rates)}
+    runs = [run | {"topology": topology} for topology in comparison.TOPOLOGIES]
+    results = {"mongodb": "7.0.34", "runs": runs}
+    assert "| Bulk writes | 0.50 | 1 of 2 | `loss`: 2.0 |" in comparison.summary(results)[-1]
+    page = "\n".join(comparison.sections(results))
+    assert "| Bulk writes | 0.50 | 0.50 | 0.50 |" in page
+    assert "| Two shards, MongoDB | 4,321 | 1 | 9 |" in page
+    assert comparison.chart(results).count("<circle") == 2

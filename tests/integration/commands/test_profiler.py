@@ -61,14 +61,16 @@ def test_a_find(profiled: Any) -> None:
 
 def test_get_more_and_commands(profiled: Any) -> None:
     list(profiled.things.find({}, batch_size=60))
+    list(profiled.things.aggregate([{"$match": {"a": 1}}, {"$group": {"_id": "$b"}}]))
     list(profiled.things.aggregate([{"$match": {"a": 1}}, {"$group": {"_id": 1}}]))
     assert profiled.things.find_one({"_id": 5}) is not None
     (more,) = entries(profiled, op="getmore")
     assert more["originatingCommand"]["find"] == "things"
     assert more["nreturned"] == 40
-    (command,) = entries(profiled, op="command")
+    command, count = entries(profiled, op="command")
     assert command["command"]["aggregate"] == "things"
     assert command["docsExamined"] == 10
+    assert (count["planSummary"], count["docsExamined"]) == ("COUNT_SCAN { a: 1 }", 0)
     point = entries(profiled, op="query")[-1]
     assert (point["planSummary"], point["docsExamined"]) == ("EXPRESS_IXSCAN { _id: 1 }", 1)
 

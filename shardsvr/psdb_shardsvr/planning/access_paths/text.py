@@ -51,6 +51,7 @@ class TextMatch(Node, Struct, frozen=True):
     prefix: Document
     search: Search
     stage = "TEXT_MATCH"
+    shares_stage = True
 
     @property
     def children(self) -> tuple[Node, ...]:  # type: ignore[override]
