@@ -154,7 +154,7 @@ class EagerTask:
             if self._waiting is not None:
                 work = _resume(*self._waiting)
                 if self._waiting[1] is None:  # it yielded in the middle of long work
-                    work = hosted(work)  # type: ignore[arg-type]
+                    work = hosted(work)
                 self._waiting = None
             elif self._queued is not None:
                 work, self._queued = hosted(self._queued), None

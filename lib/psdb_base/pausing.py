@@ -177,7 +177,7 @@ def _is_pure(module: str) -> bool:
     return module.startswith(_PURE_PACKAGES) and not module.startswith(_STATEFUL_PACKAGES)
 
 
-class _Runner(greenlet):
+class _Runner(greenlet):  # type: ignore[misc]
     """A greenlet that runs one step of a coroutine at a time. It is reused, as creation is slow.
 
     Attributes:
@@ -186,7 +186,7 @@ class _Runner(greenlet):
 
     idle: list[_Runner]
 
-    def run(self, *_: Any) -> None:  # type: ignore[override]
+    def run(self, *_: Any) -> None:
         outcome: list[Any] = []  # emptied by the receiver, so that an idle runner retains nothing
         while True:
             resume, argument = self.switch_back(outcome)
@@ -198,7 +198,7 @@ class _Runner(greenlet):
 
     def switch_back(self, value: object) -> Any:
         """Return control to `_host`; raise the exception that it delivers on resumption."""
-        message = self.parent.switch(value)  # type: ignore[union-attr]
+        message = self.parent.switch(value)
         if isinstance(message, BaseException):
             try:
                 raise message
@@ -225,7 +225,7 @@ async def hosted_for_all(coroutine: Coroutine[Any, Any, T]) -> T:
 @types.coroutine
 def _host(coroutine: Coroutine[Any, Any, T]) -> Generator[Any, Any, T]:
     if type(getcurrent()) is _Runner:  # an in-process router calls its shard
-        return (yield from coroutine)  # type: ignore[misc]
+        return cast("T", (yield from cast("Any", coroutine)))
     resume: Callable[[Any], Any] = coroutine.send
     argument: Any = None
     while True:

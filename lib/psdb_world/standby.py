@@ -58,7 +58,7 @@ class Standby:
         with theirs:
             self._process = subprocess.Popen(  # noqa: S603 -- our own program
                 [sys.executable, "-I", "-S", _PROGRAM, str(os.getpid()), str(stall_seconds_max)],
-                stdin=theirs,
+                stdin=theirs.fileno(),
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
                 cwd="/",

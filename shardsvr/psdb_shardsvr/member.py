@@ -507,8 +507,7 @@ class Member(Node):
         """Return the plan summary and the examined counts for the slow-operation log."""
         if op.execution is None and not (op.by_id or op.counted):
             return {}
-        fields = profiler.execution_fields(op)
-        return {"planSummary": fields["planSummary"], **profiler.examined_counts(op)}
+        return profiler.summary_field(op) | profiler.examined_counts(op)
 
     def lock_fields(self) -> Document:
         """Return the `currentOp` fields that report the fsync lock."""

@@ -241,11 +241,10 @@ def examined_counts(op: Operation) -> Document:
     return {"keysExamined": keys, "docsExamined": docs}
 
 
-def execution_fields(op: Operation) -> Document:
-    """Return the summary and the stage statistics of the operation's last plan."""
-    from psdb_shardsvr.planning.explain import shape_hashes, stage_statistics
+def summary_field(op: Operation) -> Document:
+    """Return the `planSummary` of the operation's last plan. Large filters do not slow it."""
     from psdb_shardsvr.planning.express import express_index
-    from psdb_shardsvr.planning.summary import has_stage, plan_summary
+    from psdb_shardsvr.planning.summary import plan_summary
 
     execution = op.execution
     if execution is None:
@@ -255,10 +254,21 @@ def execution_fields(op: Operation) -> Document:
     summary = plan_summary(execution.node)
     if op.name == "find" and express_index(execution.query, execution.node) is not None:
         summary = f"EXPRESS_{summary}"
+    return {"planSummary": summary}
+
+
+def execution_fields(op: Operation) -> Document:
+    """Return the summary and the stage statistics of the operation's last plan."""
+    from psdb_shardsvr.planning.explain import shape_hashes, stage_statistics
+    from psdb_shardsvr.planning.summary import has_stage
+
+    execution = op.execution
+    if execution is None:
+        return summary_field(op)
     return {
         **({"hasSortStage": True} if has_stage(execution.node, "SORT") else {}),
         **shape_hashes(execution.query),
-        "planSummary": summary,
+        **summary_field(op),
         "execStats": stage_statistics(execution.node, execution.root),
     }
 

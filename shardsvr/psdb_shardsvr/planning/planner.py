@@ -162,6 +162,7 @@ def _forbids_table_scan(query: Query) -> bool:
     return not _never_matches(query) and not is_internal(query.collection)
 
 
+@pausable
 def _never_matches(query: Query) -> bool:
     """Return whether the filter is false whatever the documents are, as `$in: []` is."""
     return fold_constants(query.filter.tree) == tree.Always(value=False)

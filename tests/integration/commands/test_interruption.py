@@ -24,7 +24,7 @@ BOUND_SECONDS = 60.0
 SLOW: Doc = {
     "$reduce": {
         "input": {"$range": [0, 600]},
-        "initialValue": 0,
+        "initialValue": "$_id",
         "in": {"$add": ["$$value", "$$this"]},
     }
 }

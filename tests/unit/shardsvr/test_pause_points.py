@@ -115,6 +115,18 @@ def test_a_time_limit_ends_it_at_the_next_pause(name: str) -> None:
     on_deployment(scenario)
 
 
+def test_logging_a_slow_query_does_not_read_its_filter() -> None:
+    async def scenario(server: Deployment) -> None:
+        await load(server, 1)
+        request, works = REQUESTS["$all"](COUNT // 4), []
+        for slow_ms in (0, 10**6, 0):  # the first run imports modules
+            await server.run({"profile": 0, "slowms": slow_ms})
+            works.append(await server.work_of(request))
+        assert works[2].total < works[1].total + 500
+
+    on_deployment(scenario)
+
+
 @pytest.mark.long
 def test_a_snapshot_catches_up_with_many_updates_in_slices() -> None:
     async def scenario(server: Deployment) -> None:
