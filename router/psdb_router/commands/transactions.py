@@ -20,7 +20,7 @@ from psdb_router.servers.messages import without_times
 from psdb_router.transactions.commit import confirm_reads
 from psdb_router.transactions.sessions import (
     RoutedTransaction,
-    abort_participants,
+    abort_outcomes,
     aborted,
     already_committed,
     code_of,
@@ -52,7 +52,8 @@ async def abort(request: Request[Router]) -> Any:
     transaction.ended = True
     if len(transaction.participants) == 1:
         return await request.node.forwarder.forward(request, next(iter(transaction.participants)))
-    await abort_participants(transaction)
+    if Code.NO_SUCH_TRANSACTION in await abort_outcomes(transaction):
+        raise aborted(transaction)  # an error had already aborted it on a shard
     return {}
 
 

@@ -348,25 +348,23 @@ def already_committed(number: int | None) -> MongoError:
 
 async def abort_participants(transaction: RoutedTransaction) -> bool:
     """Abort on all participants; return False if one did not confirm and is left to time out."""
+    return {0, Code.NO_SUCH_TRANSACTION}.issuperset(await abort_outcomes(transaction))
 
-    async def end(participant: Participant) -> bool:
+
+async def abort_outcomes(transaction: RoutedTransaction) -> list[int]:
+    """Abort on all participants, and return the error code of each, or 0."""
+
+    async def end(participant: Participant) -> int:
         try:
             await participant.channel.command(
                 "admin", {"abortTransaction": 1, **transaction.fields()}
             )
         except MongoError as error:
-            return error.code == Code.NO_SUCH_TRANSACTION
-        return True
+            return error.code
+        return 0
 
-    return all(
-        await asyncio.gather(
-            *(
-                end(participant)
-                for participant in transaction.participants.values()
-                if participant.begun
-            )
-        )
-    )
+    begun = [participant for participant in transaction.participants.values() if participant.begun]
+    return await asyncio.gather(*map(end, begun))
 
 
 def with_recovery_token(reply: Any, transaction: RoutedTransaction) -> Any:

@@ -6,11 +6,11 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.pausing import hosted
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_server.sessions.transactions import check_read_concern, not_supported
+from psdb_server.sessions.transactions import check_read_concern
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.transactions.session_transaction import SessionTransaction
 from psdb_shardsvr.transactions.sessions import aborted, committed, session_of
-from psdb_world.hybrid_clock import int_to_timestamp
+from psdb_shardsvr.transactions.two_phase_commit import vote_of
 
 
 def _transaction(request: Request[Member]) -> SessionTransaction | None:
@@ -91,11 +91,9 @@ async def prepare(request: Request[Member]) -> Reply:
         transaction = _transaction(request)
         if transaction is None:
             raise committed(session_of(request)[1])
-        if transaction.work.made:
-            transaction.work.end()
-            raise not_supported("Cannot create new collections inside distributed transactions")
-        known = transaction.work.prepare_now("commitTransaction", *session_of(request))
-    return {"prepareTimestamp": int_to_timestamp(known.at)}
+        work = transaction.work.prepare("commitTransaction", *session_of(request))
+        known = await (request.node.catalog.change(work) if transaction.work.made else work)
+    return vote_of(known)
 
 
 async def decide(request: Request[Member]) -> Reply:

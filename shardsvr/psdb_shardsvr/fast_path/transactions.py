@@ -11,6 +11,7 @@ from psdb_server.dispatch.replies import document_elements
 from psdb_server.dispatch.templates import Answer, RequestTemplate
 from psdb_shardsvr.fast_path.base import FastPathCommand
 from psdb_shardsvr.transactions.session_transaction import SessionTransaction
+from psdb_shardsvr.transactions.two_phase_commit import vote_of
 from psdb_shardsvr.writes import documents
 from psdb_store.records.collection import Collection
 from psdb_wire.connection import Connection
@@ -136,8 +137,7 @@ class Prepare(Ending):
         transaction = _open(self, lsid, number)
         if transaction is None or self.context.transactions.active(lsid) != number:
             return None
-        at = transaction.work.prepare_now(_BY, lsid, number).at
-        return b"\x11prepareTimestamp\0" + at.to_bytes(8, "little")
+        return document_elements(vote_of(transaction.work.prepare_now(_BY, lsid, number)))
 
 
 class Decide(Ending):

@@ -31,12 +31,14 @@ from psdb_base.shard_versions import CONFIG_SHARD
 from psdb_base.values import Document
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
 from psdb_server.parameters import Parameters
+from psdb_server.sessions.transactions import not_supported
 from psdb_shardsvr.concurrency.session_checkout import SessionCheckout
 from psdb_shardsvr.concurrency.write_admission import WriteAdmission
 from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase, PrimaryOnlyService
 from psdb_shardsvr.core.peers import ClusterPeers
 from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_shardsvr.transactions.sessions import Transactions
+from psdb_store.transactions.prepared import PreparedTransaction
 from psdb_world.futures import retrieve_error
 from psdb_world.hybrid_clock import int_to_timestamp
 
@@ -160,26 +162,30 @@ class TwoPhaseCommit(Coordinator[CommitCoordinators]):
         except MongoError as error:
             self._abort(error)
         else:
-            self.end_phase(decision={"commitTimestamp": max(votes)})
+            writers = [vote for vote in votes if "readOnly" not in vote]
+            if len(writers) > 1 and any("creates" in vote for vote in writers):
+                self._abort(
+                    not_supported("Cannot create new collections inside distributed transactions")
+                )
+            else:
+                time = max(vote["prepareTimestamp"] for vote in votes)
+                self.end_phase(decision={"commitTimestamp": time})
 
-    def _vote_here(self) -> Timestamp | None:
+    def _vote_here(self) -> Document | None:
         lsid, number = self._session
         part = self.context.transactions.latest.get(lsid)
         if part is None or part.number != number or part.work.made:
             return None
-        return int_to_timestamp(part.work.prepare_now("commitTransaction", lsid, number).at)
+        return vote_of(part.work.prepare_now("commitTransaction", lsid, number))
 
-    async def _vote(self, participant: Document) -> Timestamp:
+    async def _vote(self, participant: Document) -> Document:
         while True:
             try:
-                reply = await self._send(participant, _PREPARE)
+                return await self._send(participant, _PREPARE)
             except MongoError as error:
                 if error.code not in RETRYABLE_CODES:
                     raise error.with_context(f"from shard {participant['shard']}") from error
                 await asyncio.sleep(_PAUSE_SECONDS)
-            else:
-                time: Timestamp = reply["prepareTimestamp"]
-                return time
 
     async def give_up(self) -> None:
         """Abort after a failover, because the votes are lost."""
@@ -229,6 +235,16 @@ TWO_PHASE_COMMIT = Kind(
     ),
     make=TwoPhaseCommit,
 )
+
+
+def vote_of(prepared: PreparedTransaction) -> Document:
+    """Return a participant's vote. As in MongoDB, only a sole writer may create collections."""
+    vote: Document = {"prepareTimestamp": int_to_timestamp(prepared.at)}
+    if not prepared.effects:
+        vote["readOnly"] = True
+    elif prepared.effects[0]["op"] == "c":  # catalog changes come first
+        vote["creates"] = True
+    return vote
 
 
 def _abort_error(decision: Document) -> MongoError:

@@ -99,6 +99,10 @@ def creation_with_several_shards(run: Run) -> None:
     run.other.find("n")
     run.other.find("s")
     t.begin()({"distinct": "s", "key": "_id"})
+    run.other.find("m")
+    t.begin().update("s", {"_id": -7}, INC)  # changes nothing, so only one shard has written
+    t.insert("m", {"_id": 1})
+    t.commit()
 
 
 @history(CLUSTER)
@@ -249,6 +253,9 @@ def an_error_on_one_shard_aborts_all(run: Run) -> None:
     t.begin().find("s")
     run.other.update("s", {"_id": -1}, INC)
     t.update("s", {"_id": -1}, INC)
+    t.update("s", {"_id": 1}, INC)
+    t.abort()
+    t.begin().insert("s", {"_id": -1})
     t.update("s", {"_id": 1}, INC)
     t.abort()
 

@@ -128,7 +128,12 @@ FAULTS: tuple[Fault, ...] = (
         SECTIONS,
         "                await prepared.settled(ns)\n",
     ),
-    _by_seeds("a commit's time may lie before a vote's", TWO_PHASES, "max(votes)", "min(votes)"),
+    _by_seeds(
+        "a commit's time may lie before a vote's",
+        TWO_PHASES,
+        'max(vote["prepareTimestamp"]',
+        'min(vote["prepareTimestamp"]',
+    ),
     _by_seeds(
         "a decision is told before it is committed",
         TWO_PHASES,
