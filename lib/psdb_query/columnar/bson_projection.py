@@ -68,21 +68,28 @@ class _Copier:
         buffer, starts = objects.buffer, objects.offsets
         ends = starts + buffer.int32[starts]
         sizes = self._add(starts, starts + 4) + self._add(ends - 1, ends)
+        unseen = len(objects) * len(selection)
         for step in objects.walk(BSON_OBJECT):
             whole = np.full(len(step.rows), not self._including)
             for name, inner in selection.items():
                 at = step.named(name.encode(), buffer)
+                if not len(at):
+                    continue
+                unseen -= len(at)
                 if inner is None:
                     whole[at] = self._including
-                elif len(at):
-                    require(not (step.types[at] == BSON_ARRAY).any())
-                    at = at[step.types[at] == BSON_OBJECT]
-                    whole[at] = False
-                    nested = BsonValues(buffer, step.types[at], step.values[at])
-                    sizes[step.rows[at]] += self._add(step.starts[at], step.values[at])
-                    sizes[step.rows[at]] += self.add_objects(nested, inner)
+                    continue
+                require(not (step.types[at] == BSON_ARRAY).any())
+                at = at[step.types[at] == BSON_OBJECT]
+                whole[at] = False
+                nested = BsonValues(buffer, step.types[at], step.values[at])
+                header = self._add(step.starts[at], step.values[at])
+                sizes[step.rows[at]] += header + self.add_objects(nested, inner)
             if whole.any():
-                sizes[step.rows[whole]] += self._add(step.starts[whole], step.ends[whole])
+                rows = slice(None) if whole.all() else whole
+                sizes[step.rows[rows]] += self._add(step.starts[rows], step.ends[rows])
+            if self._including and not unseen:
+                break
         self._headers.append((starts, sizes))
         return sizes
 

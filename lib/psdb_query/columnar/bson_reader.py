@@ -75,13 +75,9 @@ class Buffer:
         self.int32 = np.ndarray(len(self.raw) - 3, "<i4", self.raw, strides=(1,))
         self.words = np.ndarray(len(self.raw) - 7, "<u8", self.raw, strides=(1,))
 
-    def string_ends(self, starts: Ints, words: Array | None = None) -> Ints:
-        """Return the offset after the NUL that ends each C string. `words` begin them."""
-        words = self.words[starts] if words is None else words
-        size = int(words[0]).to_bytes(8, "little").find(0) + 1
-        if size and not ((words ^ words[0]) & _BYTE_MASKS[size]).any():  # all are the same
-            return starts + size
-        ends = starts + (lengths := _leading_nonzero_bytes(words))
+    def string_ends(self, starts: Ints) -> Ints:
+        """Return the offset after the NUL that ends each C string."""
+        ends = starts + (lengths := _leading_nonzero_bytes(self.words[starts]))
         unfinished = np.flatnonzero(lengths == 8)
         for _ in range(_NAME_WORDS_MAX):
             if not len(unfinished):
@@ -104,6 +100,13 @@ class Buffer:
         return ends
 
 
+def _common_string(words: Array) -> bytes | None:
+    """Return the C string, with its NUL, that all words begin with, if there is one."""
+    first = int(words[0]).to_bytes(8, "little")
+    size = first.find(0) + 1
+    return first[:size] if size and not ((words ^ words[0]) & _BYTE_MASKS[size]).any() else None
+
+
 def _leading_nonzero_bytes(words: Array) -> Array:
     """Return the number of bytes, up to 8, before the first NUL of each little-endian word."""
     nuls = (words - _LOW_BITS) & ~words & _HIGH_BITS  # the lowest bit set marks the first NUL
@@ -118,12 +121,14 @@ class Step(Struct, frozen=True):
         rows: The containers.
         types: The BSON type of each element.
         heads: The first eight bytes at each element's name.
+        name: The name, with its NUL, if all elements have the same short one, as is usual.
         starts, values, ends: The offsets of the element, of its value, and after it.
     """
 
     rows: Ints
     types: Array
     heads: Array
+    name: bytes | None
     starts: Ints
     values: Ints
     ends: Ints
@@ -131,6 +136,8 @@ class Step(Struct, frozen=True):
     def named(self, name: bytes, buffer: Buffer) -> Ints:
         """Return the positions in this step of the elements with a name."""
         name += b"\0"
+        if self.name is not None:
+            return np.arange(len(self.rows) if self.name == name else 0)
         head = name[:8]
         found: Ints = np.flatnonzero(
             (self.heads & _BYTE_MASKS[len(head)]) == int.from_bytes(head, "little")
@@ -181,8 +188,10 @@ class BsonValues:
                 return
             require(len(steps) < _STEPS_MAX)
             heads = buffer.words[names := starts + 1]
-            values = buffer.string_ends(names, heads)
-            steps.append(Step(rows, types, heads, starts, values, buffer.value_ends(types, values)))
+            name = _common_string(heads)
+            values = buffer.string_ends(names) if name is None else names + len(name)
+            ends = buffer.value_ends(types, values)
+            steps.append(Step(rows, types, heads, name, starts, values, ends))
             yield steps[-1]
 
     def field(self, name: str) -> BsonValues:

@@ -2,42 +2,53 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
-from psdb_base.limits import YIELD_BYTES
+from psdb_base.limits import YIELD_BYTES, YIELD_DOCUMENTS
 from psdb_query.projection import Projection
 from psdb_shardsvr.planning import Query
 from psdb_shardsvr.planning.stages.column_scan import may_vectorize
-from psdb_store.records.record import Record
-
-CopyFields: TypeAlias = Callable[[list[Record]], list[bytes] | None]
-"""Projects the BSON of records without decoding it. None means that they must be decoded."""
+from psdb_store.records.record import NOT_PLAIN, Record
 
 _RECORDS_MIN: Final = 200
 _RECORDS_MAX: Final = 2048
 _BYTES_MAX: Final = 4 * YIELD_BYTES
 
 
-def field_copier(query: Query) -> CopyFields | None:
-    if query.projection is None or not may_vectorize(query):
-        return None
-    return partial(_copy_fields, query.projection)
+class FieldCopier:
+    """Projects the BSON of many records at once, without decoding it.
 
+    Attributes:
+        step: How many records to pass at a time. Long steps spread the fixed cost of NumPy calls.
+    """
 
-def step_after(copied: list[Record]) -> int:
-    """Return how many records to copy next. Long steps spread the fixed cost of NumPy calls."""
-    return max(_RECORDS_MIN, min(_RECORDS_MAX, YIELD_BYTES // len(copied[0].raw)))
+    def __init__(self, projection: Projection, record_bytes: int) -> None:
+        self._projection = projection
+        self.step = max(YIELD_DOCUMENTS, min(_RECORDS_MAX, YIELD_BYTES // record_bytes))
 
+    @staticmethod
+    def of(query: Query) -> FieldCopier | None:
+        if query.projection is None or not may_vectorize(query):
+            return None
+        collection = query.collection
+        return FieldCopier(query.projection, collection.data_size_bytes // collection.count)
 
-def _copy_fields(projection: Projection, records: list[Record]) -> list[bytes] | None:
-    if len(records) < _RECORDS_MIN or not all([record.is_plain for record in records]):  # noqa: C419
-        return None
-    from psdb_query.columnar.bson_projection import project, selection_of
-    from psdb_query.columnar.fallback import attempt
+    def copy(self, records: list[Record]) -> list[bytes] | None:
+        """Return the projected documents, or None if the records must be decoded."""
+        if len(records) < _RECORDS_MIN:
+            return None
+        from psdb_query.columnar.bson_projection import project, selection_of
+        from psdb_query.columnar.fallback import attempt
 
-    selection, raws = selection_of(projection), [record.raw for record in records]
-    if selection is None or sum(map(len, raws)) > _BYTES_MAX:
-        return None
-    return attempt(project, raws, selection, including=projection.kind == "inclusion")
+        selection, copied = selection_of(self._projection), None
+        raws = [record.raw for record in records if record.doc is not NOT_PLAIN]
+        if (
+            selection is not None
+            and len(raws) == len(records)
+            and sum(map(len, raws)) <= _BYTES_MAX
+        ):
+            including = self._projection.kind == "inclusion"
+            copied = attempt(project, raws, selection, including=including)
+        if copied is None:
+            self.step = YIELD_DOCUMENTS
+        return copied

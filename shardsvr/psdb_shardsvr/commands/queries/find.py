@@ -24,7 +24,7 @@ from psdb_shardsvr.commands.targets import find_collection
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.planning import Query, SortOverflowError, next_records, plan_query, split_natural
 from psdb_shardsvr.reads import buckets
-from psdb_shardsvr.reads.field_copying import CopyFields, field_copier, step_after
+from psdb_shardsvr.reads.field_copying import FieldCopier
 from psdb_shardsvr.reads.oplog import LogScan, OplogSource, direction_of
 from psdb_shardsvr.reads.projector import Projector
 from psdb_shardsvr.reads.tailing import TailSource, check_tailable
@@ -48,12 +48,11 @@ class FindSource:
         meta: Callable[[Any], Document] | None = None,
         spilled: Any = None,
         scripts: Any = None,
-        copy: CopyFields | None = None,
+        copier: FieldCopier | None = None,
         projector: Projector | None = None,
     ) -> None:
         self._projector = projector
-        self._copy = copy
-        self._step = YIELD_DOCUMENTS
+        self._copier = copier
         self._scripts = scripts
         self._execution = execution
         self._spilled = spilled
@@ -70,17 +69,16 @@ class FindSource:
         result: list[bytes] = []
         size = 0
         while len(result) < wanted and size <= REPLY_BATCH_BYTES_MAX:
-            room = min(wanted - len(result), self._step)
+            copier = self._copier
+            room = min(wanted - len(result), YIELD_DOCUMENTS if copier is None else copier.step)
             records = self._held[:room] or await self._next(op, room)
             self._held = self._held[room:]
             if self._shape is None and not self._show_record_id:
                 result.extend([record.raw for record in records])
-            elif self._copy is not None and (copied := self._copy(records)) is not None:
+            elif copier is not None and (copied := copier.copy(records)) is not None:
                 result += copied
                 size += sum(map(len, copied))
-                self._step = step_after(records)
             else:
-                self._step = YIELD_DOCUMENTS
                 work = partial(self._project_some, records, result)
                 size += work() if self._scripts is None else await self._scripts.run(op, work)
             if self._execution.done and not self._held:
@@ -312,7 +310,7 @@ def open_find(request: Request[Member], collection: Collection) -> FindSource:
         meta=meta,
         spilled=spilled,
         scripts=scripts if scripts is not None and scripts.used else None,
-        copy=None if show_record_id else field_copier(plan.query),
+        copier=None if show_record_id else FieldCopier.of(plan.query),
         projector=projector,
     )
 
