@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
 from psdb_query.filters import tree
+from psdb_query.filters.filter import walk
 
 _LEAVES: Final = (
     tree.Compare, tree.Exists, tree.GeoIntersects, tree.GeoWithin, tree.In, tree.Type,
@@ -14,6 +15,7 @@ _LEAVES: Final = (
 
 _CODES: Final[dict[type, int]] = {
     tree.ExprNode: Code.QUERY_FEATURE_NOT_ALLOWED,
+    tree.JsonSchema: Code.QUERY_FEATURE_NOT_ALLOWED,
     tree.Text: Code.BAD_VALUE,
 }
 
@@ -24,7 +26,8 @@ def check_partial(node: Any) -> None:
     The supported ones are `$and`, `$or`, comparisons, `$in` without regular expressions, `$exists:
     true`, `$type`, `$geoWithin` and `$geoIntersects`. The error is normally CannotCreateIndex (67).
     """
-    pending = [node]
+    # MongoDB rejects the operators in `_CODES` while it parses, before it looks at the others.
+    pending = [node, *(each for each in walk(node) if type(each) in _CODES)]
     while pending:
         current = pending.pop()
         if isinstance(current, (tree.And, tree.Or)):

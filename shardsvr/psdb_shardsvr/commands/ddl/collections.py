@@ -136,7 +136,7 @@ async def drop(request: Request[Member]) -> Reply:
         )
     reply: Document = {"ns": collection.ns}
     if not collection.is_view:
-        reply["nIndexesWas"] = len(collection.indexes)
+        reply["nIndexesWas"] = len(collection.indexes) - int(collection.is_clustered)
     try:
         await member.catalog.change(member.engine.drop_collection(collection), request.op)
     except MongoError as error:

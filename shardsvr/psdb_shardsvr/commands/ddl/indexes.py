@@ -143,6 +143,8 @@ async def _create_in(request: Request[Member], collection: Collection, *, existe
         reply["note"] = "all indexes already exist"
     elif "commitQuorum" in request.args or member.replica_set is not None:
         reply["commitQuorum"] = request.args.get("commitQuorum", "votingMembers")
+    if 0 < len(collection.indexes) - len(known) < len(checked):
+        reply["note"] = "index already exists"
     return reply
 
 

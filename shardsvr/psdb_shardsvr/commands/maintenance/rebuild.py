@@ -116,6 +116,10 @@ def _capped(request: Request[Member]) -> Document:
 
 
 _SIZE: Final = within(1, CAPPED_BYTES_MAX)
+_KEPT_OPTIONS: Final = (
+    *("changeStreamPreAndPostImages", "collation", "indexOptionDefaults", "storageEngine"),
+    *("validationAction", "validationLevel", "validator"),
+)
 
 
 async def _fill_capped(
@@ -123,8 +127,7 @@ async def _fill_capped(
 ) -> Collection:
     """Create a capped copy of a collection, dropping it again on failure."""
     member = request.node
-    if "collation" in source.options:
-        options["collation"] = source.options["collation"]
+    options |= {name: source.options[name] for name in _KEPT_OPTIONS if name in source.options}
     made = await member.catalog.change(member.engine.create_collection(source.db, name, options))
     try:
         await _copy(request, source, made)
