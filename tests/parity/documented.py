@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from psdb.compat.cases import Case, Leeway
+from psdb.compat.cases import Case, Leeway, View
 from psdb.compat.comparison import first_difference, with_approximate_functions
 
 
@@ -30,6 +30,15 @@ def documented_reason(case, difference):
         return "which of several mistakes is reported"
     if "getDefaultRWConcern" in step.command and "error" in difference.expected:
         return "default read and write concerns on a standalone server"
+    has_transaction = any("startTransaction" in each.command for each in case.steps)
+    if step.view is View.EVENTS and not has_transaction:
+        events = [
+            {name: value for name, value in event.items() if name not in ("lsid", "txnNumber")}
+            for event in difference.expected.get("documents", ())
+        ]
+        alone = Case(case.name, (step,))
+        if first_difference(alone, [{"documents": events}], [difference.actual]) is None:
+            return "events of a write without the shard key"
     if "Decimal128" in repr(difference.expected) and vanishes_in(with_approximate_functions(case)):
         return "last digits of transcendental functions of decimals"
     any_order = replace(step, leeway=(*step.leeway, Leeway.FIELD_ORDER))

@@ -185,9 +185,11 @@ class PipelineOutput:
             for number, statement in enumerate(statements)
         ]
         result = await self._run(db, name, inserts, ordered=False)
-        errors = result.errors
+        keeps_existing, errors = target.when_matched == "keepExisting", result.errors
+        if keeps_existing:  # also a document that has the same `_id` and another shard key
+            errors = [pair for pair in errors if pair[1].extra.get("keyPattern") != {"_id": 1}]
         matched = sorted(result.done - {row["index"] for row in result.upserted})
-        if matched and target.when_matched != "keepExisting":
+        if matched and not keeps_existing:
             updates = [Write(n, "update", _update(statements[n], collation)) for n in matched]
             errors += (await self._run(db, name, updates, ordered=False)).errors
         return merge_update_error(min(errors, key=itemgetter(0))[1]) if errors else None

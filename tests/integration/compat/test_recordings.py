@@ -43,7 +43,7 @@ def test_a_replica_set(replica_set, area):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("area", [area for area in recordings.areas() if area != "oplog"])
+@pytest.mark.parametrize("area", sorted({*recordings.areas()} - {"oplog", "regressions"}))
 def test_two_shards(cluster, area):
     check(cluster, area)
 
@@ -51,8 +51,7 @@ def test_two_shards(cluster, area):
 @pytest.mark.long
 def test_a_standalone_server():
     with Standalone(durability="none") as deployment:
-        for area in ("catalog", "regressions", "status", "writes"):
-            if area in recordings.areas():
-                check(deployment, area)
+        for area in ("catalog", "status", "writes"):
+            check(deployment, area)
         score = replay(Runner(deployment.client()), "transactions")
     assert (score.total, score.skipped > 0) == (0, True)

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
+from psdb_base.paths import array_index
 from psdb_base.values import Document
 from psdb_query.collation.spec import Collation
 from psdb_router.passthrough import Passthrough
@@ -126,18 +127,24 @@ def _count(body: Document) -> tuple[list[Any], Document]:
 
 
 def _distinct(body: Document) -> tuple[list[Any], Document]:
-    """Unwind every array along the key's path, as MongoDB does."""
-    path = str(body["key"])
-    parts = path.split(".")
-    unwound = [
-        {"$unwind": {"path": "$" + ".".join(parts[:count]), "preserveNullAndEmptyArrays": True}}
-        for count in range(1, len(parts) + 1)
-    ]
+    """Follow the key's path one component at a time, with the current value in the field `v`."""
+    first, *rest = str(body["key"]).split(".")
+    unwind = {"$unwind": {"path": "$v", "preserveNullAndEmptyArrays": True}}
+    steps: list[Any] = [{"$replaceWith": {"v": "$" + first}}]
+    for name in rest:
+        value = {"$cond": [{"$eq": [{"$type": "$v"}, "object"]}, "$v." + name, "$$REMOVE"]}
+        position = array_index(name)
+        if position is None:
+            steps.append(unwind)
+        else:  # after an array, a number is a position
+            value = {"$cond": [{"$isArray": "$v"}, {"$arrayElemAt": ["$v", position]}, value]}
+        steps.append({"$replaceWith": {"v": value}})
     return [
         {"$match": body.get("query", {})},
-        *unwound,
-        {"$match": {path: {"$exists": True}}},
-        {"$group": {"_id": "$" + path}},
+        *steps,
+        unwind,
+        {"$match": {"v": {"$exists": True}}},
+        {"$group": {"_id": "$v"}},
         {"$sort": {"_id": 1}},
         {"$group": {"_id": None, "values": {"$push": "$_id"}}},
     ], {"cursor": {}}
