@@ -25,9 +25,7 @@ from psdb_shardsvr.auth.store import AccountStore
 from psdb_shardsvr.catalog import compatibility
 from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
-from psdb_shardsvr.catalog.local_database import LocalDatabase
 from psdb_shardsvr.catalog.settings import Settings
-from psdb_shardsvr.catalog.snapshot_catalog import SnapshotCatalog
 from psdb_shardsvr.change_streams.stream import ChangeStreams
 from psdb_shardsvr.concurrency.fsync_lock import FsyncLock
 from psdb_shardsvr.concurrency.session_checkout import SessionCheckout
@@ -49,6 +47,7 @@ from psdb_shardsvr.maintenance.profiler import Profiler, ProfileWriter
 from psdb_shardsvr.maintenance.reaper import Reaper
 from psdb_shardsvr.maintenance.ttl import TtlMonitor
 from psdb_shardsvr.middleware.admissions import Admissions
+from psdb_shardsvr.middleware.local_database import LocalDatabase
 from psdb_shardsvr.middleware.read_concern import ReadConcernLayer
 from psdb_shardsvr.middleware.stacks import command_stack, transaction_stack
 from psdb_shardsvr.middleware.transactions import StatementSteps
@@ -65,6 +64,7 @@ from psdb_shardsvr.replication.replica_set import ReplicaSet
 from psdb_shardsvr.search.registry import SearchIndexes
 from psdb_shardsvr.sharding import config_servers
 from psdb_shardsvr.sharding.documents import Records
+from psdb_shardsvr.sharding.snapshot_catalog import SnapshotCatalog
 from psdb_shardsvr.sharding.state import ShardingState
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
 from psdb_shardsvr.transactions import reporting

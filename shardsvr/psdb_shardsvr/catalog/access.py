@@ -9,7 +9,7 @@ engine or `LocalCatalog` directly.
 from __future__ import annotations
 
 import asyncio
-from typing import Any
+from typing import Any, Protocol
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
@@ -19,13 +19,24 @@ from psdb_server.parameters import Parameters
 from psdb_server.sessions.transactions import WRITES
 from psdb_shardsvr.catalog.collections import check_writable_name, not_on_view, private_collection
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
-from psdb_shardsvr.catalog.snapshot_catalog import SnapshotCatalog
 from psdb_shardsvr.concurrency.write_timeout import waiting
 from psdb_shardsvr.core.storage import Storage
 from psdb_store.records.collection import Collection
 from psdb_store.records.states import Committed, State
 from psdb_store.transactions.transaction import Transaction
 from psdb_world.log import Logger
+
+
+class Snapshots(Protocol):
+    """The catalog as of a snapshot; see `psdb_shardsvr.sharding.snapshot_catalog`."""
+
+    def for_read(self, snapshot: Any, ns: str, latest: Collection | None) -> Collection | None: ...
+
+    def for_write(
+        self, transaction: Transaction, ns: str, latest: Collection | None
+    ) -> Collection | None: ...
+
+    def check_ownership(self, collection: Collection, at: int) -> None: ...
 
 
 class CollectionAccess:
@@ -36,7 +47,7 @@ class CollectionAccess:
         storage: Storage,
         catalog: LocalCatalog,
         parameters: Parameters,
-        snapshots: SnapshotCatalog,
+        snapshots: Snapshots,
         log: Logger,
     ) -> None:
         self._storage = storage

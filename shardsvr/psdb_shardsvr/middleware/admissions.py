@@ -13,11 +13,11 @@ from psdb_base.shard_versions import RoutingMetadata
 from psdb_query.numeric import clamp_to_long
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.templates import RequestTemplate
-from psdb_shardsvr.catalog.local_database import LocalDatabase
 from psdb_shardsvr.catalog.settings import DEFAULT_MAX_TIME, WRITE_BLOCK, Settings, default_concern
 from psdb_shardsvr.core.metadata_epoch import MetadataEpoch
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.maintenance.profiler import Profiler
+from psdb_shardsvr.middleware.local_database import LocalDatabase
 from psdb_shardsvr.replication.replica_set import ReplicaSet
 from psdb_shardsvr.sharding.critical_sections import CriticalSections
 from psdb_shardsvr.sharding.versions import ShardVersionCheck

@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from psdb_server.arguments.generic import WITH_RAW_DATA
 from psdb_server.dispatch.command import Command
+from psdb_server.dispatch.middleware import Middleware
 from psdb_server.sessions.transactions import ENDING
-from psdb_shardsvr.catalog.local_database import LocalDatabase, uses_engine
 from psdb_shardsvr.middleware.admissions import Admissions
+from psdb_shardsvr.middleware.local_database import LocalDatabase, uses_engine
 from psdb_shardsvr.middleware.no_op import (
     DeclaredAdmission,
     DeclaredMiddleware,
@@ -59,6 +60,15 @@ def _is_statement(command: Command) -> bool:
     return command.name not in ENDING
 
 
+def _local_step(local: LocalDatabase, writes: WriteLayers, *, is_replicated: bool) -> Middleware:
+    return DeclaredMiddleware(
+        "local database",
+        local.diverted(writes.under_fsync_lock),
+        lambda command: is_replicated and uses_engine(command),
+        no_op=NoOp(because="the fast path does not serve `local`"),
+    )
+
+
 def command_stack(
     admissions: Admissions, reads: ReadConcernLayer, writes: WriteLayers, local: LocalDatabase
 ) -> DeclaredStack:
@@ -72,12 +82,6 @@ def command_stack(
         )
         if admissions.is_replicated
         else ()
-    )
-    unreplicated = DeclaredMiddleware(
-        "local database",
-        local.diverted(writes.under_fsync_lock),
-        lambda command: admissions.is_replicated and uses_engine(command),
-        no_op=NoOp(because="the fast path does not serve `local`"),
     )
     return DeclaredStack(
         (
@@ -115,7 +119,7 @@ def command_stack(
                 _reads_at_levels,
                 no_op=NoOp(because="a template has no level"),
             ),
-            unreplicated,
+            _local_step(local, writes, is_replicated=admissions.is_replicated),
             DeclaredMiddleware("settle", writes.settled, _writes, no_op=unset),
             DeclaredMiddleware(
                 "fsync lock",

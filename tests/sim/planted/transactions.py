@@ -137,11 +137,10 @@ FAULTS: tuple[Fault, ...] = (
     _by_seeds(
         "a decision is told before it is committed",
         TWO_PHASES,
-        '            self.end_phase(decision={"commit',
-        "            self.document = dict(self.document, "
-        'decision={"commitTimestamp": max(votes)})\n'
-        "            await self.decide()\n"
-        '            self.end_phase(decision={"commit',
+        '                self.end_phase(decision={"commit',
+        '                self.document = dict(self.document, decision={"commitTimestamp": time})\n'
+        "                await self.decide()\n"
+        '                self.end_phase(decision={"commit',
     ),
     _by_seeds(
         "the outcome is not kept in the session's record",

@@ -31,7 +31,11 @@ class SnapshotCatalog:
         self._storage = storage
         self._identity = identity
         self._sharding = sharding
-        self.check_ownership = versions.check_snapshot_time
+        self._versions = versions
+
+    def check_ownership(self, collection: Collection, at: int) -> None:
+        """Raise SnapshotUnavailable (246) if a collection's data has moved since a time."""
+        self._versions.check_snapshot_time(collection, at)
 
     def for_read(self, snapshot: Any, ns: str, latest: Collection | None) -> Collection | None:
         """Return the collection that a snapshot reads. Raises SnapshotUnavailable (246)."""
