@@ -106,7 +106,11 @@ def mongo_cluster(directory, members=1):
     with ExitStack() as stack:
         config, *shards = (
             stack.enter_context(MongoReplicaSet(directory, size, name=name, role=role))
-            for name, role, size in (("cfg", "configsvr", 1), ("s0", "shardsvr", members), ("s1", "shardsvr", 1))
+            for name, role, size in (
+                ("cfg", "configsvr", 1),
+                ("s0", "shardsvr", members),
+                ("s1", "shardsvr", 1),
+            )
         )
         (port,) = free_ports(1)
         command = [program, f"--configdb={config.host}", f"--port={port}", "--nounixsocket"]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import runpy
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
 
 import pytest
 from pymongo import MongoClient
