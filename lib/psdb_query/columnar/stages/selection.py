@@ -102,13 +102,13 @@ class Sample(ColumnStage[SampleStage]):
         return is_plain and 0 < stage.size <= DECODE_ROWS
 
     async def run(self, source: Batches, run: Run) -> Batches:
-        random = np.random.default_rng(int(run.ports.random() * 2**53))
+        generator = np.random.default_rng(int(run.ports.random() * 2**53))
         documents: Batch = []
         keys = np.zeros(0)
         async for batch in source:
             await run.ports.checkpoint(len(batch))
             self.vectorized_rows += len(batch)
-            keys = np.concatenate((keys, random.random(len(batch))))
+            keys = np.concatenate((keys, generator.random(len(batch))))
             count = len(documents)
             kept = np.sort(np.argsort(keys, kind="stable")[: self.stage.size])
             added = self.needs.documents(batch.take(kept[kept >= count] - count))
