@@ -107,7 +107,7 @@ def _masked(document: Document) -> Document:
 
 def _oplog_entry(entry: Document) -> Document:
     """Return the fields that oplog readers use."""
-    kept = {name: entry[name] for name in ("op", "ns", "o", "o2") if name in entry}
+    kept: Document = {name: entry[name] for name in ("op", "ns", "o", "o2") if name in entry}
     if entry["op"] != "c":
         return kept
     if "applyOps" in entry["o"]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import json
+from typing import Final
 
 from pymongo import MongoClient
 
@@ -17,8 +18,8 @@ from psdb.compat.runner import Runner, SetupError
 from psdb.tools.connecting import arguments
 from psdb_base.values import Document
 
-_PROGRAM = "psdb compat"
-_SELECT_MS = 5000
+_PROGRAM: Final = "psdb compat"
+_SELECT_MS: Final = 5000
 
 
 def run(options: argparse.Namespace) -> int:
@@ -29,7 +30,7 @@ def run(options: argparse.Namespace) -> int:
         print_error(f"unknown area {unknown[0]!r}; choose from {', '.join(known)}", _PROGRAM)
         return EXIT_BAD_OPTIONS
     client: MongoClient[Document] = MongoClient(
-        options.uri, **{"serverSelectionTimeoutMS": _SELECT_MS} | arguments()
+        options.uri, serverSelectionTimeoutMS=_SELECT_MS, **arguments()
     )
     try:
         with client:

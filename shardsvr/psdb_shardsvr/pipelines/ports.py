@@ -281,7 +281,7 @@ class Foreign:
     ) -> Batch:
         """Fetch documents by a query, which `notablescan` rejects unless some index supports it."""
         contexts = self._ports.runner.contexts
-        context = contexts.context(None if collation is None else collation.document())
+        context = replace(contexts.context(), collation=collation)
         spec = [{"$match": {path: {"$in": values}}}]
         pipeline = compile_pipeline(spec, context, database=self._db, collection=self._name)
         return [doc async for batch in self.run(pipeline, contexts.env()) for doc in batch]

@@ -326,7 +326,7 @@ _LISTED_ORDER: Final = (
 
 def describe_index(index: Index) -> Document:
     """Return an index as `listIndexes` shows it."""
-    spec = {"v": 2} | index.spec
+    spec: Document = {"v": 2, **index.spec}
     if "background" in spec:
         spec["background"] = specifications.is_true(spec["background"])
     if "expireAfterSeconds" in spec:
