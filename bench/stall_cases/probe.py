@@ -78,12 +78,17 @@ _PING = _message({"ping": 1})
 
 
 class Probe:
-    """A server process: `program` is a one-member replica set, or `ROUTER`."""
+    """A server process: `program` is a one-member replica set, or `ROUTER`.
+
+    Attributes:
+        ping_seconds: The time between a ping's reply and the next ping.
+    """
 
     def __init__(self, directory: Path, program: list[str], cpu_seconds_max: float) -> None:
         self._directory = directory
         self._program = program
         self._cpu_seconds_max = cpu_seconds_max
+        self.ping_seconds = _PING_SECONDS
         self._starts = 0
         self._values: Document = {}
 
@@ -108,6 +113,9 @@ class Probe:
                 {"replSetInitiate": {"_id": "stalls", "members": members}, "$db": "admin"}
             )
         wait_until(lambda: self._command({"hello": 1})["isWritablePrimary"], interval=0.1)
+        if self._program != ROUTER:  # on a busy machine, a large transaction outlives the default
+            lifetime = {"transactionLifetimeLimitSeconds": 3600}
+            self._command({"setParameter": 1, **lifetime, "$db": "admin"})
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -187,7 +195,7 @@ class Probe:
             if "autocommit" in command:
                 command, first = command | session | first, {}
             self._client.sendall(_message(_substituted(command, self._values)))
-            while not select.select([self._client], [], [], _PING_SECONDS)[0]:
+            while not select.select([self._client], [], [], self.ping_seconds)[0]:
                 self._ping()
             reply = _receive(self._client)
             self._ping()  # work may remain after the reply

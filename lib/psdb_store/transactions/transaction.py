@@ -253,7 +253,8 @@ class Transaction:
         """Whether `commit` would block other requests noticeably unless it is given a plan."""
         if len(self.steps) > _SMALL_STEPS:
             return True
-        return sum(len((step.new or step.old).raw) for step in self.steps) >= LARGE_BYTES  # type: ignore[union-attr]
+        records = filter(None, (step.new or step.old for step in self.steps))
+        return sum(len(record.raw) for record in records) >= LARGE_BYTES
 
     @pausable
     async def plan_commit(self) -> WritePlan | None:
