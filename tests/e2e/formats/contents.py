@@ -30,6 +30,8 @@ PASSING = frozenset(
         "$gleStats",
         "$topologyTime",
         "electionId",
+        "retriedStmtId",
+        "retriedStmtIds",
         "lastCommittedOpTime",
         "operationTime",
         "opTime",
