@@ -93,6 +93,9 @@ async def collection_of(ask: Ask, db: str, row: Document, *, ordered: bool) -> D
     if row["type"] != "view":
         indexes = await documents_of(ask, db, {"listIndexes": name})
         found["indexes"] = [readable(bson.decode(one, ANY_DATE)) for one in indexes]
+        for index in found["indexes"]:
+            if index.get("clustered"):  # version 0.1.0 listed this only among the options
+                index.pop("expireAfterSeconds", None)
     return found
 
 
