@@ -9,7 +9,7 @@ from typing import TypeAlias
 from psdb_base.numpy_import import np
 from psdb_query.columnar.bson_reader import BSON_ARRAY, BSON_OBJECT, BsonValues
 from psdb_query.columnar.fallback import require
-from psdb_query.columnar.segments import Array, Ints, offsets_of
+from psdb_query.columnar.segments import Array, Ints, offsets_of, ranges
 from psdb_query.projection import Projection
 from psdb_query.projections import tree
 
@@ -47,6 +47,16 @@ def project(raws: list[bytes], selection: Selection, *, including: bool = True) 
     sizes = copier.add_objects(documents, selection)
     output = copier.copy(documents.buffer.bytes)
     return [output[start:end] for start, end in pairwise(offsets_of(sizes).tolist())]
+
+
+def _gather(source: Array, starts: Ints, lengths: Ints) -> Array:
+    """Concatenate ascending byte ranges."""
+    # An index takes eight bytes for each byte of output, and a mask one for each byte of input.
+    if 3 * lengths.sum() < len(source):
+        return source.take(ranges(starts, lengths))
+    runs = np.diff(np.column_stack((starts, starts + lengths)).ravel(), prepend=0)
+    mask = np.repeat(np.tile((False, True), len(starts)), runs)
+    return source[: len(mask)].compress(mask)
 
 
 class _Copier:
@@ -98,10 +108,7 @@ class _Copier:
         starts, lengths = np.concatenate(self._starts), np.concatenate(self._lengths)
         order = np.argsort(starts, kind="stable")
         starts, lengths = starts[order], lengths[order]
-        # A mask takes one byte for each byte of input, and an index eight for each byte of output.
-        runs = np.diff(np.column_stack((starts, starts + lengths)).ravel(), prepend=0)
-        mask = np.repeat(np.tile((False, True), len(starts)), runs)
-        output: Array = source[: len(mask)][mask]
+        output = _gather(source, starts, lengths)
         int32 = np.ndarray(len(output) - 3, "<i4", output, strides=(1,))
         offsets = offsets_of(lengths)
         for objects, sizes in self._headers:
