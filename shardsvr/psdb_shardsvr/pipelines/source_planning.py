@@ -11,6 +11,7 @@ from psdb_query.context import Env
 from psdb_query.filters import compile_filter, tree
 from psdb_query.filters.filter import walk
 from psdb_query.stages.meta import wanted_meta
+from psdb_query.stages.model import NOTHING
 from psdb_query.stages.pipeline import Pipeline, needed_paths
 from psdb_shardsvr.pipelines.geo_near import NearSource, nearest_first
 from psdb_shardsvr.pipelines.sources import group_keys, shown_fields
@@ -72,7 +73,10 @@ def plan_source(
         keys = group_keys(state, pipeline, chosen, env, hint, shown)
         if keys is not None:
             return PlannedSource(keys, leading.after_match)
-        if not chosen.is_trivial and needed_paths(pipeline.stages[leading.after_match :]) == set():
+        if (
+            not chosen.is_trivial
+            and needed_paths(pipeline.stages[leading.after_match :]) == NOTHING
+        ):
             query = Query(state, chosen, env, hint=hint, collation=context.collation)
             query.count = query.counted_later = True
             return PlannedSource(plan_query(query), leading.after_match)

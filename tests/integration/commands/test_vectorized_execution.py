@@ -75,3 +75,14 @@ def test_the_memory_limit_applies(numbers, stage):
         assert sorted(map(repr, numbers.aggregate([stage]))) == expected
     finally:
         admin.command("setParameter", 1, **{name: before})
+
+
+@pytest.mark.parametrize("last", [{"$count": "n"}, {"$group": {"_id": "$a", "n": {"$sum": 1}}}])
+def test_many_results_of_an_index_scan(numbers, last):
+    numbers.create_index("a")
+    pipeline = [{"$match": {"a": {"$gte": 1}}}, last]
+    expected = sum(n % 7 >= 1 for n in range(COUNT))
+    assert sum(group["n"] for group in numbers.aggregate(pipeline)) == expected
+    report = explain(numbers, pipeline)
+    assert report["stages"][0]["$cursor"]["executionStats"]["totalKeysExamined"] >= expected
+    assert "$count" in last or report["vectorizedStages"][0]["vectorizedDocs"] == expected
