@@ -53,6 +53,8 @@ class ColumnSource:
             return False
         if self.is_cached:
             return True
+        if self._query.count:  # its rows may be index entries, and nothing reads their fields
+            return False
         await self._gather(op, _ROWS_MIN)
         return not self._execution.done
 

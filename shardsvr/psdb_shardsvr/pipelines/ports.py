@@ -388,7 +388,7 @@ async def _run_adaptively(
 ) -> AsyncIterator[Batch]:
     """Run a pipeline on columns, or on rows if its plan turns out to return few documents."""
     source = ColumnSource(found.plan.query, execution)
-    if (needs_fields or source.is_cached) and await source.is_large(ports.op):
+    if await source.is_large(ports.op):
         from psdb_query.columnar.pipeline import ColumnPipeline
 
         results = ColumnPipeline(pipeline, found.done).run(source.batches(lambda: ports.op), run)

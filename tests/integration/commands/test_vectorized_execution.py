@@ -84,5 +84,6 @@ def test_many_results_of_an_index_scan(numbers, last):
     expected = sum(n % 7 >= 1 for n in range(COUNT))
     assert sum(group["n"] for group in numbers.aggregate(pipeline)) == expected
     report = explain(numbers, pipeline)
-    assert report["stages"][0]["$cursor"]["executionStats"]["totalKeysExamined"] >= expected
+    plan = report["stages"][0]["$cursor"] if "stages" in report else report
+    assert plan["executionStats"]["totalKeysExamined"] >= expected
     assert "$count" in last or report["vectorizedStages"][0]["vectorizedDocs"] == expected

@@ -267,7 +267,8 @@ async def _run_stages(
         if found.near is not None:
             run = replace(run, nearest_first=(found.near.path, found.near.condition))
         meta = record_meta(found.plan, execution, found.wanted) if found.wanted else None
-        rows = scan(ports, execution, needs_fields=True, meta=meta, read_ahead=read_ahead)
+        needs_fields = not found.plan.query.count
+        rows = scan(ports, execution, needs_fields=needs_fields, meta=meta, read_ahead=read_ahead)
         async for _ in pipeline.run(rows, run, skip_stages=found.done, counts=counts):
             pass
     return [], counts
