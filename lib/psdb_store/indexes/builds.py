@@ -21,7 +21,7 @@ from psdb_store.indexes.index import Index, duplicate_key_error
 from psdb_store.indexes.keys import MultikeyPaths
 from psdb_store.indexes.restrictions import restriction_error
 from psdb_store.records.collection import Collection
-from psdb_store.records.record import Record, peek_all
+from psdb_store.records.record import Record, peek_all, pieces_of
 
 _YIELDS_PER_BATCH: Final = 16
 """The number of yields to the event loop per batch.
@@ -30,7 +30,7 @@ A concurrent write needs several loop iterations, and generating keys (words, ar
 costs more than scanning a document.
 """
 _QUIET_BATCHES: Final = 4
-"""After this many batches without any write, an ordinary index takes each batch in one step."""
+"""After this many batches without any write, an ordinary index is built in larger steps."""
 Progress: TypeAlias = Callable[[int, int], None] | None
 """Called with (records done, total). An exception that it raises aborts the build."""
 
@@ -55,10 +55,10 @@ async def build(
     quiet, last_write = 0, log_end()
     for records in c.batches(slice_documents):
         quiet, last_write = quiet + 1 if log_end() == last_write else 0, log_end()
-        is_whole = quiet > _QUIET_BATCHES and index.is_ordinary
-        step = slice_documents if is_whole else max(1, slice_documents // _YIELDS_PER_BATCH)
-        for start in range(0, len(records), step):
-            batch = records[start : start + step]
+        is_quiet = quiet > _QUIET_BATCHES and index.is_ordinary
+        step = max(1, slice_documents // _YIELDS_PER_BATCH)
+        steps = (records[start : start + step] for start in range(0, len(records), step))
+        for batch in pieces_of(records) if is_quiet else steps:
             await hosted_for_all(_collect(runs, index, c, batch))
             done += len(batch)
             if progress is not None:

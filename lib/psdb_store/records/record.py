@@ -8,12 +8,13 @@ therefore need no check for eviction.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from itertools import repeat
 from typing import TYPE_CHECKING, Any, Final
 
 from msgspec import Struct
 
+from psdb_base.batching import cache_sized
 from psdb_base.bson_codec import decode, decode_all_plain, decode_plain
 from psdb_base.pausing import pausable
 from psdb_base.raw_fields import FieldSelector
@@ -92,6 +93,11 @@ class Record(Struct, eq=False, gc=False):
 def documents_of(records: list[Record]) -> list[Document]:
     """Return the decoded documents, avoiding a method call for those already cached."""
     return [doc if type(doc := record.doc) is dict else record.document() for record in records]
+
+
+def pieces_of(records: list[Record]) -> Iterator[list[Record]]:
+    """Split records into pieces that are decoded and processed together; see `cache_sized`."""
+    return cache_sized(records, sum([len(record.raw) for record in records]))
 
 
 def peek_all(records: list[Record], fields: Iterable[str] | None = None) -> list[Document]:

@@ -228,7 +228,9 @@ class Aggregate(_Read):
             except (MongoError, ValueError):
                 self._selections[rest] = None
         selection = self._selections[rest]
-        return selection and self.select(collection, pipeline[0]["$match"], selection)
+        if selection is None:
+            return None
+        return self.select(collection, pipeline[0]["$match"], selection)
 
 
 def _stage(stage: Any) -> tuple[str, Any]:

@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Iterator
 from typing import TYPE_CHECKING, Any, Final
 
 from psdb_base import bson_codec
+from psdb_base.batching import cache_sized
 from psdb_base.errors import Code, MongoError
 from psdb_base.pausing import LARGE_BYTES, pausable
 from psdb_base.values import Document
@@ -122,10 +123,13 @@ class OutputStages:
                 continue
             unit = self.storage.engine.unit(_BY)
             try:
-                plain = None if collection.options else documents.try_plain_documents(raws)
-                if plain is not None and unit.insert_all(collection, raws, *plain):
-                    raws = []
-                for encoded in raws:
+                done = 0
+                for piece in () if collection.options else cache_sized(raws, sum(map(len, raws))):
+                    plain = documents.try_plain_documents(piece)
+                    if plain is None or not unit.insert_all(collection, piece, *plain):
+                        break
+                    done += len(piece)
+                for encoded in raws[done:]:
                     raw, whole = self.preparer.prepare_insert(encoded)
                     if collection.is_timeseries:
                         raw, whole = prepare_measurement(collection, raw, whole)

@@ -11,6 +11,7 @@ from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.selections import DocumentSelector, Selection, planned, still_matching
 from psdb_shardsvr.writes.writer import Writer
 from psdb_store.records.collection import Collection, Record
+from psdb_store.records.record import pieces_of
 from psdb_store.transactions.write_intents import IntentConflictError
 from psdb_store.write_unit import WriteUnit
 
@@ -21,8 +22,11 @@ def _delete_some(
     """Delete records in one unit. Return the count, and the intent conflict that stopped it."""
     with writer.unit() as unit:
         done, conflict = 0, None
-        if len(records) > 1 and type(unit) is WriteUnit and unit.delete_all(collection, records):
-            done = len(records)
+        if len(records) > 1 and type(unit) is WriteUnit:
+            for piece in pieces_of(records):
+                if not unit.delete_all(collection, piece):
+                    break
+                done += len(piece)
         for record in records[done:]:
             try:
                 unit.delete(collection, record)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from psdb_base.batching import cache_sized
 from psdb_base.errors import Code, MongoError
 from psdb_base.pausing import LARGE_BYTES, pausable
 from psdb_base.values import Document
@@ -178,8 +179,11 @@ class InsertRun:
         scope.check()
         owned = scope.ownership
         with writer.unit() as unit:
-            if env is None and self._bulk_insert(unit, collection, raws[position:end], owned):
-                position = end
+            if env is None and (total := sum(map(len, raws[position:end]))) <= units.BYTES_MAX:
+                for piece in cache_sized(raws[position:end], total):
+                    if not self._bulk_insert(unit, collection, piece, position, owned):
+                        break
+                    position += len(piece)
             while position < end and size < units.BYTES_MAX:
                 if self._needs_preparing(raws[position]):
                     break
@@ -207,19 +211,20 @@ class InsertRun:
         return position, stop
 
     def _bulk_insert(
-        self, unit: Unit, collection: Collection, raws: list[bytes], owned: Ownership | None
+        self,
+        unit: Unit,
+        collection: Collection,
+        raws: list[bytes],
+        at: int,
+        owned: Ownership | None,
     ) -> bool:
         """Bulk-insert documents. Return False, changing nothing, if any needs individual checks."""
-        numbers = self.writer.fresh_numbers(self.first + self.done, len(raws))
+        numbers = self.writer.fresh_numbers(self.first + at, len(raws))
         if type(unit) is not WriteUnit or numbers is None or collection.is_timeseries:
             return False
-        if (
-            len(raws) == 1
-            or max(map(len, raws)) >= LARGE_BYTES
-            or sum(map(len, raws)) > units.BYTES_MAX
-        ):
+        if len(raws) == 1 or max(map(len, raws)) >= LARGE_BYTES:
             return False
-        decoded = self._decoded and self._decoded[self.done : self.done + len(raws)]
+        decoded = self._decoded and self._decoded[at : at + len(raws)]
         found = documents.try_plain_documents(raws, decoded)
         try:
             if found is None or not (owned is None or all(map(owned.owns, found[0]))):

@@ -27,6 +27,7 @@ from psdb_shardsvr.writes.validation import Validators
 from psdb_shardsvr.writes.writer import Unit, Writer
 from psdb_store.records.change_set import Version
 from psdb_store.records.collection import Collection, Record
+from psdb_store.records.record import pieces_of
 from psdb_store.transactions.write_intents import IntentConflictError
 from psdb_store.write_plan import WritePlan
 from psdb_store.write_unit import WriteUnit
@@ -221,15 +222,8 @@ class _Updater:
         """
         unit = self.writer.unit()
         try:
-            is_simple = not self.validate and self._large is None
-            if len(records) > 1 and type(unit) is WriteUnit and is_simple:
-                selection = self.selection
-                modified = update_batch(unit, self.collection, records, self.update, selection)
-                if modified is not None:
-                    self.result.matched += len(records)
-                    self.result.modified += modified
-                    return len(records), None
-            for done, record in enumerate(records):
+            first = self._write_batches(unit, records) if type(unit) is WriteUnit else 0
+            for done, record in enumerate(records[first:], first):
                 mark, matched = unit.savepoint(), self.result.matched
                 try:
                     self.apply(unit, record)
@@ -242,6 +236,20 @@ class _Updater:
         finally:
             self.writer.commit(unit)
         return len(records), None
+
+    def _write_batches(self, unit: WriteUnit, records: list[Record]) -> int:
+        """Update the leading records that need no individual handling, and return their number."""
+        if len(records) < 2 or self.validate or self._large is not None:
+            return 0
+        done = 0
+        for piece in pieces_of(records):
+            modified = update_batch(unit, self.collection, piece, self.update, self.selection)
+            if modified is None:
+                break
+            done += len(piece)
+            self.result.matched += len(piece)
+            self.result.modified += modified
+        return done
 
     def apply(self, unit: Unit, record: Record) -> tuple[Document, Document]:
         """Update one record inside a unit; return the document before and after."""

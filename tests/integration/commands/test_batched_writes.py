@@ -98,6 +98,15 @@ def test_same_replies_documents_and_events(db, seed):
     assert history(db, seed, padding) == reference
 
 
+def test_an_error_late_in_a_write_unit_keeps_the_earlier_writes(db):
+    rows = [{"_id": n, "n": "text" if n == 90 else 0, "pad": "x" * 500} for n in range(120)]
+    reply = db.command("insert", "c", documents=[*rows[:100], rows[0], *rows[100:]], ordered=False)
+    assert (reply["n"], [error["index"] for error in reply["writeErrors"]]) == (120, [100])
+    db.command("update", "c", updates=[{"q": {}, "u": {"$inc": {"n": 1}}, "multi": True}])
+    assert [one["n"] for one in db.c.find()] == [1] * 90 + ["text"] + [0] * 29
+    assert db.c.delete_many({}).deleted_count == 120
+
+
 def test_simple_statements_share_a_log_entry(db):
     db.c.insert_many({"_id": n} for n in range(3))
     with db.c.watch() as stream:
