@@ -137,14 +137,14 @@ def _diff_objects(
         removed = [name for name in paced(old) if name not in unmoved]
         changed = [name for name in paced(unmoved) if old[name] is not new[name]]
         count = len(unmoved)
+    if along is not None:
+        # MongoDB applies and logs the paths of an update in the order of their names.
+        changed.sort()
+        removed.sort()
     updated: Document = {}
     inner: Document = {}
     for name in changed if count <= CHUNK else paced(changed):
         _diff_values(name, old[name], new[name], updated, inner, levels, along)
-    if along is not None and len(updated) + len(inner) + len(removed) > 1:
-        # MongoDB applies and logs the paths of an update in the order of their names.
-        updated, inner = ({name: part[name] for name in sorted(part)} for part in (updated, inner))
-        removed.sort()
     added = dict(islice(new.items(), count, None)) if len(new) > count else {}
     delta: Document = {}
     if removed:

@@ -55,7 +55,8 @@ class FieldSelector:
 
     def beats_decoding(self, raws: list[bytes]) -> bool:
         """Return whether selecting and decoding the fields is faster than decoding everything."""
-        return sum(map(len, raws)) > len(raws) * _DECODED_BYTES_PER_FIELD * (len(self._names) + 1)
+        cost = _DECODED_BYTES_PER_FIELD * (len(self._names) + 0.5)  # the half is for the excerpt
+        return sum(map(len, raws)) > len(raws) * cost
 
     def spans(self, raw: bytes) -> Spans:
         """Locate the selected fields that a document has."""

@@ -29,7 +29,7 @@ _YIELDS_PER_BATCH: Final = 16
 A concurrent write needs several loop iterations, and generating keys (words, array elements, paths)
 costs more than scanning a document.
 """
-_QUIET_BATCHES: Final = 4
+_QUIET_BATCHES: Final = 3
 """After this many batches without any write, an ordinary index is built in larger steps."""
 Progress: TypeAlias = Callable[[int, int], None] | None
 """Called with (records done, total). An exception that it raises aborts the build."""
