@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from psdb.compat import recordings
-from psdb.compat.cases import Answers, Case
+from psdb.compat.cases import Answers, Case, Collection
 from psdb.compat.comparison import Difference, first_difference, with_approximate_functions
 from psdb.compat.runner import Runner, SetupError
 
@@ -36,22 +36,26 @@ def replay(runner: Runner, area: str) -> Score:
         if answers is None or (batch.needs_two_shards and len(runner.shards) < 2):
             score.skipped += len(batch.cases)
             continue
-        rejected: Difference | None = None
-        for case, expected in zip(batch.cases, answers, strict=True):
-            if expected is None:
-                score.skipped += 1
-                continue
-            try:
-                difference = rejected or _compare(
-                    case, expected, runner.run(batch.collections, case)
-                )
-            except SetupError as error:  # the other cases of the batch would fail likewise
-                difference = rejected = Difference(0, {}, {"setup": str(error)})
-            if difference is None:
-                score.passed += 1
-            else:
+        pairs = [pair for pair in zip(batch.cases, answers, strict=True) if pair[1] is not None]
+        score.skipped += len(batch.cases) - len(pairs)
+        try:
+            actual = _run(runner, batch.collections, [case for case, _ in pairs])
+        except SetupError as error:
+            rejected = Difference(0, {}, {"setup": str(error)})
+            score.failures += [(case, rejected) for case, _ in pairs]
+            continue
+        for (case, expected), got in zip(pairs, actual, strict=True):
+            if difference := _compare(case, expected, got):
                 score.failures.append((case, difference))
+            else:
+                score.passed += 1
     return score
+
+
+def _run(runner: Runner, collections: tuple[Collection, ...], cases: list[Case]) -> list[Answers]:
+    if all(case.is_read for case in cases):
+        return runner.run_reads(collections, cases)
+    return [runner.run(collections, case) for case in cases]
 
 
 def _compare(case: Case, expected: Answers, actual: Answers) -> Difference | None:

@@ -23,8 +23,8 @@ FAULTS = {
     ),
     "writes": (
         "psdb_query.updates.arrays",
-        "start = max(len(old) + at, 0) if at < 0 else at",
-        "start = 0 if at < 0 else at",
+        "if self.slice >= 0 else new[self.slice :]",
+        "if self.slice >= 0 else new[: -self.slice]",
     ),
     "pipelines": ("psdb_query.stages.unwind", "else Int64(at))", "else at)"),
     "transactions": (

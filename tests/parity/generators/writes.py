@@ -11,11 +11,10 @@ from psdb.compat.cases import DATABASE, Effect, Leeway, Step
 
 NEW_ID = Constant(20, 21, 22)
 NUMERIC_PATH = Weighted((9, ("i", "n", "n", "o.x", "a.0", "q", "r.0.x", "a.$[]")), (1, "~path"))
+OFFSET = Constant(-9, -3, -2, -1, 0, 1, 2, 3, 9)
 PUSH = {
     "$each": [Repeat("~nested", 0, 3)],
-    "$position?": ("~int", -2),
-    "$slice?": ("~int", -2),
-    "$sort?": (1, -1, {"x": 1}),
+    "...": Repeat(({"$position": OFFSET}, {"$slice": OFFSET}, {"$sort": (1, -1, {"x": 1})}), 0, 3),
 }
 OPERATORS = Weighted(
     (4, {"$set": ({"i": "~int"}, {"s": "~string"}, {"n": "~number"}, {"o.y": "~string"})}),
@@ -24,7 +23,7 @@ OPERATORS = Weighted(
     (4, ({"$inc": {"~numericPath": "~number"}}, {"$mul": {"~numericPath": "~number"}})),
     (2, ({"$min": {"~targetPath": "~scalar"}}, {"$max": {"~targetPath": "~value"}})),
     (1, {"$rename": {"~renamedPath": "~renamedPath"}}),
-    (3, {"$push": {"~listPath": ("~nested", PUSH)}}),
+    (4, {"$push": {"~listPath": ("~nested", PUSH, PUSH, PUSH)}}),
     (2, {"$addToSet": {"~listPath": ("~number", "~nested", {"$each": [Repeat("~int", 0, 3)]})}}),
     (1, {"$pop": {"~listPath": "~direction"}}),
     (

@@ -85,4 +85,5 @@ def test_the_recordings_reach_every_operator():
                         reach.add(case, expected)
     missing = reach.missing()
     for language in KNOWN.keys() - {"commands", "stages"}:
-        assert set(missing[language]) <= {"$sampleRate"}, language  # random, and only for filters
+        # PyMongo decodes the fields of a reference to a DBRef, which hides their names.
+        assert set(missing[language]) <= {"$db", "$id", "$ref", "$sampleRate"}, language
