@@ -188,8 +188,6 @@ def run_history(pair, seed, faults=()):
         history.step()
         for planned in (schedule, fault_steps):
             if step in planned:
-                if planned is schedule:  # otherwise `resume` would run the sync in this process
-                    sync.wait_for(lambda status: status["running"])
                 planned[step]()
     sync.succeed("commit")
     assert history.succeeded > STEPS // 3
@@ -224,6 +222,8 @@ def test_history_with_failovers_and_a_killed_sync(make_pair, direction, seed):
     def kill_sync():
         pair.sync.kill()
         pair.sync.start("resume")
+        # A late `resume` would overwrite the test's next request, such as `commit`.
+        pair.sync.wait_for(lambda status: status["running"])
 
     faults = [
         lambda: fail_over(pair.old, pair.source),
