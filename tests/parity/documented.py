@@ -39,6 +39,10 @@ def documented_reason(case, difference):
         alone = Case(case.name, (step,))
         if first_difference(alone, [{"documents": events}], [difference.actual]) is None:
             return "events of a write without the shard key"
+    if step.view is View.OPLOG and not has_transaction:
+        expected, actual = (_ungrouped(each) for each in (difference.expected, difference.actual))
+        if first_difference(Case(case.name, (step,)), [expected], [actual]) is None:
+            return "grouping of inserts in the oplog"
     if "Decimal128" in repr(difference.expected) and vanishes_in(with_approximate_functions(case)):
         return "last digits of transcendental functions of decimals"
     any_order = replace(step, leeway=(*step.leeway, Leeway.FIELD_ORDER))
@@ -46,3 +50,8 @@ def documented_reason(case, difference):
         if vanishes_in(replace(case, steps=(any_order,) * len(case.steps))):
             return "order of a field that is removed and set again"
     return None
+
+
+def _ungrouped(answer):
+    entries = answer.get("documents", ())
+    return {"documents": [one for each in entries for one in each["o"].get("applyOps", [each])]}
