@@ -1,0 +1,53 @@
+"""The guarantees under faults when every write counts as large and every pause point pauses.
+
+The workloads use small documents, which otherwise never reach write plans or pauses.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from psdb_base import bson_codec, pausing
+from psdb_shardsvr.fast_path import commands
+from psdb_shardsvr.writes import inserts, large_documents, statement_batches, updates
+from psdb_store.log import applier
+from psdb_store.transactions import transaction
+from psdb_store.write_plan import WritePlan
+from psdb_store.write_unit import WriteUnit
+from sim.replica_scenario import run_seed
+from sim.transaction_workload import TransactionScenario
+from support.slices import seeds
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
+
+SEEDS = seeds("PSDB_PAUSE_SEEDS", 1, 2)
+
+
+@pytest.fixture(autouse=True)
+def _everything_is_large(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    writers = (commands, inserts, large_documents, statement_batches, transaction, updates)
+    for module in (applier, bson_codec, *writers):
+        monkeypatch.setattr(module, "LARGE_BYTES", 1)
+    monkeypatch.setattr(pausing, "PAUSE_STEPS", 1)
+    monkeypatch.setattr(pausing.LargeDocuments, "seen", True)
+    apply, applied = WriteUnit.apply, []
+
+    def counting_apply(unit: WriteUnit, plan: WritePlan, **options: bool) -> bool:
+        applied.append(apply(unit, plan, **options))
+        return applied[-1]
+
+    monkeypatch.setattr(WriteUnit, "apply", counting_apply)
+    yield
+    assert sum(applied) > 5, "the workload did not reach the write plans"
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_transfers_are_atomic(seed: int) -> None:
+    assert TransactionScenario(seed, seconds=15.0).run().operations > 10
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_a_replica_set_keeps_its_guarantees(seed: int) -> None:
+    assert run_seed(seed).operations > 0
