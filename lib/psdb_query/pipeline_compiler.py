@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib
 from collections.abc import Iterable
+from functools import cache
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from msgspec.structs import replace
@@ -37,6 +38,7 @@ _PLACE_ERRORS: Final = {
     ),
 }  # fmt: skip
 
+_import_module: Final = cache(importlib.import_module)
 _METADATA_OF: Final = {"$sample": ("randVal", "sortKey"), "$sort": ("sortKey",)}
 
 _CLASSIC_ENGINE_PLACES: Final = ("$facet", "$lookup", "update")
@@ -148,7 +150,7 @@ def _parse_stage(element: Document, context: StageContext) -> list[Stage]:
             Code.API_STRICT_ERROR,
             f"stage {name} is not allowed with 'apiStrict: true' in API Version 1",
         )
-    module = importlib.import_module(f"psdb_query.stages.{row.module}")
+    module = _import_module(f"psdb_query.stages.{row.module}")
     stages: list[Stage] = module.PARSERS[name](spec, context)
     if (
         name in _SERVER_WIDE_STAGES

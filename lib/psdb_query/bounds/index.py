@@ -79,10 +79,13 @@ class Predicates:
 
     __slots__ = ("by_path", "conjuncts")
 
-    def __init__(self, node: tree.Node, env: Env) -> None:
+    def __init__(self, node: tree.Node, env: Env, only: tree.Node | None = None) -> None:
+        """Collect the predicates of all conjuncts, or of `only` that one."""
         self.conjuncts = conjuncts(node)
         self.by_path: dict[str, list[_Predicate]] = {}
         for number, conjunct in enumerate(paced(self.conjuncts, 4)):
+            if only is not None and conjunct is not only:
+                continue
             if isinstance(conjunct, tree.ExprNode):
                 for found in comparisons(conjunct.spec, env):
                     self._add(found.path, _Predicate(found, number, (), whole=False))

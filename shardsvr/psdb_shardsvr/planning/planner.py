@@ -7,6 +7,7 @@ from typing import Final
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.pausing import pausable
+from psdb_base.values import SCALAR_TYPES
 from psdb_query.bounds.index import Predicates
 from psdb_query.filters import tree
 from psdb_query.filters.normalization import fold_constants
@@ -49,7 +50,7 @@ def plan_query(query: Query) -> Plan:
         if _is_express(query):
             return Plan(query, nodes.IdLookup(key, express_stage(query)))
         return Plan(query, _finish(query, Candidate(nodes.IdLookup(key), sorted=True)))
-    predicates = Predicates(query.filter.tree, query.env)
+    predicates = Predicates(query.filter.tree, query.env, _deciding_conjunct(query))
     found, may_skip = _candidates(query, predicates)
     plans = [_finish(query, candidate) for candidate in found]
     if len(plans) == 1 and not may_skip:
@@ -123,6 +124,20 @@ _NON_POINT_TYPES: Final = (list, type(None))
 
 
 @pausable
+def _deciding_conjunct(query: Query) -> tree.Node | None:
+    """Return an equality on `_id` that makes the other conditions irrelevant to the plan."""
+    chosen = query.filter
+    if type(chosen.tree) is not tree.And or query.count or query.collection.options:
+        return None
+    options = (query.hint, query.min, query.max, query.allowed, query.collation, query.distinct)
+    if chosen.text or chosen.near or options.count(None) < len(options):
+        return None
+    for node in chosen.tree.children:
+        if type(node) is tree.Compare and node.path == "_id" and node.op == "$eq":
+            return node if type(node.value) in SCALAR_TYPES else None
+    return None
+
+
 def _candidates(query: Query, predicates: Predicates) -> tuple[list[Candidate], bool]:
     """Return the primary candidates, and whether skip scans are worth considering as well."""
     forced = required_index.candidates(query, predicates) or hints.candidates(query, predicates)
