@@ -87,6 +87,7 @@ BOUNDED = {
     "CachedBody.parsed": "as ParseCache._bodies",
     "ParseCache._bodies": "512 bodies of small reads",
     "Operation": "the one that set a timer, which has its context",
+    "PipelineCache._pipelines": "256 pipelines of at most 8 KiB",
     "RequestTemplate": "16 requests of each open connection",
     "RequestTemplate.body": "as RequestTemplate",
     "Record.doc": "as Collection.dirty",
