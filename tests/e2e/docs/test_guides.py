@@ -45,6 +45,14 @@ def test_the_pytest_examples_pass(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+def test_the_readme_opens_a_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    (example,) = blocks("README.md", "python", "Without a server to run")
+    exec(compile(example, "README.md", "exec"), {})
+    assert any(b"lamp" in path.read_bytes() for path in tmp_path.rglob("*.jsonl"))
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("page", "heading"), [("other-runners", "Python"), ("faults", "Inject a fault")]
 )

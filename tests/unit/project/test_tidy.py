@@ -131,6 +131,7 @@ BANNED_IMPORTS = {
     "shutil": REAL_WORLD | TESTS | EMBEDDED | {"psdb/launch/fork_server.py"},
     "socket": REAL_WORLD | PROCESS | TESTS | EMBEDDED,
     "subprocess": PROCESS
+    | {"lib/psdb_world/platforms/windows.py"}
     | TESTS
     | EMBEDDED
     | {"lib/psdb_world/javascript.py", "lib/psdb_world/standby.py"},

@@ -107,7 +107,8 @@ LANGUAGES = [
     ("norwegian", "husene og bilene", ["hus", "bil"]),
     ("finnish", "talot ja autot", ["talo", "auto"]),
     ("hungarian", "a házak és az autók", ["haz", "auto"]),
-    ("romanian", "casele și cărțile", ["cas", "cart"]),
+    ("romanian", "casele şi cărțile", ["cas", "cart"]),
+    ("romanian", "casele și", ["cas", "si"]),  # MongoDB lists only the spelling with a cedilla
     ("russian", "дома и книги", ["дом", "книг"]),
     ("turkish", "evler ve kitaplar", ["ev", "kitap"]),
 ]
