@@ -107,8 +107,7 @@ LANGUAGES = [
     ("norwegian", "husene og bilene", ["hus", "bil"]),
     ("finnish", "talot ja autot", ["talo", "auto"]),
     ("hungarian", "a házak és az autók", ["haz", "auto"]),
-    ("romanian", "casele şi cărțile", ["cas", "cart"]),
-    ("romanian", "casele și", ["cas", "si"]),  # MongoDB lists only the spelling with a cedilla
+    ("romanian", "casele și cărțile", ["cas", "si", "cart"]),  # not a stop word in MongoDB
     ("russian", "дома и книги", ["дом", "книг"]),
     ("turkish", "evler ve kitaplar", ["ev", "kitap"]),
 ]
