@@ -42,6 +42,7 @@ def test_a_sharded_cluster_keeps_its_guarantees(seed: int) -> None:
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
+@pytest.mark.long  # test_interleavings.py covers two-phase commit in `make test`
 @pytest.mark.parametrize("seed", SEEDS)
 def test_cross_shard_transfers_are_atomic(seed: int) -> None:
     """Every snapshot shows the same total and no partial transfer."""

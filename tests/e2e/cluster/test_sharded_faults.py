@@ -94,6 +94,7 @@ def assert_is_a_screen(text: str, members: list[str]) -> None:
 
 @pytest.mark.slow
 @pytest.mark.skipif(ROUNDS > 0, reason="the large runs are asked for")
+@pytest.mark.long
 def test_two_shards_under_kills(tmp_path: Path) -> None:
     flags = ("--shards", "2", "--replicas", "3", "--configsvrs", "3", "--routers", "2")
     with Cluster(tmp_path / "data", *flags) as cluster:

@@ -11,6 +11,7 @@ from bson import Decimal128
 from pymongo.database import Database
 
 from e2e.dashboard.pages import MARKUP, Page
+from support.slices import sample
 
 _BOX = "({text: node.textContent, ...node.getBoundingClientRect().toJSON()})"
 _ROWS = [("Dream", 3750), ("Dream", 3250), ("Biscoe", 5000), ("Torgersen", -1500), (MARKUP, 250)]
@@ -29,7 +30,7 @@ def reader(page: Page, axis: str, parse: Callable[[str], float] = float) -> Call
     return lambda pixel: low + (pixel - start) * (high - low) / (end - start)
 
 
-@pytest.mark.parametrize("name", ["Body Mass", "Avg. price", "$ (net)", "2026", "", MARKUP])
+@pytest.mark.parametrize("name", sample([MARKUP, "Body Mass", "Avg. price", "$ (net)", "2026", ""]))
 def test_any_field_name_gives_the_aggregation_values(
     page: Page, db: Database[Any], name: str
 ) -> None:

@@ -27,6 +27,7 @@ ZIPS = example.zip_documents()
 COUNTRIES = example.country_documents() or []
 BY_CODE = {country["_id"]: country for country in COUNTRIES}
 
+pytestmark = pytest.mark.long  # it loads 42,000 documents
 needs_countries = pytest.mark.skipif(
     not COUNTRIES, reason="the npm package world-countries is not there: run tests/tools.sh"
 )

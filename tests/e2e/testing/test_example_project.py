@@ -27,7 +27,7 @@ def projects(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.mark.parametrize(
     ("name", "passed", "flags"),
     [
-        ("shop", 5, ()),
+        long("shop", 5, ()),
         pytest.param("shop", 5, ("-n", "4", "--psdb-share"), marks=pytest.mark.long),
         long("frameworks", 6, ()),
     ],

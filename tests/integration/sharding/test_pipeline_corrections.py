@@ -52,8 +52,7 @@ def test_measurements_are_placed_by_their_sorted_metadata(db: Any) -> None:
         assert db.series.count_documents({"m": {"b": 0, "z": n}}) == 2
 
 
-def test_merge_on_the_router_inserts_fields_in_sorted_order(db: Any, spread: Any) -> None:
-    """This is MongoDB 8.0's order, and a documented difference from 8.3."""
+def test_merge_on_the_router_keeps_the_field_order(db: Any, spread: Any) -> None:
     db.source.insert_one({"_id": 99, "z": 1, "a": 2})
     db.source.aggregate([{"$merge": "spread"}])
-    assert list(spread.find_one({"_id": 99})) == ["_id", "a", "z"]
+    assert list(spread.find_one({"_id": 99})) == ["_id", "z", "a"]

@@ -308,10 +308,11 @@ def test_where(engine: Scripts, source: str, document: dict[str, Any], matches: 
     assert code.matches(document, {}) is matches
 
 
-def test_a_scope_is_seen_by_its_function(engine: Scripts) -> None:
+def test_code_with_a_scope_is_rejected(engine: Scripts) -> None:
     spec = {"$where": JavaScript("this.a > least", {"least": 5})}
-    chosen = compile_filter(spec, CompileContext(javascript=engine))
-    assert [chosen.matches({"a": a}, {}) for a in (4, 6)] == [False, True]
+    with pytest.raises(MongoError) as failure:
+        compile_filter(spec, CompileContext(javascript=engine))
+    assert failure.value.code == 4649201
 
 
 def test_sessions_do_not_see_each_other(engine: Scripts) -> None:

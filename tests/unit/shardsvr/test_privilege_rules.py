@@ -26,7 +26,9 @@ def test_every_rule_has_a_command():
 
 
 def test_every_source_stage_has_a_rule():
-    assert set(SOURCE_STAGES) == {name for name, row in STAGES.items() if row.source}
+    sources = {name for name, row in STAGES.items() if row.source}
+    searches = {name for name, row in STAGES.items() if row.searches}  # these require `find`
+    assert set(SOURCE_STAGES) == sources - searches
 
 
 def test_a_router_can_validate_every_command_that_it_forwards():
