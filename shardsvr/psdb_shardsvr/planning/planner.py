@@ -138,6 +138,7 @@ def _deciding_conjunct(query: Query) -> tree.Node | None:
     return None
 
 
+@pausable
 def _candidates(query: Query, predicates: Predicates) -> tuple[list[Candidate], bool]:
     """Return the primary candidates, and whether skip scans are worth considering as well."""
     forced = required_index.candidates(query, predicates) or hints.candidates(query, predicates)
