@@ -6,6 +6,7 @@ Each subcommand imports its modules on demand, to keep startup fast.
 from __future__ import annotations
 
 import argparse
+import contextvars
 import io
 import sys
 from pathlib import Path
@@ -34,7 +35,8 @@ def main(argv: list[str] | None = None) -> int:
         return _run_server(options, arguments)
     from psdb.cli.failures import run_tool
 
-    return run_tool(_dispatch_tool, options)
+    # The tool's credentials are a context variable, and must not outlive this call.
+    return contextvars.copy_context().run(run_tool, _dispatch_tool, options)
 
 
 def _use_utf_8() -> None:
