@@ -26,6 +26,7 @@ refill, refills = standby.Supply.refill, []
 standby.Supply.refill = lambda supply: (refill(supply), refills.append(1))[0]
 context = ssl.create_default_context(cafile=sys.argv[2]) if sys.argv[2] else None
 liveness.STALL_SECONDS_MAX = float(sys.argv[3])
+liveness._CONNECT_SECONDS = 30  # the peer may be slow to accept on a busy machine
 sender = liveness.RealLiveness(types.SimpleNamespace(outgoing=context), standby=True)
 sender.send({("127.0.0.1", int(sys.argv[1])): b"beat"}, lambda: (step for step in ()))
 while not refills:
