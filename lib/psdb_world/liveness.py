@@ -103,7 +103,7 @@ class _Peer:
 
 
 class _HangDetector:
-    """Tells a hung event loop from a slow one. Only the liveness thread may use it."""
+    """Distinguishes a hung event loop from a slow one. Only the liveness thread may use it."""
 
     def __init__(self) -> None:
         self._alive = self._progress = self._cpu_when_alive = self._cpu_at_progress = 0.0

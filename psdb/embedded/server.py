@@ -54,7 +54,7 @@ async def _serve_leases(directory: Path, router: Node, port: int, stopped: async
 
 
 def _report_ready(log: Path) -> None:
-    """Tell the parent that leases are granted, and send all later output to the log."""
+    """Notify the parent that leases are granted, and send all later output to the log."""
     with suppress(OSError):  # the parent has exited
         os.write(1, files.READY)
     with log.open("ab") as file:

@@ -348,7 +348,7 @@ class Cursors:
     async def end_transaction(self, cursor: Cursor, *, is_routed: bool) -> None:
         """Close a cursor whose transaction has ended.
 
-        A member's own cursor stays registered until it expires, so that a `getMore` is told which
+        A member's own cursor stays registered until it expires, so that a `getMore` reports which
         transaction it belongs to. A router forgets its cursors with their transaction.
         """
         if cursor.in_use or is_routed:

@@ -64,7 +64,7 @@ class Collection:
         saved_rid: The highest record id that a checkpoint may have saved.
         rewrite: Forces the next checkpoint to compact the data file.
         intents: The write intents of open transactions; None if there are none.
-        column_cache: The columns that scans have read, or None. It is told of every change.
+        column_cache: The columns that scans have read, or None. Every change notifies it.
         scans: Number of collection scans, maintained by the planner.
         usage: The server's usage statistics. Reset by a rename.
         collation: The compiled default collation; None means binary comparison.

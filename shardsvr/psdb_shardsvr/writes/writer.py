@@ -152,7 +152,7 @@ class RetryableWriter(Writer):
 
     def record(self, unit: Unit, index: int, result: Document) -> None:
         """Put a statement's result into the entry that holds its effects."""
-        if self._request.args.get("new"):  # the oplog tells which image a findAndModify returned
+        if self._request.args.get("new"):  # the oplog shows which image a findAndModify returned
             result = {**result, "new": True}
         unit.statement(self._number(index), result)
         self._fresh = True
