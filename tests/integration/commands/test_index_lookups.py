@@ -9,6 +9,8 @@ import pytest
 from bson import DatetimeMS, Decimal128, Int64
 from pymongo import MongoClient
 
+from support.servers import Server
+
 VALUES = [0, 1, 2, 2.0, Int64(3), 2.5, float("nan"), Decimal128("1"), "a", "b", True, DatetimeMS(5)]
 INDEXES = [[("a", 1), ("b", -1)], [("s.x", -1)], [("tags", 1)], [("b", 1), ("n", 1)]]
 GENERAL = {"comment": "a request with a comment has no template"}
@@ -33,6 +35,19 @@ def filters(rng):
         {"_id": rng.randrange(130), "other": None},
         {},
     ]
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    """A private server: settings that other tests leave on the shared one disable the fast path."""
+    with Server.up(tmp_path_factory.mktemp("lookups")) as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def client(server):
+    with MongoClient(server.uri) as connected:
+        yield connected
 
 
 @pytest.fixture
