@@ -99,4 +99,5 @@ def test_a_login_edits_within_its_privileges(page: Page, tmp_path: Path) -> None
                 other.wait(".indexes td:text-is('_id_')")
                 other.click(".tabs >> text=Documents")
                 other.press("Log out")
+                other.wait("button:text-is('Log in')")  # logging out reloads the page
             assert root.work.c.distinct("_id") == [0, "readWrite"]
