@@ -179,12 +179,13 @@ def test_a_third_shard_joins(network: Network, client: MongoClient[Any]) -> None
 @pytest.mark.slow
 @pytest.mark.timeout(120)
 @pytest.mark.long
-def test_mongosh_sees_the_shards(network: Network) -> None:
+def test_mongosh_sees_the_shards(network: Network, client: MongoClient[Any]) -> None:
     import subprocess
 
     mongosh = ROOT / "node_modules/.bin/mongosh"
     if not mongosh.exists():
         pytest.skip("mongosh is not installed (see tests/tools.sh)")
+    client.admin.command("shardCollection", "shop.listed", key={"_id": 1})
     uri = f"mongodb://{network['router2'].address}:27017/shop"
     run = subprocess.run(
         [str(mongosh), uri, "--quiet", "--eval", "sh.status()"],
@@ -193,5 +194,5 @@ def test_mongosh_sees_the_shards(network: Network) -> None:
         timeout=90,
     )
     assert run.returncode == 0, run.stderr
-    for text in ("shardingVersion", "a/a1:27018,a2:27018,a3:27018", "shop.orders"):
+    for text in ("shardingVersion", "a/a1:27018,a2:27018,a3:27018", "shop.listed"):
         assert text in run.stdout
