@@ -186,7 +186,7 @@ _SHARED: Final = "psdb_testserver"
 
 
 def _is_shared(config: pytest.Config) -> bool:
-    """Return whether workers share servers. A shared server cannot tell whose query scanned."""
+    """Return whether workers share servers. A shared server cannot attribute scans to tests."""
     return _is_on(config, "psdb_share") and not _is_on(config, "psdb_forbid_scans")
 
 

@@ -69,7 +69,7 @@ def _without_common_parts(expected: Any, actual: Any) -> tuple[Any, Any]:
 
 
 def as_text(value: Any) -> str:
-    """Return one line of Extended JSON in which the numeric types can be told apart."""
+    """Return one line of Extended JSON that distinguishes the numeric types."""
     text = _json(value)
     return text if len(text) <= _LINE_LENGTH_MAX else f"{text[:_LINE_LENGTH_MAX]}…"
 

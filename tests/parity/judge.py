@@ -109,7 +109,7 @@ def _outcome(collections, case, expected, actual):
 
 
 def equivalent_collections(collections, case):
-    """Yield the collections, and then forms of them that no specified answer can tell apart."""
+    """Yield the collections, and then forms of them that give the same specified answers."""
     yield collections
     if any(step.view is not View.REPLY for step in case.steps):
         return

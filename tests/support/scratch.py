@@ -1,7 +1,7 @@
 """The location of the tests' temporary files.
 
-Servers sync their files constantly, which on a disk takes much of the suite's time. No test can
-tell the difference: a killed process keeps the page cache, and power cuts are simulated.
+Servers sync their files constantly, which on a disk takes much of the suite's time. The results
+are the same in memory: a killed process keeps the page cache, and power cuts are simulated.
 """
 
 from __future__ import annotations

@@ -31,7 +31,7 @@ def attempt(work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T | None
     """Run vectorized work that has no side effects. None means that row code must redo it.
 
     A query error also yields None. Vectorized code may evaluate operands that row code skips, so
-    only row code can tell whether the error is real, and which document causes it.
+    only row code determines whether the error is real, and which document causes it.
     """
     try:
         with np.errstate(all="ignore"), steps.limited(_LOOP_STEPS_MAX):

@@ -1,4 +1,4 @@
-"""A read view sees the collection that a name referred to, or is told that it cannot."""
+"""A read view sees the collection that a name referred to, or the read fails."""
 
 from __future__ import annotations
 
