@@ -18,7 +18,7 @@ ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT), str(ROOT / "tests"), str(ROOT / "bench")]
 
 from stall_cases.model import EMPTY, Case, Document, find  # noqa: E402
-from stall_cases.probe import MEMBER, Probe  # noqa: E402
+from stall_cases.probe import Probe, command_line  # noqa: E402
 
 SECONDS_MAX = 0.05
 
@@ -34,7 +34,10 @@ def main() -> int:
     documents = [{"_id": name, "at": border} for name, border in borders.items()]
     load = {"insert": "c", "documents": documents, "ordered": False}
     query = find({"at": {"$geoIntersects": {"$geometry": borders[options.country]}}})
-    with tempfile.TemporaryDirectory() as name, Probe(Path(name), MEMBER, 120) as probe:
+    with (
+        tempfile.TemporaryDirectory() as name,
+        Probe(Path(name), command_line("member"), 120) as probe,
+    ):
         probe.ping_seconds = 10  # pings would add to the CPU time
 
         def seconds(label: str, command: Document) -> float:

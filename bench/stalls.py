@@ -28,7 +28,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, get_args
 
 import bson
 import orjson
@@ -36,9 +36,9 @@ import orjson
 ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT), str(ROOT / "tests"), str(ROOT / "bench")]
 
-from stall_cases import commands, coverage, expressions, queries  # noqa: E402
-from stall_cases.model import ROWS, Case, Document  # noqa: E402
-from stall_cases.probe import MEMBER, REPLICA_SET, ROUTER, Cost, Probe  # noqa: E402
+from stall_cases import clusters, commands, coverage, expressions, queries  # noqa: E402
+from stall_cases.model import ROWS, Case, Deployment, Document  # noqa: E402
+from stall_cases.probe import MEMBER, Cost, Probe, command_line  # noqa: E402
 
 STALL_SECONDS_MAX = 0.25
 GROWTH_MAX = 15
@@ -50,7 +50,7 @@ SECONDS_FLOOR, MEGABYTES_FLOOR = 0.02, 16
 
 def all_cases() -> list[Case]:
     """Return the cases, ordered so that consecutive ones can share their data."""
-    found = [*expressions.cases(), *queries.cases(), *commands.cases()]
+    found = [*expressions.cases(), *queries.cases(), *commands.cases(), *clusters.cases()]
     return sorted(found, key=lambda case: (case.data.name, case.scales_data, case.modifies))
 
 
@@ -169,13 +169,20 @@ def server(program: list[str], options: argparse.Namespace) -> Iterator[Probe]:
         yield probe
 
 
-def run(program: list[str], cases: list[Case], options: argparse.Namespace) -> dict[str, Document]:
-    if not cases:
-        return {}
-    with server(program, options) as probe:
-        costs = measure(probe, cases, options.share)
-    judge = program in (MEMBER, ROUTER)
-    return {case.label: summarize(case, costs[case.label], judge=judge) for case in cases}
+def run(member: list[str], cases: list[Case], options: argparse.Namespace) -> dict[str, Document]:
+    rows = {}
+    for deployment in get_args(Deployment):
+        if chosen := [case for case in cases if case.on == deployment]:
+            with server(command_line(deployment, member), options) as probe:
+                costs = measure(probe, chosen, options.share)
+            for case in chosen:
+                rows[case.label] = summarize(case, costs[case.label], judge=member is MEMBER)
+    return rows
+
+
+def is_comparable(case: Case) -> bool:
+    """Return whether a case can run on a single `mongod`."""
+    return case.on in ("member", "standalone") and not case.data.search_indexes
 
 
 def main() -> int:
@@ -187,17 +194,17 @@ def main() -> int:
     parser.add_argument("--json", type=Path, help="also write the results to this file")
     options = parser.parse_args()
     cases = [case for case in all_cases() if re.search(options.only, case.label)]
-    on_member = [case for case in cases if not case.on_router]
-    ours = run(MEMBER, on_member, options)
-    ours |= run(ROUTER, [case for case in cases if case.on_router], options)
-    with server(MEMBER, options) as probe:
+    ours = run(MEMBER, cases, options)
+    with server(command_line("member"), options) as probe:
         ours |= past_limits(probe, options.only)
-    comparable = [case for case in on_member if not case.data.search_indexes]
-    theirs = run([options.mongod, *REPLICA_SET], comparable, options) if options.mongod else {}
+    comparable = [case for case in cases if is_comparable(case)]
+    theirs = run([options.mongod], comparable, options) if options.mongod else {}
     show(ours, theirs)
     missing = coverage.missing(all_cases())
     misses = sum(bool(row["misses"]) for row in ours.values())
-    print(f"\n{misses} of {len(ours)} cases miss a target.\nNo case for: {', '.join(missing)}")
+    print(f"\n{misses} of {len(ours)} cases miss a target.")
+    if missing:
+        print(f"No case for: {', '.join(missing)}")
     if options.json:
         results = {"share": options.share, "psdb": ours, "mongodb": theirs, "missing": missing}
         options.json.write_text(json.dumps(results, indent=1) + "\n", encoding="utf-8")

@@ -1,7 +1,8 @@
 """Cases for commands, and requests that exceed a limit.
 
-The runner replaces the strings `CURSOR` and `LOADED` with the id of the last cursor and the cluster
-time before the data was loaded, and runs commands with `autocommit` in one transaction.
+The runner replaces the strings `CURSOR`, `LOADED` and `MEMBERS` with the id of the last cursor, the
+cluster time before the data was loaded and the members of the replica set. It runs commands with
+`autocommit` in one transaction.
 """
 
 from __future__ import annotations
@@ -12,15 +13,18 @@ from typing import Any
 from bson import MaxKey, MinKey
 
 from stall_cases.model import (
+    ADMIN,
     ARRAY,
     BATCH_MAX,
     ELEMENTS_MAX,
     EMPTY,
+    IN_TRANSACTION,
     INDEXED,
     NESTED,
     POLYGON,
     ROWS,
     SEARCHED,
+    START,
     SUBDOCUMENTS_MAX,
     TEXT,
     Case,
@@ -29,28 +33,29 @@ from stall_cases.model import (
     Document,
     aggregate,
     find,
+    insert,
     items,
     numbers,
     operand,
+    small,
     update,
 )
 
-_ADMIN = {"$db": "admin"}
-_IN_TRANSACTION = {"autocommit": False}
 _USER = {"createUser": "u", "pwd": "secret", "roles": []}
 _ROLE = {"createRole": "r", "privileges": [], "roles": []}
 _PRIVILEGES = [{"resource": {"db": "stalls", "collection": ""}, "actions": ["find"]}]
 _SHAPE = {"find": "c", "filter": {"n": 1}, "$db": "stalls"}
+_EXPIRY = {"changeStreamOptions": {"preAndPostImages": {"expireAfterSeconds": "off"}}}
 _WITHOUT_ARGUMENTS = (
     "buildInfo connPoolStats connectionStatus currentOp features fsync getCmdLineOpts "
     "getDefaultRWConcern getDiagnosticData hello hostInfo invalidateUserCache isMaster ismaster "
     "listCommands listDatabases lockInfo logRotate logout ping replSetGetConfig replSetGetStatus "
-    "serverStatus shardingState startSession top whatsmyuri"
+    "replSetStepUp rotateCertificates serverStatus shardingState startSession top whatsmyuri"
 )
 _READS: dict[str, Commands] = {
-    **{name: {name: 1, **_ADMIN} for name in _WITHOUT_ARGUMENTS.split()},
+    **{name: {name: 1, **ADMIN} for name in _WITHOUT_ARGUMENTS.split()},
     **{name: {name: 1} for name in ("dbStats", "listCollections")},
-    **{name: {name: 1} for name in ("rolesInfo", "usersInfo")},
+    **{name: {name: 1} for name in ("dbHash", "rolesInfo", "usersInfo")},
     **{
         name: {name: "c"}
         for name in (
@@ -59,7 +64,7 @@ _READS: dict[str, Commands] = {
         )
     },
     **{
-        name: {name: [], **_ADMIN}
+        name: {name: [], **ADMIN}
         for name in (
             "endSessions", "killAllSessions", "killAllSessionsByPattern", "killSessions",
             "refreshSessions",
@@ -68,22 +73,22 @@ _READS: dict[str, Commands] = {
     "aggregate": {
         "aggregate": "c", "pipeline": [{"$set": {"z": 1}}], "cursor": {"batchSize": 10**6},
     },
-    "appendOplogNote": {"appendOplogNote": 1, "data": {"n": 1}, **_ADMIN},
+    "appendOplogNote": {"appendOplogNote": 1, "data": {"n": 1}, **ADMIN},
     "compact": {"compact": "c", "force": True},
     "count": {"count": "c", "query": {"g": 1}},
     "dataSize": {"dataSize": "stalls.c"},
     "distinct": {"distinct": "c", "key": "n"},
-    "dropConnections": {"dropConnections": 1, "hostAndPort": [], **_ADMIN},
+    "dropConnections": {"dropConnections": 1, "hostAndPort": [], **ADMIN},
     "explain": {"explain": find({"n": {"$gt": 0}, "g": 1})},
     "filemd5": {"filemd5": 1, "root": "fs"},
     "find": find({}, sort={"x": 1}, projection={"o": 0}),
-    "fsyncUnlock": [{"fsync": 1, "lock": True, **_ADMIN}, {"fsyncUnlock": 1, **_ADMIN}],
-    "getClusterParameter": {"getClusterParameter": "*", **_ADMIN},
-    "getLog": {"getLog": "global", **_ADMIN},
+    "fsyncUnlock": [{"fsync": 1, "lock": True, **ADMIN}, {"fsyncUnlock": 1, **ADMIN}],
+    "getClusterParameter": {"getClusterParameter": "*", **ADMIN},
+    "getLog": {"getLog": "global", **ADMIN},
     "getMore": [find({}, batchSize=1), {"getMore": "CURSOR", "collection": "c"}],
-    "getParameter": {"getParameter": "*", **_ADMIN},
+    "getParameter": {"getParameter": "*", **ADMIN},
     "killCursors": [find({}, batchSize=1), {"killCursors": "c", "cursors": ["CURSOR"]}],
-    "killOp": {"killOp": 1, "op": 2**30, **_ADMIN},
+    "killOp": {"killOp": 1, "op": 2**30, **ADMIN},
     "mapReduce": {
         "mapReduce": "c",
         "map": "function () { emit(this.g, 1) }",
@@ -95,11 +100,15 @@ _READS: dict[str, Commands] = {
         {"planCacheClearFilters": "c"},
     ],
     "profile": {"profile": -1},
-    "replSetResizeOplog": {"replSetResizeOplog": 1, "size": 2000.0, **_ADMIN},
-    "setDefaultRWConcern": {"setDefaultRWConcern": 1, "defaultReadConcern": {}, **_ADMIN},
-    "setParameter": {"setParameter": 1, "notablescan": False, **_ADMIN},
-    "setUserWriteBlockMode": {"setUserWriteBlockMode": 1, "global": False, **_ADMIN},
-    "validateDBMetadata": {"validateDBMetadata": 1, "apiParameters": {"version": "1"}, **_ADMIN},
+    "replSetResizeOplog": {"replSetResizeOplog": 1, "size": 2000.0, **ADMIN},
+    "setClusterParameter": {"setClusterParameter": _EXPIRY, **ADMIN},
+    "setFeatureCompatibilityVersion": {
+        "setFeatureCompatibilityVersion": "8.3", "confirm": True, **ADMIN,
+    },
+    "setDefaultRWConcern": {"setDefaultRWConcern": 1, "defaultReadConcern": {}, **ADMIN},
+    "setParameter": {"setParameter": 1, "notablescan": False, **ADMIN},
+    "setUserWriteBlockMode": {"setUserWriteBlockMode": 1, "global": False, **ADMIN},
+    "validateDBMetadata": {"validateDBMetadata": 1, "apiParameters": {"version": "1"}, **ADMIN},
     "splitVector": {"splitVector": "stalls.c", "keyPattern": {"n": 1}, "maxChunkSize": 1},
 }  # fmt: skip
 _SEQUENCES: list[list[Document]] = [
@@ -122,8 +131,8 @@ _SEQUENCES: list[list[Document]] = [
         {"dropAllRolesFromDatabase": 1},
     ],
     [
-        {"setQuerySettings": _SHAPE, "settings": {"queryFramework": "classic"}, **_ADMIN},
-        {"removeQuerySettings": _SHAPE, **_ADMIN},
+        {"setQuerySettings": _SHAPE, "settings": {"queryFramework": "classic"}, **ADMIN},
+        {"removeQuerySettings": _SHAPE, **ADMIN},
     ],
 ]
 """Commands that depend on each other. Each sequence is one case."""
@@ -139,9 +148,23 @@ _WRITES: dict[str, Commands] = {
     "dropDatabase": {"dropDatabase": 1},
     "dropIndexes": {"dropIndexes": "c", "index": "*"},
     "findAndModify": {"findAndModify": "c", "sort": {"x": 1}, "update": {"$set": {"z": 1}}},
-    "renameCollection": {"renameCollection": "stalls.c", "to": "stalls.d", **_ADMIN},
+    "renameCollection": {"renameCollection": "stalls.c", "to": "stalls.d", **ADMIN},
     "update": update({"$inc": {"z": 1}}, multi=True),
 }
+_REFUSED: list[Document] = [
+    {"authenticate": 1, "mechanism": "MONGODB-X509", "$db": "$external"},
+    {"cleanupOrphaned": "stalls.c", **ADMIN},
+    {"replSetAbortPrimaryCatchUp": 1, **ADMIN},
+    {"replSetFreeze": 0, **ADMIN},
+    {"replSetInitiate": {"_id": "stalls", "members": "MEMBERS"}, **ADMIN},
+    {"replSetMaintenance": False, **ADMIN},
+    {"replSetReconfig": {"_id": "stalls", "version": 0, "members": "MEMBERS"}, **ADMIN},
+    {"replSetStepDown": 1, "secondaryCatchUpPeriodSecs": 0, **ADMIN},
+    {"replSetSyncFrom": "", **ADMIN},
+    {"saslContinue": 1, "conversationId": 1, "payload": b""},
+    {"setIndexCommitQuorum": "c", "indexNames": ["i0"], "commitQuorum": 1},
+]
+"""Commands without a large input, which the only member of a replica set refuses."""
 _KEYED = ROWS._replace(name="keyed", indexes=({"n": 1}, {"n": 1, "g": 1}))
 _NAMESPACE = "stalls.c"
 _SHARD = {"shardCollection": _NAMESPACE, "key": {"n": 1}}
@@ -174,44 +197,46 @@ _ON_ROUTER: list[list[Document]] = [
         {"unshardCollection": _NAMESPACE, "toShard": "shard0"},
     ],
 ]
-_ON_LARGE_DOCUMENTS = ("aggregate", "find", "validate", "delete", "findAndModify", "update")
-
-
-def _insert(documents: list[Document], **options: Any) -> Document:
-    return {"insert": "c", "documents": documents, **options}
-
-
-def _small(count: int) -> list[Document]:
-    return [{"_id": number, "n": number, "name": "Ada"} for number in range(count)]
+_ON_LARGE_DOCUMENTS = (
+    "aggregate",
+    "dbHash",
+    "find",
+    "validate",
+    "delete",
+    "findAndModify",
+    "update",
+)
 
 
 def _end(name: str) -> Document:
-    return {name: 1, **_IN_TRANSACTION, **_ADMIN}
+    return {name: 1, **IN_TRANSACTION, **ADMIN}
 
 
 def _batches() -> Iterator[Case]:
-    small = Data("small documents", _small, BATCH_MAX, ({"n": 1},))
+    stored = Data("small documents", small, BATCH_MAX, ({"n": 1},))
     indexed = EMPTY._replace(name="indexed", indexes=({"n": 1},))
     change = {"$inc": {"n": 1}}
     batches: list[tuple[str, str, Data, Callable[[int], Commands]]] = [
-        ("insert", "batch", indexed, lambda n: _insert(_small(n))),
-        ("update", "batch", small, lambda n: {
+        ("insert", "batch", indexed, lambda n: insert(small(n))),
+        ("update", "batch", stored, lambda n: {
             "update": "c", "updates": [{"q": {"_id": v}, "u": change} for v in range(n)]}),
-        ("delete", "batch", small, lambda n: {
+        ("delete", "batch", stored, lambda n: {
             "delete": "c", "deletes": [{"q": {"_id": v}, "limit": 1} for v in range(n)]}),
         ("bulkWrite", "batch", indexed, lambda n: {
-            "bulkWrite": 1, "nsInfo": [{"ns": "stalls.c"}], **_ADMIN,
-            "ops": [{"insert": 0, "document": document} for document in _small(n)]}),
+            "bulkWrite": 1, "nsInfo": [{"ns": "stalls.c"}], **ADMIN,
+            "ops": [{"insert": 0, "document": document} for document in small(n)]}),
+        ("applyOps", "batch", indexed, lambda n: {
+            "applyOps": [{"op": "i", "ns": "stalls.c", "o": one} for one in small(n)], **ADMIN}),
         ("abortTransaction", "inserts", indexed, lambda n: [
-            _insert(_small(n), **_IN_TRANSACTION), _end("abortTransaction")]),
+            insert(small(n), **IN_TRANSACTION), _end("abortTransaction")]),
         ("commitTransaction", "inserts", indexed, lambda n: [
-            _insert(_small(n), **_IN_TRANSACTION), _end("commitTransaction")]),
-        ("commitTransaction", "updates", small, lambda _: [
-            {**update(change, multi=True), **_IN_TRANSACTION}, _end("commitTransaction")]),
-        ("commitTransaction", "deletes", small, lambda _: [
-            {**_WRITES["delete"], **_IN_TRANSACTION}, _end("commitTransaction")]),
-        ("update", "under a snapshot", small, lambda _: [
-            find({"_id": 0}, **_IN_TRANSACTION), update(change, multi=True),
+            insert(small(n), **IN_TRANSACTION), _end("commitTransaction")]),
+        ("commitTransaction", "updates", stored, lambda _: [
+            {**update(change, multi=True), **IN_TRANSACTION}, _end("commitTransaction")]),
+        ("commitTransaction", "deletes", stored, lambda _: [
+            {**_WRITES["delete"], **IN_TRANSACTION}, _end("commitTransaction")]),
+        ("update", "under a snapshot", stored, lambda _: [
+            find({"_id": 0}, **IN_TRANSACTION), update(change, multi=True),
             _end("abortTransaction")]),
     ]  # fmt: skip
     for name, variant, data, commands in batches:
@@ -235,7 +260,28 @@ def _large_documents() -> Iterator[Case]:
     ):
         target = EMPTY._replace(name=f"index {key}", indexes=(key,) if key else ())
         variant = f"indexed {data.name}" if key else data.name
-        yield case("insert", variant, target, lambda n, d=data: _insert(d.documents(n)), data.limit)
+        yield case("insert", variant, target, lambda n, d=data: insert(d.documents(n)), data.limit)
+    capped = {"capped": True, "size": 16_000_000}
+    for variant, target in (
+        ("capped", EMPTY._replace(options=capped)),
+        ("capped, evicting one", NESTED._replace(options={**capped, "max": 1})),
+        ("capped, evicting many", Data("", small, options=capped)),
+        ("time series", EMPTY._replace(options={"timeseries": {"timeField": "d"}})),
+    ):
+        yield case(
+            "insert",
+            variant,
+            target._replace(name=variant, documents=lambda n, t=target: t.documents(n)[:BATCH_MAX]),
+            lambda n: insert([{"d": START, "a": items(n)}]),
+            SUBDOCUMENTS_MAX,
+        )
+    multikey = ARRAY._replace(name="indexed array", indexes=({"a": 1},))
+    for name, command in (
+        ("delete", _WRITES["delete"]),
+        ("update", update({"$inc": {"a.$[]": 2_000_000}})),
+        ("validate", _READS["validate"]),
+    ):
+        yield case(name, multikey.name, multikey, lambda _, c=command: c, None)
     yield case("createIndexes", ARRAY.name, ARRAY, lambda _: _WRITES["createIndexes"], None)
     yield Case("command", "distinct", ARRAY, lambda _: {"distinct": "c", "key": "a"}, ARRAY.name)
     yield case(
@@ -245,15 +291,22 @@ def _large_documents() -> Iterator[Case]:
         "commitTransaction",
         NESTED.name,
         EMPTY,
-        lambda n: [_insert(NESTED.documents(n), **_IN_TRANSACTION), _end("commitTransaction")],
+        lambda n: [insert(NESTED.documents(n), **IN_TRANSACTION), _end("commitTransaction")],
         SUBDOCUMENTS_MAX,
     )
     yield case(
         "commitTransaction",
         "48 documents",
         EMPTY,
-        lambda n: [*[_insert([{"s": "x" * n}], **_IN_TRANSACTION)] * 48, _end("commitTransaction")],
+        lambda n: [*[insert([{"s": "x" * n}], **IN_TRANSACTION)] * 48, _end("commitTransaction")],
         1_000_000,
+    )
+    yield operand(
+        "command",
+        "saslStart",
+        lambda n: {"saslStart": 1, "mechanism": "SCRAM-SHA-256", "payload": b"n,,n=" + b"u" * n},
+        TEXT.limit,
+        is_refused=True,
     )
     yield operand("command", "ping", lambda n: {"ping": 1, "comment": numbers(n)}, ELEMENTS_MAX)
 
@@ -266,11 +319,14 @@ def cases() -> Iterator[Case]:
         yield Case("command", names[0], ROWS, lambda _, s=sequence: s, usual=1, also=names)
     for name, commands in _WRITES.items():
         yield Case("command", name, _KEYED, lambda _, c=commands: c, modifies=True)
+    for command in _REFUSED:
+        yield Case("command", next(iter(command)), INDEXED, lambda _, c=command: c, is_refused=True)
+    yield Case("command", "reIndex", INDEXED, lambda _: {"reIndex": "c"}, on="standalone")
     for sequence in _ON_ROUTER:
         names = tuple(next(iter(command)) for command in sequence)
-        steps = [{**command, **_ADMIN} for command in sequence]
+        steps = [{**command, **ADMIN} for command in sequence]
         case = Case("command", names[1], _KEYED, lambda _, s=steps: s, also=names)
-        yield case._replace(modifies=True, on_router=True)
+        yield case._replace(modifies=True, on="router")
     yield Case("command", "listSearchIndexes", SEARCHED, lambda _: {"listSearchIndexes": "c"})
     definition = {"definition": {"mappings": {"dynamic": True}}, "name": "other"}
     search = [
@@ -304,12 +360,12 @@ def _doubled(operator: str, start: Any) -> Document:
 
 
 PAST_LIMITS: dict[str, Callable[[], Document]] = {
-    "document of 17 MB": lambda: _insert([{"a": items(400_000)}]),
-    "message of 49 MB": lambda: _insert([{"s": "x" * 7_000_000}] * 7),
-    "100,001 inserts": lambda: _insert(_small(BATCH_MAX + 1)),
+    "document of 17 MB": lambda: insert([{"a": items(400_000)}]),
+    "message of 49 MB": lambda: insert([{"s": "x" * 7_000_000}] * 7),
+    "100,001 inserts": lambda: insert(small(BATCH_MAX + 1)),
     "100,001 updates": lambda: {"update": "c", "updates": [{"q": {}, "u": {}}] * (BATCH_MAX + 1)},
     "2,000,000 deletes": lambda: {"delete": "c", "deletes": [{"q": {}}] * 2_000_000},
-    "250 levels of nesting": lambda: _insert([_nested(250)]),
+    "250 levels of nesting": lambda: insert([_nested(250)]),
     "500,000 stages": lambda: aggregate(*[{"$skip": 1}] * 500_000),
     "100,000 index fields": lambda: {
         "createIndexes": "c",

@@ -24,11 +24,19 @@ TABLES = {
     "update": list(MODIFIERS),
     "window": list(FUNCTIONS),
 }
+EXEMPT = {
+    ("command", "shutdown"): "ends the server",
+    ("command", "transitionFromDedicatedConfigServer"): "changes the cluster for later cases",
+    ("expression", "$sampleRate"): "is valid only as a filter",
+    ("stage", "$rerank"): "is not supported",
+}
+"""The rows that cannot have a case, with the reason."""
 
 
 def missing(cases: Iterable[Case]) -> list[str]:
     """Return the rows without a case, except for the internal ones, whose names begin with `_`."""
     covered = {(case.table, name) for case in cases for name in (case.name, *case.also)}
+    covered |= EXEMPT.keys()
     return [
         f"{table} {name}"
         for table, names in TABLES.items()

@@ -5,12 +5,14 @@ from __future__ import annotations
 import datetime
 import math
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 from bson import Timestamp
 
 Document = dict[str, Any]
 Commands = Document | list[Document]
+Deployment = Literal["member", "standalone", "router", "replica set", "shards"]
+"""A one-member replica set, a server without one, or `psdb up` as one or several processes."""
 
 ELEMENTS_MAX = 1_200_000
 """The integers that fit into an array of 16 MiB."""
@@ -19,6 +21,8 @@ FIELDS_MAX = 1_000_000
 CHARACTERS_MAX = 16_000_000
 BATCH_MAX = 100_000
 START = datetime.datetime(2025, 1, 1, tzinfo=datetime.UTC)
+ADMIN = {"$db": "admin"}
+IN_TRANSACTION = {"autocommit": False}
 
 
 class Data(NamedTuple):
@@ -26,6 +30,7 @@ class Data(NamedTuple):
 
     Attributes:
         limit: None if no limit is stated, as for the number of documents.
+        options: The options of `create`.
     """
 
     name: str
@@ -33,6 +38,7 @@ class Data(NamedTuple):
     limit: int | None = None
     indexes: tuple[Document, ...] = ()
     search_indexes: tuple[Document, ...] = ()
+    options: Document = {}  # noqa: RUF012 -- never modified
 
 
 class Case(NamedTuple):
@@ -45,7 +51,8 @@ class Case(NamedTuple):
         limit: Overrides the limit of the data set.
         scales_data: False if only the request grows with the size.
         modifies: Whether the data must be loaded again afterward.
-        on_router: Whether it runs on `psdb up` instead of a replica set, and so not on MongoDB.
+        on: Where it runs. MongoDB is measured only as a member or a standalone server.
+        is_refused: Whether the last command must fail, because the deployment is in no state for it.
         also: Other rows of the table that its commands cover.
     """
 
@@ -58,7 +65,8 @@ class Case(NamedTuple):
     limit: int | None = None
     scales_data: bool = True
     modifies: bool = False
-    on_router: bool = False
+    on: Deployment = "member"
+    is_refused: bool = False
     also: tuple[str, ...] = ()
 
     @property
@@ -139,6 +147,14 @@ def aggregate(*stages: Document, source: str | int = "c") -> Document:
 
 def find(filter_: Document, **options: Any) -> Document:
     return {"find": "c", "filter": filter_, "batchSize": BATCH_MAX, **options}
+
+
+def insert(documents: list[Document], **options: Any) -> Document:
+    return {"insert": "c", "documents": documents, **options}
+
+
+def small(count: int) -> list[Document]:
+    return [{"_id": number, "n": number, "name": "Ada"} for number in range(count)]
 
 
 def update(change: Any, **options: Any) -> Document:

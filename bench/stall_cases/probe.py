@@ -17,13 +17,12 @@ from typing import Any, NamedTuple, Self
 import bson
 from bson.raw_bson import RawBSONDocument
 
-from stall_cases.model import Case, Data, Document
+from stall_cases.model import Case, Data, Deployment, Document
 from support.sources import ROOT
 from support.waiting import wait_until
 
-REPLICA_SET = ["--replSet", "stalls"]
-MEMBER = [sys.executable, "-m", "psdb", "shardsvr", *REPLICA_SET]
-ROUTER = [sys.executable, "-m", "psdb", "up"]
+MEMBER = [sys.executable, "-m", "psdb", "shardsvr"]
+_UP = [sys.executable, "-m", "psdb", "up"]
 _PING_SECONDS = 0.005
 _SEQUENCES = {"insert": "documents", "update": "updates", "delete": "deletes", "bulkWrite": "ops"}
 _INTERNAL_ERROR = 1
@@ -77,8 +76,53 @@ def _substituted(value: Any, values: Document) -> Any:
 _PING = _message({"ping": 1})
 
 
+def command_line(deployment: Deployment, member: list[str] = MEMBER) -> list[str]:
+    """Return the command that starts a deployment. `member` may name MongoDB's server instead."""
+    return {
+        "member": [*member, "--replSet", "stalls"],
+        "standalone": member,
+        "router": _UP,
+        "replica set": [*_UP, "--replset", "stalls", "--replicas", "2"],
+        "shards": [*_UP, "--shards", "2"],
+    }[deployment]
+
+
+def _connect(port: int) -> socket.socket:
+    connection = socket.create_connection(("127.0.0.1", port))
+    _run(connection, {"hello": 1})
+    return connection
+
+
+def _run(connection: socket.socket, command: Document) -> RawBSONDocument:
+    connection.sendall(_message(command))
+    reply = _receive(connection)
+    if not reply["ok"] or "writeErrors" in reply:
+        raise RuntimeError(bson.decode(reply.raw))
+    return reply
+
+
+class _Process:
+    """One server process, and the connection that pings it."""
+
+    def __init__(self, port: int, pid: int | None = None) -> None:
+        self.pinger = wait_until(lambda: _connect(port), interval=0.1)
+        self.pid = pid or _run(self.pinger, {"serverStatus": 1})["pid"]
+        self.pinged_at: float | None = None
+
+    def cpu_seconds(self) -> float:
+        return time.clock_gettime(~self.pid << 3 | 2)  # what clock_getcpuclockid(3) returns
+
+    def megabytes(self, field: str) -> float:
+        status = Path(f"/proc/{self.pid}/status").read_text(encoding="ascii")
+        found = re.search(rf"{field}:\s+(\d+)", status)
+        return int(found[1]) / 1024 if found else 0
+
+    def reset_peak(self) -> None:
+        Path(f"/proc/{self.pid}/clear_refs").write_text("5", encoding="ascii")
+
+
 class Probe:
-    """A server process: `program` is a one-member replica set, or `ROUTER`.
+    """A deployment. Its stall is the longest of any process; CPU time and memory are summed.
 
     Attributes:
         ping_seconds: The time between a ping's reply and the next ping.
@@ -94,34 +138,49 @@ class Probe:
 
     def __enter__(self) -> Self:
         self._starts += 1
-        dbpath = self._directory / str(self._starts)
+        self._dbpath = dbpath = self._directory / str(self._starts)
         dbpath.mkdir(parents=True)
         self._log = dbpath.with_suffix(".log")
         with socket.create_server(("127.0.0.1", 0)) as free:
-            self._address = free.getsockname()
-        flags = ["--port", str(self._address[1]), "--dbpath", str(dbpath)]
+            port = free.getsockname()[1]
+        flags = ["--port", str(port), "--dbpath", str(dbpath)]
+        flags += ["--setParameter", "transactionLifetimeLimitSeconds=3600"]  # for a busy machine
         with self._log.open("wb") as log:
             self._process = subprocess.Popen(
                 [*self._program, *flags], stdout=log, stderr=log, cwd=ROOT
             )
         self.pid = self._process.pid
         self._loaded: tuple[str, int] | None = None
-        self._client, self._pinger = wait_until(self._connect, interval=0.1), self._connect()
-        if self._program != ROUTER:
-            members = [{"_id": 0, "host": f"127.0.0.1:{self._address[1]}"}]
+        if {"--replicas", "--shards"} & set(self._program):
+            port = self._join_cluster()
+        else:
+            self._servers = [_Process(port, self.pid)]
+        self._client = _connect(port)
+        self._values["MEMBERS"] = members = [{"_id": 0, "host": f"127.0.0.1:{port}"}]
+        if "--replSet" in self._program:
             self._command(
                 {"replSetInitiate": {"_id": "stalls", "members": members}, "$db": "admin"}
             )
         wait_until(lambda: self._command({"hello": 1})["isWritablePrimary"], interval=0.1)
-        if self._program != ROUTER:  # on a busy machine, a large transaction outlives the default
-            lifetime = {"transactionLifetimeLimitSeconds": 3600}
-            self._command({"setParameter": 1, **lifetime, "$db": "admin"})
         return self
+
+    def _join_cluster(self) -> int:
+        """Connect to every process of `psdb up`; return the port of the router or the primary."""
+        wait_until(lambda: b"PSDB is ready" in self._log.read_bytes(), seconds=60, interval=0.1)
+        rows = json.loads((self._dbpath / "cluster.json").read_bytes())["processes"]
+        self._servers = [_Process(row["port"]) for row in rows]
+        hellos = [_run(server.pinger, {"hello": 1}) for server in self._servers]
+        ranks = [("setName" not in hello, hello["isWritablePrimary"]) for hello in hellos]
+        return rows[ranks.index(max(ranks))]["port"]
 
     def __exit__(self, *_: object) -> None:
         self._client.close()
-        self._pinger.close()
-        self._process.kill()
+        for server in self._servers:
+            server.pinger.close()
+        if len(self._servers) > 1:
+            self._process.terminate()  # the supervisor stops its children
+        else:
+            self._process.kill()
         self._process.wait()
 
     @staticmethod
@@ -130,32 +189,25 @@ class Probe:
         name = _SEQUENCES.get(next(iter(command)))
         return command[name][:1] if name else [command]
 
-    def _connect(self) -> socket.socket:
-        connection = socket.create_connection(self._address)
-        connection.sendall(_message({"hello": 1}))
-        _receive(connection)
-        return connection
-
     def _command(self, command: Document) -> RawBSONDocument:
-        self._client.sendall(_message(command))
-        reply = _receive(self._client)
-        if not reply["ok"] or "writeErrors" in reply:
-            raise RuntimeError(dict(reply))
-        return reply
+        return _run(self._client, command)
 
     def _cpu_seconds(self) -> float:
-        return time.clock_gettime(~self.pid << 3 | 2)  # what clock_getcpuclockid(3) returns
+        return sum(server.cpu_seconds() for server in self._servers)
 
     def _megabytes(self, field: str) -> float:
-        status = Path(f"/proc/{self.pid}/status").read_text(encoding="ascii")
-        found = re.search(rf"{field}:\s+(\d+)", status)
-        return int(found[1]) / 1024 if found else 0
+        return sum(server.megabytes(field) for server in self._servers)
+
+    def _log_sizes(self) -> dict[Path, int]:
+        return {path: path.stat().st_size for path in (self._log, *self._dbpath.glob("*.log"))}
 
     def _load(self, data: Data, size: int) -> None:
         if self._loaded == (data.name, size):
             return
         self._command({"dropDatabase": 1})
-        self._values["LOADED"] = self._command({"create": "c"})["operationTime"]
+        if "--shards" in self._program:
+            self._command({"enableSharding": "stalls", "primaryShard": "shard0", "$db": "admin"})
+        self._values["LOADED"] = self._command({"create": "c", **data.options}).get("operationTime")
         for number, key in enumerate(data.indexes):
             self._command({"createIndexes": "c", "indexes": [{"key": key, "name": f"i{number}"}]})
         if documents := data.documents(size):
@@ -170,8 +222,9 @@ class Probe:
         if case.modifies:
             self._loaded = None
         sent = case.commands(size)
-        Path(f"/proc/{self.pid}/clear_refs").write_text("5", encoding="ascii")  # resets the peak
-        resident, logged = self._megabytes("VmRSS"), self._log.stat().st_size
+        for server in self._servers:
+            server.reset_peak()
+        resident, logged = self._megabytes("VmRSS"), self._log_sizes()
         self._began = self._last = self._cpu_seconds()
         self._stall, error, is_crash, is_lost = 0.0, "", False, False
         try:
@@ -180,6 +233,8 @@ class Probe:
             error, is_lost = str(failure), True
             is_crash = isinstance(failure, TimeoutError) or self._process.poll() is not None
         megabytes = max(0, self._megabytes("VmHWM") - resident)
+        if case.is_refused and not is_crash:
+            error = "" if error else "the command succeeded"
         cause = self._cause(logged) if self._stall > 0.25 else ""
         cost = Cost(self._stall, self._last - self._began, megabytes, error, is_crash, cause)
         if is_lost:
@@ -195,8 +250,7 @@ class Probe:
             if "autocommit" in command:
                 command, first = command | session | first, {}
             self._client.sendall(_message(_substituted(command, self._values)))
-            while not select.select([self._client], [], [], self.ping_seconds)[0]:
-                self._ping()
+            self._ping(until_reply=True)
             reply = _receive(self._client)
             self._ping()  # work may remain after the reply
             failure = reply.get("writeErrors", [None if reply["ok"] else reply])[0]
@@ -207,22 +261,38 @@ class Probe:
                 self._values["CURSOR"] = reply["cursor"]["id"]
         return "", False
 
-    def _ping(self) -> None:
-        before, is_answered = self._cpu_seconds(), False
-        self._pinger.sendall(_PING)
-        while not is_answered:
-            is_answered = bool(select.select([self._pinger], [], [], 0.5)[0])
+    def _ping(self, *, until_reply: bool = False) -> None:
+        """Ping each process once, or repeatedly until the client's command is answered."""
+        is_due = True
+        while True:
+            for server in self._servers:
+                if is_due and server.pinged_at is None:
+                    server.pinged_at = server.cpu_seconds()
+                    server.pinger.sendall(_PING)
+            waiting = [server for server in self._servers if server.pinged_at is not None]
+            if not waiting and not until_reply:
+                return
+            sockets = [server.pinger for server in waiting] + [self._client] * until_reply
+            seconds = 0.5 if len(waiting) == len(self._servers) else self.ping_seconds
+            ready = select.select(sockets, [], [], seconds)[0]
+            for server in waiting:
+                self._stall = max(self._stall, server.cpu_seconds() - server.pinged_at)
+                if server.pinger in ready:
+                    _receive(server.pinger)
+                    server.pinged_at = None
             self._last = self._cpu_seconds()
-            self._stall = max(self._stall, self._last - before)
             if self._last - self._began > self._cpu_seconds_max:
                 raise TimeoutError("abandoned")
-        _receive(self._pinger)
+            until_reply = until_reply and self._client not in ready
+            is_due = until_reply and not ready
 
-    def _cause(self, offset: int) -> str:
+    def _cause(self, offsets: dict[Path, int]) -> str:
         time.sleep(0.1)  # a thread writes the log
-        with self._log.open("rb") as log:
-            log.seek(offset)
-            stalls = [json.loads(line)["attr"] for line in log if b"Event loop stalled" in line]
+        stalls = []
+        for path, offset in offsets.items():
+            with path.open("rb") as log:
+                log.seek(offset)
+                stalls += [json.loads(row)["attr"] for row in log if b"Event loop stalled" in row]
         worst = max(stalls, key=lambda stall: stall["cpuMillis"], default={"stack": []})
         return " < ".join(
             ".".join(name.replace(".<locals>", "").split(".")[-2:]) for name in worst["stack"]

@@ -141,6 +141,7 @@ _STAGES: list[tuple[Data, Document]] = [
     (NESTED, {"$addFields": {"a.z": 1}}),
     (NESTED, {"$match": {"a.n": -1}}),
     (NESTED, {"$merge": "out"}),
+    (NESTED, {"$merge": {"into": "c", "whenMatched": [{"$set": {"z": {"$rand": {}}}}]}}),
     (NESTED, {"$out": "out"}),
     (NESTED, {"$project": {"a.n": 1}}),
     (NESTED, {"$redact": {"$cond": ["$z", "$$PRUNE", "$$DESCEND"]}}),
@@ -152,6 +153,8 @@ _ON_SERVER = {
     "$currentOp": {},
     "$listClusterCatalog": {},
     "$listLocalSessions": {},
+    "$listSampledQueries": {},
+    "$queryStats": {},
     "$querySettings": {},
 }
 
@@ -208,7 +211,9 @@ def _updates() -> Iterator[Case]:
 
 def _stages() -> Iterator[Case]:
     for data, stage in _STAGES:
-        yield Case("stage", next(iter(stage)), data, lambda _, s=stage: aggregate(s), data.name)
+        name, is_in_place = next(iter(stage)), "whenMatched" in str(stage)
+        variant = f"{data.name} in place" if is_in_place else data.name
+        yield Case("stage", name, data, lambda _, s=stage: aggregate(s), variant)
     for name, spec in _ON_SERVER.items():
         command = {**aggregate({name: spec}, source=1), "$db": "admin"}
         yield Case("stage", name, ROWS, lambda _, command=command: command)
