@@ -27,8 +27,9 @@ replies.
 from __future__ import annotations
 
 import enum
-from dataclasses import dataclass, field
 from typing import Final
+
+from msgspec import Struct, field
 
 from psdb_base.limits import (
     MESSAGE_BYTES_MAX,
@@ -68,8 +69,7 @@ DISCONNECT: Final = "disconnect"
 """Event: the connection was closed by either side."""
 
 
-@dataclass(eq=False, slots=True)
-class Phase:
+class Phase(Struct, eq=False):
     """A state of a connection's lifecycle.
 
     Attributes:
@@ -81,7 +81,10 @@ class Phase:
     name: str
     accepts_data: bool = False
     starts_messages: bool = False
-    after: dict[str, Phase] = field(default_factory=dict, repr=False)
+    after: dict[str, Phase] = field(default_factory=dict)
+
+    def __repr__(self) -> str:
+        return f"Phase({self.name!r})"
 
 
 IDLE: Final = Phase("idle", accepts_data=True, starts_messages=True)

@@ -14,7 +14,6 @@ All sorts are stable.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from operator import itemgetter
 from typing import Any, Final
 
@@ -402,8 +401,7 @@ def _plain_value(doc: Any, path: tuple[str, ...]) -> Any:
     return None if value is MISSING else value
 
 
-@dataclass(slots=True)
-class _PathCursor:
+class _PathCursor(Struct):
     """A partly traversed path: the current value, the remaining components and the full path."""
 
     value: Any

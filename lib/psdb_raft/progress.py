@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import enum
 from collections import deque
-from dataclasses import dataclass, field
+
+from msgspec import Struct, field
 
 
 class Flow(enum.Enum):
@@ -20,8 +21,7 @@ class Flow(enum.Enum):
     SNAPSHOT = "snapshot"
 
 
-@dataclass(slots=True)
-class PeerProgress:
+class PeerProgress(Struct):
     """The leader's view of one peer.
 
     Attributes:

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import enum
-from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Any, Final, TypeAlias
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from psdb_raft.messages import Append, InstallSnapshot, Message
 
@@ -55,23 +55,21 @@ class Member(Struct, frozen=True):
     priority: float = 1
 
 
-@dataclass(frozen=True, slots=True)
-class Config:
+class Config(Struct, frozen=True, dict=True):
     """The membership of a Raft group.
 
     Attributes:
         members: All members, in no particular order.
-        voters: Ids of the voting members.
         data: Opaque, serializable driver data that is stored with the configuration.
     """
 
     members: tuple[Member, ...]
-    data: Any = field(default=None, compare=False)
-    voters: list[str] = field(init=False, compare=False, repr=False)
+    data: Any = None
 
-    def __post_init__(self) -> None:
-        voters = [member.id for member in self.members if member.voter]
-        object.__setattr__(self, "voters", voters)
+    @cached_property
+    def voters(self) -> list[str]:
+        """The ids of the voting members."""
+        return [member.id for member in self.members if member.voter]
 
     def find(self, id_: str) -> Member | None:
         """Return the member with this id, if any."""
@@ -213,8 +211,7 @@ class SendSnapshot(Struct, frozen=True):
     term: int
 
 
-@dataclass(slots=True)
-class Ready:
+class Ready(Struct):
     """A batch of work for the driver. `Raft.ready` describes how to process it.
 
     Attributes:

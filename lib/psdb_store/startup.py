@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Any
 
 from bson.timestamp import Timestamp
+from msgspec import Struct
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.session_id import SessionId
@@ -30,8 +30,7 @@ from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import World
 
 
-@dataclass(slots=True)
-class Recovered:
+class Recovered(Struct):
     """The result of recovering a data directory.
 
     Attributes:

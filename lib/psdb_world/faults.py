@@ -11,9 +11,9 @@ import errno
 import time
 from collections import deque
 from collections.abc import Callable, Generator
-from dataclasses import dataclass, field
 from typing import Any, Final, TypeAlias, cast
 
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from psdb_world.keepalive import SILENT_SECONDS_MAX
@@ -23,8 +23,7 @@ from psdb_world.real import RealDisk
 Address: TypeAlias = tuple[str, int]
 
 
-@dataclass(slots=True)
-class Faults:
+class Faults(Struct):
     """The faults that are currently active.
 
     Attributes:

@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
+
+from msgspec import Struct, field
 
 from psdb_base.errors import MongoError
 from psdb_router.cursors import CursorDirectory
@@ -23,8 +24,7 @@ from psdb_wire.frames import BODY_AT
 RELEASE_SECONDS: Final = 1.0
 
 
-@dataclass(slots=True)
-class _Pinned:
+class _Pinned(Struct):
     """The open cursors (id to namespace) and the latest transaction of one connection."""
 
     cursors: dict[int, str] = field(default_factory=dict)

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.shard_keys import KeyPattern
@@ -14,8 +15,7 @@ from psdb_configsvr.catalog.store import CatalogStore
 from psdb_configsvr.shards.participants import command_on
 
 
-@dataclass(frozen=True, slots=True)
-class Source:
+class Source(Struct, frozen=True):
     """A collection's metadata at one point in time.
 
     Attributes:

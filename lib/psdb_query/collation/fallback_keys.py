@@ -11,9 +11,10 @@ from __future__ import annotations
 
 import unicodedata
 from collections.abc import Callable
-from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct, field
 
 from psdb_query.collation.tables import (
     ASCII_ORDER,
@@ -44,8 +45,7 @@ _VARIANT_FORM: Final = b"\x05"
 """Third-level weight of compatibility forms (full-width letters, ligatures)."""
 
 
-@dataclass(slots=True)
-class _Levels:
+class _Levels(Struct):
     """The weights of a string at each level."""
 
     primary: list[bytes] = field(default_factory=list)

@@ -9,9 +9,10 @@ from __future__ import annotations
 import importlib
 import importlib.util
 from collections.abc import Callable
-from dataclasses import dataclass, field, fields
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from typing import Any, Final, Literal
+
+from msgspec import Struct
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
@@ -23,8 +24,7 @@ _VERSION: Final = "57.1"
 """The version of ICU's data that MongoDB 8.0 reports."""
 
 
-@dataclass(frozen=True)
-class Collation:
+class Collation(Struct, frozen=True, dict=True):
     """A validated collation other than the simple one.
 
     Attributes are MongoDB's options, with its defaults filled in.
@@ -39,10 +39,10 @@ class Collation:
     max_variable: Literal["punct", "space"] = "punct"
     normalization: bool = False
     backwards: bool = False
-    _key: Callable[[str], bytes] = field(init=False, repr=False, compare=False)
 
-    def __post_init__(self) -> None:
-        object.__setattr__(self, "_key", lru_cache(maxsize=4096)(_sort_keys(self)))
+    @cached_property
+    def _key(self) -> Callable[[str], bytes]:
+        return lru_cache(maxsize=4096)(_sort_keys(self))
 
     @classmethod
     def parse(cls, spec: Any) -> Collation | None:
@@ -87,7 +87,7 @@ class Collation:
     def document(self) -> Document:
         """Return the full specification, as `listIndexes` and `listCollections` show it."""
         names = {python: name for name, python in _PYTHON_NAMES.items()}
-        out = {names[f.name]: getattr(self, f.name) for f in fields(self) if f.name in names}
+        out = {names[name]: getattr(self, name) for name in self.__struct_fields__ if name in names}
         return {"locale": self.locale, **out, "version": _VERSION}
 
     def sort_key(self, text: str) -> bytes:

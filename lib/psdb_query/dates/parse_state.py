@@ -6,8 +6,9 @@ parsers work on a string with one character per UTF-8 byte (`byte_string`).
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
 from typing import Final
+
+from msgspec import Struct, field
 
 from psdb_base.errors import Code, MongoError
 from psdb_query.dates import calendar
@@ -47,8 +48,7 @@ def conversion_failure(message: str) -> MongoError:
     return MongoError(Code.CONVERSION_FAILURE, message)
 
 
-@dataclass(slots=True)
-class ParsedDate:
+class ParsedDate(Struct):
     """The date fields parsed so far. Absent fields are None.
 
     Attributes:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from psdb_query.dates import calendar
 from psdb_query.dates.calendar import MS_DAY, MS_HOUR, MS_MINUTE, MS_SECOND
@@ -43,8 +44,7 @@ def day_of_week(word: str) -> int | None:
     return next(found, None)
 
 
-@dataclass(slots=True)
-class Relative:
+class Relative(Struct):
     """The relative terms of a date string, which are applied after parsing.
 
     Attributes:

@@ -11,9 +11,10 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Any, Final, TypeAlias
+
+from msgspec import Struct, field
 
 from psdb_base.pausing import paced
 from psdb_query.geo import sphere
@@ -95,8 +96,7 @@ def cover_cap(cap: Cap, cells_max: int = CELLS_MAX) -> list[Cell]:
     return cover(clip, cap, cells_max)
 
 
-@dataclass(slots=True)
-class _Primitives:
+class _Primitives(Struct):
     """The parts of a geometry that may touch a cell."""
 
     points: list[Vector] = field(default_factory=list)

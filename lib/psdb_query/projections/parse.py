@@ -7,11 +7,11 @@ and the positional operator `$`. The errors and their codes are MongoDB's.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass, field
 from typing import Any, Final, TypeAlias
 
 from bson.decimal128 import Decimal128
 from bson.int64 import Int64
+from msgspec import Struct, field
 
 from psdb_base.errors import Code, MongoError, code_name
 from psdb_base.pausing import paced
@@ -36,8 +36,7 @@ _POSITIONAL_IN_MIDDLE: Final = (
 Parts: TypeAlias = tuple[str, ...]
 
 
-@dataclass(slots=True)
-class _Parser:
+class _Parser(Struct):
     """The parser's state. The fields seen so far determine which may follow."""
 
     ctx: CompileContext

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Literal, TypeAlias
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 if TYPE_CHECKING:
     from psdb_query.expressions.core import Expr
@@ -49,8 +48,7 @@ class Positional(Struct, frozen=True):
 Leaf: TypeAlias = Compute | Drop | ElemMatch | Keep | Positional | Slice
 
 
-@dataclass(slots=True)
-class Fields:
+class Fields(Struct):
     """The fields of one nesting level, in the order of the specification."""
 
     children: dict[str, Fields | Leaf] = field(default_factory=dict)

@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import AsyncIterator, Iterable
-from dataclasses import dataclass, field
 from operator import itemgetter
 from typing import Final, TypeAlias
+
+from msgspec import Struct, field
 
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
@@ -34,8 +35,7 @@ def memory_limit_error(operation: str, limit_bytes: int) -> MongoError:
     )
 
 
-@dataclass(slots=True)
-class SortedRuns:
+class SortedRuns(Struct):
     """The sorted runs of one stage, stored in one temporary file. The owner must call `close`."""
 
     run: Run

@@ -8,15 +8,14 @@ whitespace, so it covers every part of a hyphenated word.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from msgspec import Struct, field
 
 from psdb_base.pausing import pace, paced
 from psdb_query.text.languages import Language
 from psdb_query.text.words import fold, is_delimiter, searchable, strip_diacritics, terms
 
 
-@dataclass(slots=True)
-class Search:
+class Search(Struct):
     """A parsed search string.
 
     Attributes:

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from msgspec import Struct, field
 
 from psdb_query.context import CompileContext
 from psdb_query.updates.nodes import ElementTest
 
 
-@dataclass(slots=True)
-class ParseContext:
+class ParseContext(Struct):
     """The state of parsing one operator-style update.
 
     Attributes:

@@ -9,10 +9,9 @@ from __future__ import annotations
 
 import importlib
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
 from typing import Any, Final, TypeAlias
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from psdb_query.accumulators.core import Values
 from psdb_query.context import CompileContext
@@ -24,8 +23,7 @@ from psdb_query.windows.table import FUNCTIONS
 _UNKNOWN: Final = "Window function found an unknown argument: {field}"
 
 
-@dataclass(slots=True)
-class Partition:
+class Partition(Struct):
     """The columns shared by all window functions over a partition.
 
     Args:

@@ -10,10 +10,11 @@ from __future__ import annotations
 
 import typing
 from collections.abc import AsyncIterator, Callable, Coroutine
-from dataclasses import dataclass, field
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Self, TypeAlias, TypeVar
 
 from msgspec import Struct
+from msgspec.structs import force_setattr
 
 from psdb_base.pausing import pausable
 from psdb_base.values import Document
@@ -39,16 +40,14 @@ else:  # `typing.TypeVar` takes a default only from Python 3.13 on
 T = TypeVar("T")
 
 
-@dataclass(slots=True)
-class RawReply:
+class RawReply(Struct):
     """A reply given as encoded BSON elements. `ok` is appended unless `has_ok` is set."""
 
     elements: bytes
     has_ok: bool = False
 
 
-@dataclass(slots=True)
-class StreamReply:
+class StreamReply(Struct):
     """The stream of reply documents of an exhaust command (streaming `hello`)."""
 
     documents: AsyncIterator[Document]
@@ -103,8 +102,7 @@ class Request(Struct, typing.Generic[NodeT_co]):
 Handler: TypeAlias = Callable[[Any], Coroutine[Any, Any, Any]]
 
 
-@dataclass(frozen=True, slots=True)
-class Command:
+class Command(Struct, frozen=True, dict=True):
     """An entry of the command table.
 
     Attributes:
@@ -148,17 +146,19 @@ class Command:
     passes_lock: bool = False
     help: str = ""
     rule: Rule = UNDECLARED
-    field_set: FieldSet = field(init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
         if self.rule is UNDECLARED:
-            object.__setattr__(self, "rule", rule_of(self.name))
+            force_setattr(self, "rule", rule_of(self.name))
         if shared := SHARED_COMMANDS.get(self.name):
             for name, value in shared._asdict().items():
-                object.__setattr__(self, name, value)
+                force_setattr(self, name, value)
+
+    @cached_property
+    def field_set(self) -> FieldSet:
+        """The parser of the command's fields, including the first."""
         first = Field(self.name, self.target)
-        field_set = FieldSet(self.name, (first, *self.fields), strict=self.strict)
-        object.__setattr__(self, "field_set", field_set)
+        return FieldSet(self.name, (first, *self.fields), strict=self.strict)
 
 
 CommandTable: TypeAlias = dict[str, Command]

@@ -75,6 +75,18 @@ class HandlerChain(NamedTuple):
     run: Run
 
 
+class HandlerChains(dict[str, HandlerChain]):
+    """The chains by command name. Each is assembled on first use, which shortens startup."""
+
+    def __init__(self, assemble: Callable[[str], HandlerChain]) -> None:
+        super().__init__()
+        self._assemble = assemble
+
+    def __missing__(self, name: str) -> HandlerChain:
+        chain = self[name] = self._assemble(name)
+        return chain
+
+
 class MiddlewareStack:
     """The admissions and middleware of one server role.
 
@@ -89,15 +101,9 @@ class MiddlewareStack:
         self._admissions = admissions
         self._middleware = middleware
 
-    def chains(
-        self, table: CommandTable, *, enforces_auth: bool = False
-    ) -> dict[str, HandlerChain]:
-        """Assemble the chain of each command that has a handler."""
-        return {
-            name: self._chain(row, enforces_auth)
-            for name, row in table.items()
-            if row.run is not None
-        }
+    def chains(self, table: CommandTable, *, enforces_auth: bool = False) -> HandlerChains:
+        """Return the chains of a table's commands."""
+        return HandlerChains(lambda name: self._chain(table[name], enforces_auth))
 
     def _chain(self, command: Command, enforces_auth: bool) -> HandlerChain:
         assert command.run is not None

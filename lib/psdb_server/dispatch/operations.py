@@ -10,12 +10,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeVar
 
 from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 from bson.timestamp import Timestamp
+from msgspec import Struct
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
@@ -56,8 +56,7 @@ T = TypeVar("T")
 _CHECK_SECONDS: Final = 0.1
 
 
-@dataclass(slots=True)
-class Statement:
+class Statement(Struct):
     """The profile of one statement of an `update` or `delete` command."""
 
     command: Document

@@ -20,11 +20,11 @@ from __future__ import annotations
 import asyncio
 import posixpath
 from collections.abc import Callable
-from dataclasses import dataclass
 from itertools import accumulate, islice
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from bson.timestamp import Timestamp
+from msgspec import Struct
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.extjson import document_line
@@ -62,8 +62,7 @@ if TYPE_CHECKING:
 Unsaved: TypeAlias = dict[int, Record | bytes | None]
 
 
-@dataclass(slots=True)
-class _CapturedCollection:
+class _CapturedCollection(Struct):
     """One collection as it was when the checkpoint began."""
 
     c: Collection
@@ -75,8 +74,7 @@ class _CapturedCollection:
     fields: dict[str, Any]
 
 
-@dataclass(slots=True)
-class _Capture:
+class _Capture(Struct):
     """The state that a checkpoint saves."""
 
     position: Position

@@ -15,12 +15,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import AsyncIterator, Callable
-from dataclasses import dataclass, field
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, Final, TypedDict
 
 import msgspec
 import orjson
+from msgspec import Struct, field
 
 from psdb_base.extjson import EXACT
 from psdb_base.values import MISSING
@@ -43,8 +43,7 @@ def new_digest() -> blake2b:
     return blake2b(digest_size=16)
 
 
-@dataclass(slots=True)
-class DataFile:
+class DataFile(Struct):
     """The file that holds a collection's records as of the last checkpoint.
 
     Attributes:

@@ -19,10 +19,10 @@ from __future__ import annotations
 
 import posixpath
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Any, Final
 
 import orjson
+from msgspec import Struct
 
 from psdb_base.errors import Code, MongoError
 from psdb_store.engine import Engine
@@ -47,8 +47,7 @@ from psdb_world.ports import DiskFile
 THREAD: Final = "snapshot"
 
 
-@dataclass(slots=True)
-class PinnedSnapshot:
+class PinnedSnapshot(Struct):
     """A snapshot whose files can be read until it is released.
 
     Attributes:

@@ -39,7 +39,6 @@ In format 1 an update has either `o`, or `k` and `diff`, whichever is smaller, a
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
 from functools import cache, lru_cache
 from typing import Any, Final
 
@@ -122,8 +121,7 @@ def _only_id(document: Document) -> Document:
     return {"_id": document["_id"]} if "_id" in document else {}
 
 
-@dataclass(frozen=True, slots=True)
-class LogEntry:
+class LogEntry(Struct, frozen=True):
     """A parsed log entry.
 
     Attributes:
@@ -132,7 +130,7 @@ class LogEntry:
     """
 
     line: bytes
-    body: dict[str, Any] = field(repr=False)
+    body: dict[str, Any]
 
     @classmethod
     def parse(cls, line: bytes) -> LogEntry:

@@ -18,11 +18,10 @@ names the file and line. Otherwise a crash tore the tail, and the log is truncat
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass, field
 from typing import Any, Final
 
 import orjson
-from msgspec import Struct
+from msgspec import Struct, field
 
 from psdb_base.offset_index import OffsetIndex
 from psdb_store.errors import StorageDamagedError, newer_format
@@ -58,8 +57,7 @@ START: Final = Position(0, 0, HASH_ZERO)
 """The position before the first entry."""
 
 
-@dataclass(slots=True)
-class Segment:
+class Segment(Struct):
     """One file of the write-ahead log.
 
     Attributes:
@@ -192,8 +190,7 @@ def durable_evidence(data: bytes) -> int:
     return evidence
 
 
-@dataclass(slots=True)
-class Scan:
+class Scan(Struct):
     """A sequential scan that verifies the lines of the segments.
 
     Attributes:

@@ -7,8 +7,9 @@ of the MVCC history. Otherwise a read of it fails with SnapshotUnavailable (246)
 from __future__ import annotations
 
 from collections import deque
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, TypeVar
+
+from msgspec import Struct
 
 from psdb_base.errors import Code, MongoError
 from psdb_store.records.collection import Collection
@@ -20,8 +21,7 @@ K = TypeVar("K")
 _TENURES_MAX: Final = 1000
 
 
-@dataclass(slots=True)
-class _Tenure:
+class _Tenure(Struct):
     """The period in which a namespace referred to a collection, which is None if it was freed."""
 
     ns: str

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Any, Final, TypeAlias
 
 from msgspec.structs import replace
@@ -52,8 +52,7 @@ async def forward(request: Request[Router]) -> Any:
     return reply
 
 
-@dataclass(frozen=True, slots=True)
-class Route(Command):
+class Route(Command, frozen=True):
     """A command table row for a command that shards run.
 
     Its generic-argument properties must equal those of the shard's row, because a shard in this
@@ -69,8 +68,6 @@ class Route(Command):
         alters_metadata: Whether it changes options or indexes. The primary shard keeps those even
             for a collection that has been moved.
         drops: Whether the collection's cached placement is obsolete afterward.
-        batch_write: Whether it is an insert, update or delete, whose statements are retried singly.
-        direct: Whether it can go straight to the cached shard of an unsharded collection.
     """
 
     run: Handler | None = forward
@@ -83,15 +80,17 @@ class Route(Command):
     database_level: bool = False
     alters_metadata: bool = False
     drops: bool = False
-    batch_write: bool = field(init=False, default=False)
-    direct: bool = field(init=False, default=False)
 
-    def __post_init__(self) -> None:
-        Command.__post_init__(self)
-        batch_write = self.name in STATEMENT_FIELDS
-        object.__setattr__(self, "batch_write", batch_write)
+    @cached_property
+    def batch_write(self) -> bool:
+        """Whether it is an insert, update or delete, whose statements are retried singly."""
+        return self.name in STATEMENT_FIELDS
+
+    @cached_property
+    def direct(self) -> bool:
+        """Whether it can go straight to the cached shard of an unsharded collection."""
         plain = self.custom is None and not self.database_level and not self.alters_metadata
-        object.__setattr__(self, "direct", batch_write or plain)
+        return self.batch_write or plain
 
 
 async def _answer(request: Request[Router], route: Route) -> Any:

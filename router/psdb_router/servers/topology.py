@@ -9,7 +9,6 @@ whose name is known. Invariants:
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
 from bson.objectid import ObjectId
@@ -33,8 +32,7 @@ class Election(NamedTuple):
     set_version: int
 
 
-@dataclass(frozen=True, slots=True)
-class Server:
+class Server(Struct, frozen=True):
     """The description of one member.
 
     Attributes:
@@ -59,7 +57,7 @@ class Server:
     last_write_ms: int | None = None
     updated: float = 0.0
     round_trip: float = 0.0
-    version: Document | None = field(default=None, compare=False)
+    version: Document | None = None
     error: str = ""
 
 

@@ -15,10 +15,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final
 
 from bson.binary import Binary
+from msgspec import Struct
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.shard_versions import RoutingMetadata
@@ -38,8 +38,7 @@ from psdb_world.ports import Random
 ATTEMPTS_MAX: Final = 12
 
 
-@dataclass(frozen=True, slots=True)
-class KeylessWriter:
+class KeylessWriter(Struct, frozen=True):
     """The collaborators of the two-phase write protocol."""
 
     routing: RoutingTable

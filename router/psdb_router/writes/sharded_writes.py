@@ -17,10 +17,12 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from dataclasses import dataclass, replace
 from functools import partial
 from itertools import islice
 from typing import Any
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
@@ -53,8 +55,7 @@ from psdb_server.dispatch.operations import INTERRUPTION_CODES
 from psdb_wire.channel import error_of
 
 
-@dataclass(frozen=True, slots=True)
-class ShardedWriter:
+class ShardedWriter(Struct, frozen=True):
     """The collaborators of a write batch."""
 
     routing: RoutingTable

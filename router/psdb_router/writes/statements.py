@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
 from typing import Any, Final
 
 from bson.int64 import Int64
+from msgspec import Struct, field
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
@@ -17,8 +17,7 @@ REROUTE_WRITE_CODES: Final = STALE_CODES | {int(Code.WOULD_CHANGE_OWNING_SHARD)}
 """Write errors of statements that had no effect and that the router sends again."""
 
 
-@dataclass(slots=True)
-class Write:
+class Write(Struct):
     """One statement, with its retry state.
 
     Attributes:
@@ -51,8 +50,7 @@ class Write:
         return self.kind == "delete" and self.document.get("limit", 0) == 0
 
 
-@dataclass(slots=True)
-class Result:
+class Result(Struct):
     """The combined result of a batch; `done` holds the indexes of the successful statements."""
 
     inserted: int = 0

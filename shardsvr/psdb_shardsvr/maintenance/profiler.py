@@ -9,10 +9,10 @@ the fsync lock.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from bson.datetime_ms import DatetimeMS
+from msgspec import Struct
 
 from psdb_base import bson_codec
 from psdb_base.errors import MongoError
@@ -44,8 +44,7 @@ _KINDS: Final = {
 }
 
 
-@dataclass(slots=True)
-class Level:
+class Level(Struct):
     """The profiler settings of one database.
 
     Attributes:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from dataclasses import dataclass, field
 from typing import Any
+
+from msgspec import Struct, field
 
 from psdb_server.sessions.cursors import Cursors
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
@@ -19,8 +20,7 @@ from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import World
 
 
-@dataclass(slots=True)
-class IncomingMigration:
+class IncomingMigration(Struct):
     """A chunk migration to this shard that is in progress.
 
     Attributes:
@@ -64,8 +64,7 @@ class IncomingDatabases:
         self.step = asyncio.Lock()
 
 
-@dataclass(slots=True)
-class ReshardingTarget:
+class ReshardingTarget(Struct):
     """The temporary collection that a resharding operation is filling.
 
     Attributes:

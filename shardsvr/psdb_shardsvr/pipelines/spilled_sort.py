@@ -8,10 +8,10 @@ or no longer matches is skipped.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from dataclasses import replace
 from typing import Any, Final
 
 from bson.int64 import Int64
+from msgspec.structs import replace
 
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_query.stages.meta import META

@@ -13,9 +13,10 @@ query that happened to be planned.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 from itertools import chain, islice
 from typing import Any, Final, TypeAlias
+
+from msgspec import Struct
 
 from psdb_base import order
 from psdb_base.paths import array_index
@@ -51,8 +52,7 @@ COUNT: Final[Order] = None
 _Shape: TypeAlias = tuple[tuple[str, Any], ...]
 
 
-@dataclass(slots=True)
-class IndexLookup:
+class IndexLookup(Struct):
     """How an index answers the filters of one shape.
 
     Attributes:

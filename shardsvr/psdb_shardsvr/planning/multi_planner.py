@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from psdb_base.pausing import pausable
 from psdb_base.values import Document
@@ -28,8 +29,7 @@ RESULTS_WANTED: Final = 101
 """MongoDB's `internalQueryPlanEvaluationMaxResults`."""
 
 
-@dataclass(slots=True)
-class Trial:
+class Trial(Struct):
     """A candidate plan and its execution so far."""
 
     node: Node
@@ -78,8 +78,7 @@ class Trial:
         return self.execution.failed is not None
 
 
-@dataclass(slots=True)
-class Outcome:
+class Outcome(Struct):
     """The result of plan selection.
 
     Args:

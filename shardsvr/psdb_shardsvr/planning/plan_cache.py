@@ -11,9 +11,10 @@ from collections import OrderedDict
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
-from dataclasses import dataclass, field
 from typing import Any, Final
 from weakref import WeakKeyDictionary
+
+from msgspec import Struct, field
 
 from psdb_base.values import Document
 from psdb_shardsvr.planning.query import Query
@@ -27,8 +28,7 @@ SLACK: Final = 64
 """A cached plan may do `REPLAN_FACTOR` times its original work, and at most this much extra."""
 
 
-@dataclass(slots=True)
-class Entry:
+class Entry(Struct):
     """A cached winning plan.
 
     Args:

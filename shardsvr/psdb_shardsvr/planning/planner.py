@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from typing import Final
+
+from msgspec.structs import replace
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.pausing import pausable

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
 from typing import Any
 
 from msgspec import Struct
@@ -31,8 +30,7 @@ class QuerySettingsHint(Struct, frozen=True):
     indexes: dict[str, list[Any]]
 
 
-@dataclass(slots=True)
-class Query:
+class Query(Struct):
     """A query over one collection.
 
     Args:
@@ -79,13 +77,15 @@ class Query:
     sort_memory_bytes: int = SORT_MEMORY_BYTES_MAX
     bounds_memory: bool = True
     settings: Document | None = None
-    collection: Collection = field(init=False, repr=False)
 
     def __post_init__(self) -> None:
-        """Cache the collection, whose indexes and options are shared by all its snapshots."""
-        self.collection = self.state.collection
         if self.sort is not None and not self.sort.parts:
             self.sort = None
+
+    @property
+    def collection(self) -> Collection:
+        """The collection, whose indexes and options are shared by all its snapshots."""
+        return self.state.collection
 
     @property
     def needs_meta(self) -> bool:

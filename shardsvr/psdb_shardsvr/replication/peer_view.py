@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 from bson.int64 import Int64
 from bson.timestamp import Timestamp
+from msgspec import Struct
 
 from psdb_base.values import Document
 
 
-@dataclass(slots=True)
-class PeerView:
+class PeerView(Struct):
     """The last status that a member reported. Wall times are in milliseconds.
 
     Attributes:
@@ -44,7 +42,7 @@ class PeerView:
     up_since: int = 0
     config_version: int = -1
     config_term: int = -1
-    election_time: Timestamp = Timestamp(0, 0)  # noqa: RUF009 -- immutable
+    election_time: Timestamp = Timestamp(0, 0)
     election_wall: int = 0
     sync_source: str = ""
     has_data: bool = False

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 from bson.int64 import Int64
+from msgspec import Struct
 
 from psdb_base.values import Document
 
 
-@dataclass(slots=True)
-class TransactionMetrics:
+class TransactionMetrics(Struct):
     """Transaction counts since startup.
 
     Attributes:

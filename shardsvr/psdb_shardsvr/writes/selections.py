@@ -6,10 +6,10 @@ collection are checked again, since the collection may have been dropped or rena
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Any, Final
 
 from bson.regex import Regex
+from msgspec import Struct
 
 from psdb_base import order
 from psdb_base.pausing import pausable
@@ -28,8 +28,7 @@ from psdb_store.records.collection import Collection, Record
 from psdb_store.records.states import State
 
 
-@dataclass(slots=True)
-class Selection:
+class Selection(Struct):
     """The compiled query part of a write statement."""
 
     spec: Document

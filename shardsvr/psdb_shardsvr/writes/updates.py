@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Any
+
+from msgspec import Struct
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.pausing import LARGE_BYTES, pausable
@@ -34,8 +35,7 @@ from psdb_store.write_unit import WriteUnit
 from psdb_world.ports import Random
 
 
-@dataclass(slots=True)
-class UpdateResult:
+class UpdateResult(Struct):
     """The result of one update statement.
 
     Attributes:

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass, field
 from itertools import groupby, islice
 from operator import is_
 from typing import Any, Final
 
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from psdb_base import bson_codec
@@ -31,8 +31,7 @@ _UPDATE_FIELDS: Final = {"constants": "c", "filter": "q", "updateMods": "u"}
 _DOCUMENT_AT: Final = len(b"size\x10insert\0nsIx\x03document\0")
 
 
-@dataclass(slots=True)
-class _Bulk:
+class _Bulk(Struct):
     """The state and the accumulated results of one `bulkWrite`."""
 
     request: Request[Member]
