@@ -16,7 +16,6 @@ from stall_cases.model import (
     Case,
     Commands,
     Document,
-    aggregate,
     insert,
     small,
     update,
@@ -95,8 +94,10 @@ def _sharded() -> Iterator[Case]:
     for moves in _MOVES:
         steps = [{**command, **ADMIN} for command in moves]
         yield Case("command", next(iter(moves[-1])), _KEYED, lambda _, steps=steps: steps)
-    distribution = {**aggregate({"$shardedDataDistribution": {}}, source=1), **ADMIN}
-    yield Case("stage", "$shardedDataDistribution", _KEYED, lambda _: [_SHARD, distribution])
+    distribution = {"aggregate": 1, "pipeline": [{"$shardedDataDistribution": {}}], "cursor": {}}
+    yield Case(
+        "stage", "$shardedDataDistribution", _KEYED, lambda _: [_SHARD, distribution | ADMIN]
+    )
     for command in _REFUSED:
         name, sent = next(iter(command)), {**command, **ADMIN}
         yield Case("command", name, EMPTY, lambda _, sent=sent: sent, is_refused=True)

@@ -50,7 +50,7 @@ _WITHOUT_ARGUMENTS = (
     "buildInfo connPoolStats connectionStatus currentOp features fsync getCmdLineOpts "
     "getDefaultRWConcern getDiagnosticData hello hostInfo invalidateUserCache isMaster ismaster "
     "listCommands listDatabases lockInfo logRotate logout ping replSetGetConfig replSetGetStatus "
-    "replSetStepUp rotateCertificates serverStatus shardingState startSession top whatsmyuri"
+    "replSetStepUp serverStatus shardingState startSession top whatsmyuri"
 )
 _READS: dict[str, Commands] = {
     **{name: {name: 1, **ADMIN} for name in _WITHOUT_ARGUMENTS.split()},
@@ -74,6 +74,7 @@ _READS: dict[str, Commands] = {
         "aggregate": "c", "pipeline": [{"$set": {"z": 1}}], "cursor": {"batchSize": 10**6},
     },
     "appendOplogNote": {"appendOplogNote": 1, "data": {"n": 1}, **ADMIN},
+    "cleanupOrphaned": {"cleanupOrphaned": "stalls.c", **ADMIN},
     "compact": {"compact": "c", "force": True},
     "count": {"count": "c", "query": {"g": 1}},
     "dataSize": {"dataSize": "stalls.c"},
@@ -153,7 +154,6 @@ _WRITES: dict[str, Commands] = {
 }
 _REFUSED: list[Document] = [
     {"authenticate": 1, "mechanism": "MONGODB-X509", "$db": "$external"},
-    {"cleanupOrphaned": "stalls.c", **ADMIN},
     {"replSetAbortPrimaryCatchUp": 1, **ADMIN},
     {"replSetFreeze": 0, **ADMIN},
     {"replSetInitiate": {"_id": "stalls", "members": "MEMBERS"}, **ADMIN},
@@ -161,6 +161,7 @@ _REFUSED: list[Document] = [
     {"replSetReconfig": {"_id": "stalls", "version": 0, "members": "MEMBERS"}, **ADMIN},
     {"replSetStepDown": 1, "secondaryCatchUpPeriodSecs": 0, **ADMIN},
     {"replSetSyncFrom": "", **ADMIN},
+    {"rotateCertificates": 1, **ADMIN},
     {"saslContinue": 1, "conversationId": 1, "payload": b""},
     {"setIndexCommitQuorum": "c", "indexNames": ["i0"], "commitQuorum": 1},
 ]
@@ -225,8 +226,6 @@ def _batches() -> Iterator[Case]:
         ("bulkWrite", "batch", indexed, lambda n: {
             "bulkWrite": 1, "nsInfo": [{"ns": "stalls.c"}], **ADMIN,
             "ops": [{"insert": 0, "document": document} for document in small(n)]}),
-        ("applyOps", "batch", indexed, lambda n: {
-            "applyOps": [{"op": "i", "ns": "stalls.c", "o": one} for one in small(n)], **ADMIN}),
         ("abortTransaction", "inserts", indexed, lambda n: [
             insert(small(n), **IN_TRANSACTION), _end("abortTransaction")]),
         ("commitTransaction", "inserts", indexed, lambda n: [
@@ -241,6 +240,11 @@ def _batches() -> Iterator[Case]:
     ]  # fmt: skip
     for name, variant, data, commands in batches:
         yield Case("command", name, data, commands, variant, limit=BATCH_MAX, modifies=True)
+
+    def apply_ops(count: int) -> Document:
+        return {"applyOps": [{"op": "i", "ns": _NAMESPACE, "o": o} for o in small(count)], **ADMIN}
+
+    yield Case("command", "applyOps", indexed, apply_ops, usual=100, modifies=True)
 
 
 def _large_documents() -> Iterator[Case]:

@@ -52,7 +52,7 @@ class Case(NamedTuple):
         scales_data: False if only the request grows with the size.
         modifies: Whether the data must be loaded again afterward.
         on: Where it runs. MongoDB is measured only as a member or a standalone server.
-        is_refused: Whether the last command must fail, because the deployment is in no state for it.
+        is_refused: Whether the last command must fail, as in this deployment it always does.
         also: Other rows of the table that its commands cover.
     """
 
