@@ -7,7 +7,7 @@ from psdb_configsvr.balancer.loop import Balancer
 from psdb_configsvr.catalog import routing, shard_hosts
 from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.store import CatalogStore
-from psdb_server.dispatch.command import CommandTable
+from psdb_server.dispatch.command_table import CommandTable
 from psdb_shardsvr.member import Member
 from psdb_world.ports import World
 

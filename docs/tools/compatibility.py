@@ -345,7 +345,9 @@ def commands() -> dict[str, bool]:
     from psdb_server.dispatch.aliases import ALIASES
     from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 
-    found = {name: row.run is not None for name, row in (MEMBER_COMMANDS | ROUTER_COMMANDS).items()}
+    found = {
+        name: row.run is not None for name, row in {**MEMBER_COMMANDS, **ROUTER_COMMANDS}.items()
+    }
     for name in ROUTES:
         row = MEMBER_COMMANDS.get(name)
         found[name] = row is not None and row.run is not None

@@ -29,7 +29,8 @@ from psdb_server.diagnostics import slow_log, verbosity
 from psdb_server.diagnostics.slow_queries import SlowQueries
 from psdb_server.dispatch import dispatcher, replies, templates
 from psdb_server.dispatch.aliases import ALIASES
-from psdb_server.dispatch.command import Command, CommandTable
+from psdb_server.dispatch.command import Command
+from psdb_server.dispatch.command_table import CommandTable
 from psdb_server.dispatch.middleware import MiddlewareStack
 from psdb_server.dispatch.operations import Operation, Operations
 from psdb_server.dispatch.parse_cache import ParseCache

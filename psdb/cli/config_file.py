@@ -16,7 +16,6 @@ from psdb.cli.compatibility_flags import WITHOUT_EFFECT
 from psdb.cli.messages import print_error
 from psdb.cli.server_options import DEFAULT_PORTS
 from psdb.cli.tls_options import CONFIG_FLAGS, CONFIG_SWITCHES
-from psdb.tools.transfer.text_encoding import detect_encoding
 
 Rule: TypeAlias = Callable[[Any, str], list[str]]
 """Converts an option's value to flags, given the subcommand."""
@@ -193,6 +192,8 @@ def _plain_spaces(match: re.Match[str]) -> str:
 
 def _load(path: str) -> dict[str, Any]:
     import yaml
+
+    from psdb.tools.transfer.text_encoding import detect_encoding
 
     try:
         data = Path(path).read_bytes()

@@ -29,6 +29,7 @@ import socket
 import sys
 from collections.abc import Callable
 from pathlib import Path
+from types import ModuleType
 from typing import Any, Final, NoReturn, Protocol, TypeAlias
 
 from psdb.cli.options import build_parser
@@ -42,7 +43,7 @@ EXECS = sys.platform == "darwin"
 """Whether each child executes a new interpreter after the fork."""
 _LINE_BYTES: Final = 65536
 _MODULES: Final = {
-    "configsvr": ("psdb_configsvr.server", "psdb_shardsvr.commands.table"),
+    "configsvr": ("psdb_configsvr.commands.table", "psdb_configsvr.server"),
     "router": ("psdb_router.commands.table", "psdb_router.servers.replica_set"),
     "shardsvr": ("psdb_shardsvr.commands.table", "psdb_shardsvr.member"),
 }
@@ -280,6 +281,15 @@ def _preload(roles: list[str]) -> None:
     with importing_server():
         for name in wanted:
             with contextlib.suppress(ImportError):  # reported where the module is used
-                importlib.import_module(name)
+                _load_commands(importlib.import_module(name))
     build_parser()
     collector.gc_freeze()
+
+
+def _load_commands(module: ModuleType) -> None:
+    """Load a module's command tables completely, so that all servers share the commands' code."""
+    from psdb_server.dispatch.command_table import CommandTable
+
+    for value in vars(module).values():
+        if isinstance(value, CommandTable):
+            value.load()

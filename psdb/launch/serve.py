@@ -19,7 +19,7 @@ from psdb.cli.exit_codes import EXIT_BAD_OPTIONS, EXIT_CANNOT_LISTEN, EXIT_CANNO
 from psdb.cli.failures import describe_listen_error
 from psdb.cli.messages import print_error
 from psdb.dashboard import child as dashboard
-from psdb.launch import access_warning, data_directory, first_user, metrics
+from psdb.launch import access_warning, data_directory, first_user
 from psdb.launch.build_info import build_info
 from psdb.launch.key_file import KeyFileError, read_keys
 from psdb_base.errors import MongoError
@@ -355,6 +355,8 @@ async def _listen(server: Server, options: argparse.Namespace, front: Node) -> i
             with _listening("--sharedPort", options.sharedPort):
                 await server.listen(address.strip(), options.sharedPort, shared=True)
     if options.metricsPort is not None:
+        from psdb.launch import metrics
+
         with _listening("--metricsPort", options.metricsPort):
             await metrics.listen(front, [name.strip() for name in addresses], options.metricsPort)
     return int(port)

@@ -38,7 +38,7 @@ from psdb_router.transactions.sessions import RoutedTransactions
 from psdb_router.writes.document_moves import DocumentMover
 from psdb_router.writes.keyless_writes import KeylessWriter
 from psdb_router.writes.sharded_writes import ShardedWriter
-from psdb_server.dispatch.command import CommandTable
+from psdb_server.dispatch.command_table import CommandTable
 from psdb_server.dispatch.middleware import Middleware, MiddlewareStack
 from psdb_server.dispatch.templates import FastPath, RequestTemplate
 from psdb_server.node import Node

@@ -17,7 +17,7 @@ from psdb_base.limits import PROFILING_MODES
 from psdb_base.session_id import SessionId
 from psdb_base.shard_versions import RoutingMetadata
 from psdb_base.values import Document
-from psdb_server.dispatch.command import CommandTable
+from psdb_server.dispatch.command_table import CommandTable
 from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.templates import FastPath, RequestTemplate
 from psdb_server.node import Node

@@ -159,12 +159,3 @@ class Command(Struct, frozen=True, dict=True):
         """The parser of the command's fields, including the first."""
         first = Field(self.name, self.target)
         return FieldSet(self.name, (first, *self.fields), strict=self.strict)
-
-
-CommandTable: TypeAlias = dict[str, Command]
-
-
-def make_table(*groups: tuple[Command, ...]) -> CommandTable:
-    """Merge groups of commands into one table sorted by name. The last definition wins."""
-    merged = {command.name: command for group in groups for command in group}
-    return {name: merged[name] for name in sorted(merged)}

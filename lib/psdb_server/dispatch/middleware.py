@@ -30,7 +30,8 @@ from typing import Any, NamedTuple, TypeAlias
 from msgspec import Struct
 
 from psdb_server.auth.authorization import authorize, guard_cursors, is_restricted
-from psdb_server.dispatch.command import Command, CommandTable, Request
+from psdb_server.dispatch.command import Command, Request
+from psdb_server.dispatch.command_table import CommandTable
 
 AdmissionCheck: TypeAlias = Callable[[Request], Awaitable[None] | None]
 """Returns None to admit a request at once, or an awaitable to wait for. Raises to reject it."""

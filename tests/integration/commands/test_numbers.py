@@ -11,7 +11,8 @@ from bson.int64 import Int64
 from pymongo.database import Database
 
 from psdb_router.commands.table import ROUTER_COMMANDS
-from psdb_server.dispatch.command import Command, CommandTable
+from psdb_server.dispatch.command import Command
+from psdb_server.dispatch.command_table import CommandTable
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from support.servers import RawClient, Server
 
