@@ -16,7 +16,9 @@ from bson.decimal128 import Decimal128
 from pymongo import MongoClient
 
 from support.errors import code_of
+from support.replication_kit import Replicas
 from support.servers import Server
+from support.waiting import wait_until
 
 ARCHIVE = Path(__file__).with_name("definitions-24810ff.tar.xz")
 
@@ -59,3 +61,21 @@ def test_views_with_another_collation_than_their_time_series(stored: Any) -> Non
 def test_a_hashed_index_finds_a_fractional_decimal(stored: Any) -> None:
     found = stored.numbers.find({"d": Decimal128("2.7")}).hint("d_hashed")
     assert [row["_id"] for row in found] == [1]
+
+
+@pytest.mark.long
+def test_a_new_member_receives_every_definition_and_document(tmp_path: Path) -> None:
+    with tarfile.open(ARCHIVE) as archive:
+        archive.extractall(tmp_path / "m0", filter="data")
+    with Replicas(tmp_path, 2) as replicas:
+        replicas.initiate()
+        wait_until(lambda: replicas.direct(1).admin.command("hello")["secondary"])
+        wait_until(replicas.settled)
+        first, second = (replicas.direct(number).db for number in range(2))
+        names = first.list_collection_names()
+        assert {"joins_series", "series", "sigmoid", "text", "validated"} <= set(names)
+        for name in names:
+            assert second[name].options() == first[name].options()
+            assert repr(list(second[name].find())) == repr(list(first[name].find()))
+        # The two words have the same stem now, although the index is unique.
+        assert sorted(second.text.distinct("_id", {"$text": {"$search": "universe"}})) == [1, 2]

@@ -1,7 +1,7 @@
 """Data that relies on behavior that has since been corrected still opens and stays usable.
 
 `data_24810ff.tar.xz` is the directory of a two-shard `serve_local.py` cluster, written by commit
-24810ff. Its sharded collections are split at `{k: "a"}` and hold `{k: "A"}` and `{k: "a"}`.
+24810ff. Its ranged collections are split at `{k: "a"}` and hold `{k: "A"}` and `{k: "a"}`.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from bson.decimal128 import Decimal128
 from pymongo.errors import DuplicateKeyError, WriteError
 
 from integration.sharding.conftest import Sharded
@@ -63,3 +64,12 @@ def test_resharding_records_the_default_collation(old: Any) -> None:
     row = old.client.config.collections.find_one({"_id": "old.collated"})
     assert row["defaultCollation"]["strength"] == 2
     assert ids(old.collated, {"k": "a"}) == [1, 2]
+
+
+def test_documents_placed_by_the_hash_of_a_fractional_decimal_stay_reachable(old: Any) -> None:
+    for number in range(12):
+        key = {"k": Decimal128(f"{number}.7")}
+        assert ids(old.hashed, key) == [number]
+        assert old.hashed.update_one(key, {"$set": {"n": 1}}, upsert=True).modified_count == 1
+    assert ids(old.hashed, {"n": 1}) == list(range(12))
+    assert all(row["count"] for row in old.command("collStats", "hashed")["shards"].values())
