@@ -235,7 +235,7 @@ class Node:
             return None
         template.send(self.success(template.request_id, b""))
         self.sessions.renew(template.lsid)
-        self.operations.counters.begun["ping"] += 1
+        self.operations.counters.started("ping")
         return SENT
 
     def success(self, request_id: int, elements: bytes) -> bytes:

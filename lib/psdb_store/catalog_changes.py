@@ -47,6 +47,25 @@ WaitContext: TypeAlias = Callable[[], AbstractContextManager[None]]
 """Creates a context manager that is entered while an operation is blocked."""
 
 
+class _WriterBlock:
+    """Keeps writers out of collections until a catalog change is applied or undone."""
+
+    def __init__(self, collections: list[Collection]) -> None:
+        self._latch = Latch()
+        self._collections: list[Collection] = []
+        for c in collections:
+            self.add(c)
+
+    def add(self, c: Collection) -> None:
+        c.busy = self._latch
+        self._collections.append(c)
+
+    def release(self) -> None:
+        for c in self._collections:
+            c.busy = None
+        self._latch.open()
+
+
 class CatalogChanges:
     """The DDL operations of one engine.
 
@@ -73,36 +92,36 @@ class CatalogChanges:
             extra: Called right after the changes are applied.
             by: The origin recorded in the log: `migration`, or "" for a user command.
         """
+        await self._engine.committed(self._append(changes, _WriterBlock(busy), extra, by))
+
+    def _append(
+        self,
+        changes: list[tuple[Collection, Document]],
+        block: _WriterBlock,
+        extra: Callable[[], None] | None = None,
+        by: str = "",
+    ) -> int:
+        """Append the entry of `_log` and return its index. Its outcome releases `block`."""
         engine = self._engine
         wall_ms = engine.world.clock.now_ms()
         addressed = [(c.ns, bytes(c.uuid), change) for c, change in changes]
-        # Encode first, so that an encoding error is raised before any writer is blocked.
-        effects = [
-            b"%b%b}" % (c.log_catalog, document_line(encode(change), change))
-            for c, change in changes
-        ]
-        latch = Latch()
-        for c in busy:
-            c.busy = latch
-
-        def release() -> None:
-            for c in busy:
-                c.busy = None
-            latch.open()
 
         def effect() -> None:
             for ns, uuid, change in addressed:
                 engine.catalog.apply(ns, uuid, change, wall_ms)
             if extra is not None:
                 extra()
-            release()
+            block.release()
 
         try:
-            index = engine.writer.append_catalog(effects, wall_ms, effect, release, by)
+            effects = [
+                b"%b%b}" % (c.log_catalog, document_line(encode(change), change))
+                for c, change in changes
+            ]
+            return engine.writer.append_catalog(effects, wall_ms, effect, block.release, by)
         except BaseException:
-            release()
+            block.release()
             raise
-        await engine.committed(index)
 
     @asynccontextmanager
     async def _exclusive(self, *names: str) -> AsyncIterator[None]:
@@ -131,20 +150,41 @@ class CatalogChanges:
     ) -> Collection:
         """Create a collection or view. Raises NamespaceExists (48) if the name is in use."""
         check_new_namespace(db, name)
-        engine = self._engine
         async with self.lock:
-            await engine.state.prepared.settled(f"{db}.{name}")
-            if engine.collection(db, name) is not None:
-                raise MongoError(Code.NAMESPACE_EXISTS, f"Collection {db}.{name} already exists.")
-            c = make_collection(db, name, uuid or engine.world.random.uuid(), options)
-            change: Document = {"create": name, "options": options}
-            if not c.is_view and not c.is_timeseries:
-                spec: Document = {**ID_INDEX_SPEC, **_id_index_options(options)}
-                change["idIndex"] = spec
-            await self._log([(c, change)], [], by=by)
-            created = engine.collection(db, name)
-        assert created is not None
-        return created
+            c = await self._new_collection(db, name, options, uuid)
+            await self._log([(c, _create(c, options))], [], by=by)
+            return self._engine.catalog.by_name[db][name]
+
+    async def create_with_indexes(self, db: str, name: str, specs: list[Document]) -> Collection:
+        """Create a collection without options, and its indexes, with a single flush of the log.
+
+        `specs` are checked, distinct and free of conflicts. Raises like `create`.
+        """
+        check_new_namespace(db, name)
+        engine, block = self._engine, _WriterBlock([])
+        async with self.lock:
+            c = await self._new_collection(db, name, {})
+            for spec in specs:  # applying the committed entry must not fail
+                make_index(c, spec, 0)
+            # The first entry may commit alone. The collection must stay empty until the second has.
+            self._append(
+                [(c, _create(c, {}))],
+                _WriterBlock([]),
+                lambda: block.add(engine.catalog.by_name[db][name]),
+            )
+            indexes = [(c, {"createIndexes": name, "spec": spec}) for spec in specs]
+            await engine.committed(self._append(indexes, block))
+            return engine.catalog.by_name[db][name]
+
+    async def _new_collection(
+        self, db: str, name: str, options: Document, uuid: bytes | None = None
+    ) -> Collection:
+        """Return a collection that is not in the catalog yet, after checking that it can be."""
+        engine = self._engine
+        await engine.state.prepared.settled(f"{db}.{name}")
+        if engine.collection(db, name) is not None:
+            raise MongoError(Code.NAMESPACE_EXISTS, f"Collection {db}.{name} already exists.")
+        return make_collection(db, name, uuid or engine.world.random.uuid(), options)
 
     async def drop(self, c: Collection, ns: str, by: str = "") -> None:
         """Drop a collection. Its files are removed after the next checkpoint."""
@@ -381,6 +421,14 @@ class CatalogChanges:
         """Raise NamespaceNotFound (26) if the collection was dropped or is no longer named `ns`."""
         if c.dropped or c.ns != ns:
             raise MongoError(Code.NAMESPACE_NOT_FOUND, f"ns not found: {ns}")
+
+
+def _create(c: Collection, options: Document) -> Document:
+    """Return the catalog change that creates a collection or view."""
+    change: Document = {"create": c.name, "options": options}
+    if not c.is_view and not c.is_timeseries:
+        change["idIndex"] = {**ID_INDEX_SPEC, **_id_index_options(options)}
+    return change
 
 
 def _drop(c: Collection) -> Document:

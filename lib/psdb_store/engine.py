@@ -205,6 +205,10 @@ class Engine:
         """Create a collection or view. Raises NamespaceExists (48) if the name is in use."""
         return await self._changes.create(db, name, options, uuid, by)
 
+    async def create_with_indexes(self, db: str, name: str, specs: list[Document]) -> Collection:
+        """Create a collection and its indexes; see `CatalogChanges.create_with_indexes`."""
+        return await self._changes.create_with_indexes(db, name, specs)
+
     # The following methods are not coroutines, so that they capture `c.ns` when called: the
     # collection may be renamed while the change waits.
 
@@ -315,7 +319,7 @@ class Engine:
 
         Args:
             lone: There is no concurrent writer, so group commit would gain nothing. A standalone
-                member may then fsync on the event loop thread (decision 0008).
+                or a set's only voter may then commit without yielding (decision 0008).
 
         Raises the fatal error if the disk fails first, or PrimarySteppedDown (189) if the entry is
         rolled back.
@@ -323,8 +327,8 @@ class Engine:
         versions, writer = self.versions, self.writer
         if index <= versions.commit_index:
             return
-        if lone and self.options.alone and writer.failure is None:
-            self.journal.flush_inline()
+        if lone:
+            self.raft_log.commit_inline()
             if index <= versions.commit_index:
                 return
         if writer.failure is not None:

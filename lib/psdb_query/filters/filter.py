@@ -37,6 +37,7 @@ class Filter:
         paths: The dotted paths that it reads; `""` stands for the whole document.
         is_scripted: Whether it should be evaluated off the event loop, because it is costly or
             loops over arrays and a script engine is available.
+        has_expression: Whether it contains an `$expr`, which may read variables or fail.
         is_trivial: Whether every document matches.
         is_costly: Whether one document may take long, as with JavaScript or a backtracking regular
             expression. A scan should then yield frequently.
@@ -52,6 +53,7 @@ class Filter:
         "_is_long",
         "_position",
         "guard",
+        "has_expression",
         "is_costly",
         "is_scripted",
         "is_trivial",
@@ -79,8 +81,9 @@ class Filter:
         # `matches` merges the many equalities of an `$all` into a set, which `batch` would undo.
         self._is_long = len(nodes) > _REORDERED_NODES_MAX
         special = [found for found in nodes if type(found) not in _ORDINARY_NODES]
-        can_fail = tree.ExprNode in map(type, special)
-        self.matches: Match = compile_match(_cheapest_first(node) if can_fail else node, ctx)
+        self.has_expression = tree.ExprNode in map(type, special)
+        ordered = _cheapest_first(node) if self.has_expression else node
+        self.matches: Match = compile_match(ordered, ctx)
         if special:
             self._note_special(special)
 

@@ -49,15 +49,26 @@ class Counters:
         self.sorts = self.collection_scans = self.retried_commands = self.retried_statements = 0
         self.cpu_sample = (0.0, 0.0, 0.0)
 
-    def inserted(self, tried: int, count: int) -> None:
-        """Count an insert that attempted `tried` documents and inserted `count`."""
-        self.statements["insert"] += tried
+    def started(self, command: str) -> None:
+        self.begun[command] += 1
+
+    def finished(self, command: str, micros: int) -> None:
+        self.micros[command] += micros
+
+    def attempted(self, kind: str, count: int = 1) -> None:
+        """Count `insert`, `update` or `delete` statements, whatever their outcome."""
+        self.statements[kind] += count
+
+    def inserted(self, count: int) -> None:
         self.documents["inserted"] += count
 
     def updated(self, modified: int, *, upserted: bool) -> None:
         """Count the result of one update statement."""
         self.documents["updated"] += modified
         self.documents["inserted"] += upserted
+
+    def deleted(self, count: int) -> None:
+        self.documents["deleted"] += count
 
     def operations(self) -> Document:
         """Return the `opcounters`."""

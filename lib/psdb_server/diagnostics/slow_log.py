@@ -12,13 +12,17 @@ if TYPE_CHECKING:
     from psdb_server.node import Node
 
 
+def is_slow(node: Node, micros: int) -> bool:
+    """Return whether an operation of this duration is a candidate for the log."""
+    return micros >= node.slow_ms * 1000 or node.logs_all
+
+
 def log_if_slow(
     node: Node, op: Operation, micros: int, raw: bytes | None, error: Exception | None
 ) -> None:
     """Log an operation if it was slow and is sampled. A verbose log records every operation."""
-    verbose = node.log.wants(1)
-    if (verbose or micros >= node.slow_ms * 1000) and not node.table[op.name].quiet:
-        if verbose or node.sample_rate >= 1 or node.world.random.random() < node.sample_rate:
+    if is_slow(node, micros) and not node.table[op.name].quiet:
+        if node.logs_all or node.sample_rate >= 1 or node.world.random.random() < node.sample_rate:
             _log(node, op, micros, raw, error)
 
 

@@ -369,7 +369,7 @@ class Operations:
     def begin(self, connection: Connection | None, name: str, db: str) -> Operation:
         """Count and register an operation. The caller must call `end`."""
         if connection is not None:
-            self.counters.begun[name] += 1
+            self.counters.started(name)
         return self.show(connection, name, db)
 
     def show(self, connection: Connection | None, name: str, db: str) -> Operation:
@@ -389,7 +389,7 @@ class Operations:
         if op.connection is not None:
             if micros is None:
                 micros = int((self._clock.monotonic() - op.started) * 1_000_000)
-            self.counters.micros[op.name] += micros
+            self.counters.finished(op.name, micros)
         op.command, op.execution, op.statements, op.report = _NO_COMMAND, None, (), None
 
     def kill(self, opid: int) -> bool:

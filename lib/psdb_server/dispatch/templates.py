@@ -52,6 +52,7 @@ _FIELDS: Final[dict[str, tuple[tuple[str, ...], tuple[str, ...]]]] = {
     "_shardsvrPrepareTransaction": ((), ("autocommit",)),
     "aggregate": (("pipeline",), ("cursor",)),
     "commitTransaction": ((), ("autocommit", "recoveryToken")),
+    "delete": (("deletes",), ("ordered",)),
     "find": (("filter",), ("batchSize", "limit", "projection", "singleBatch", "skip", "sort")),
     "findAndModify": (("new", "query", "sort", "update", "upsert"), ()),
     "insert": (("documents",), ("autocommit", "ordered", "readConcern", "startTransaction")),

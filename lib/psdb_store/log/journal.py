@@ -222,14 +222,18 @@ class Journal:
         """Defer flushing until `release`, which must be called in the same loop iteration."""
         self._is_held, self.has_single_writer = True, self.is_single_writer(writer)
 
-    def release(self) -> None:
-        """End a `hold`, and flush the pending entries or schedule their flush."""
+    def release(self) -> bool:
+        """End a `hold`, and flush the pending entries or schedule their flush.
+
+        Return whether the holder was the single writer.
+        """
         has_single_writer = self.has_single_writer
         self._is_held = self.has_single_writer = False
-        if self._pending and has_single_writer and self.options.alone:
+        if self._pending and has_single_writer and self.is_sole_copy:
             self.flush_inline()
         if self._pending:
             self._schedule()
+        return has_single_writer
 
     def _schedule(self) -> None:
         if not self._scheduled and self._writing is None:

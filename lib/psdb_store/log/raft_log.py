@@ -24,6 +24,7 @@ class RaftLog:
         recovered_terms: As of startup, the (index, term) before the log and the (first index, term)
             of each term in it.
         on_durable: Called when more of the log becomes durable, except on a standalone member.
+        on_inline_flush: Called after `commit_inline` has flushed, to advance the commit index.
         terms_to: Returns the (first index, term) of each term up to an index, oldest first. The
             manifest stores them for the next startup.
     """
@@ -42,6 +43,7 @@ class RaftLog:
         """`saved_format` is the format of the last checkpointed entry."""
         self.recovered_terms = recovered_terms
         self.on_durable: Callable[[], None] = lambda: None
+        self.on_inline_flush: Callable[[], None] = lambda: None
         self.terms_to: Callable[[int], list[tuple[int, int]]] = lambda _: []
         self._journal = journal
         self._state = state
@@ -58,6 +60,12 @@ class RaftLog:
             self.advance_commit(self._journal.durable.index)
         else:
             self.on_durable()
+
+    def commit_inline(self) -> None:
+        """Flush and commit the log within this call, if decision 0008 permits that."""
+        if self._journal.is_sole_copy and self._writer.failure is None:
+            self._journal.flush_inline()
+            self.on_inline_flush()
 
     def advance_commit(self, index: int) -> None:
         """Advance the commit index, apply the newly committed entries and wake their waiters."""

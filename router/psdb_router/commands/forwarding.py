@@ -43,7 +43,7 @@ async def forward(request: Request[Router]) -> Any:
     route: Route = request.command  # type: ignore[assignment]
     if route.batch_write:
         count = statement_count(route.name, request.message, request.body)
-        router.operations.counters.statements[route.name] += count
+        router.operations.counters.attempted(route.name, count)
     if router.sampler.analyzers:
         router.sampler.sample(request)
     reply = await _answer(request, route)

@@ -118,7 +118,7 @@ class Relay:
         if _needs_rerouting(reply, written=template.name in _WRITES):
             return cast("bytes", await self._handle(connection, parse(template.raw)))
         if template.name in _WRITES:
-            operations.counters.statements[template.name] += 1
+            operations.counters.attempted(template.name)
         observe_cluster_time(self._clock, reply)
         return reply
 

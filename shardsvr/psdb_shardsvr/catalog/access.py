@@ -144,6 +144,15 @@ class CollectionAccess:
         self.check_granted(op, db, name, Access.METADATA)
         return await self._catalog.create(db, name, options)
 
+    async def create_with_indexes(
+        self, op: Operation, db: str, name: str, specs: list[Document]
+    ) -> Collection:
+        """Create a collection implicitly, for new indexes. Raises like `create`."""
+        self.check_granted(op, db, name, Access.METADATA)
+        check_writable_name(db, name)
+        self._catalog.check_new_name(db, name)
+        return await self._catalog.change(self._storage.engine.create_with_indexes(db, name, specs))
+
     async def for_write(
         self, op: Operation, db: str, name: str, access: Access = Access.WRITE
     ) -> Collection:

@@ -20,6 +20,8 @@ from psdb_base import bson_codec
 from psdb_base.errors import MongoError, without_traceback
 from psdb_base.shard_versions import RoutingMetadata
 from psdb_base.values import Document
+from psdb_server.diagnostics.counters import Counters
+from psdb_server.diagnostics.slow_log import is_slow
 from psdb_server.dispatch.error_labels import labeled
 from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.replies import close_body, document_elements, success
@@ -42,7 +44,7 @@ from psdb_store.records.collection import Collection
 from psdb_wire.connection import SENT, Connection
 from psdb_wire.frames import BODY_AT, OP_MSG, Message
 
-_LOOKUP_MS_MAX: Final = 5
+_LOOKUP_MICROS_MAX: Final = 4_000
 """A generous bound on the duration of an index lookup."""
 
 
@@ -80,7 +82,6 @@ class FastPathCommand:
     collection in memory.
 
     Attributes:
-        counted: The `serverStatus` document counter that the command increments.
         returns: The number of documents in the latest cursor reply.
         looks_up: The latest request looked up a document by `_id`.
         is_unsharded: The log identifies the collection's documents by `_id` alone.
@@ -88,7 +89,6 @@ class FastPathCommand:
         ownership: The ranges of a sharded collection that a routed request may read and write.
     """
 
-    counted: ClassVar[str] = ""
     returns: int | None = None
     writes: ClassVar[bool] = True
     looks_up = True
@@ -118,11 +118,16 @@ class FastPathCommand:
         """Return the reply's elements. If it returns None or raises, nothing has changed."""
         raise NotImplementedError
 
+    def count_result(self, counters: Counters) -> None:
+        """Count the documents that the latest request wrote."""
+
     def lookup(self, collection: Collection, spec: Any, wanted: Order = ()) -> BoundLookup | None:
         """Return a filter's index lookup, unless the log is likely to need its plan."""
-        if self.context.node.slow_ms < _LOOKUP_MS_MAX or self._nodes[-1].logs_all:
-            return None
-        return bind_lookup(collection, spec, wanted)
+        return None if self.may_log_plan else bind_lookup(collection, spec, wanted)
+
+    @property
+    def may_log_plan(self) -> bool:
+        return is_slow(self.context.node, _LOOKUP_MICROS_MAX) or self._nodes[-1].logs_all
 
     def used(self, lookup: BoundLookup | None) -> None:
         """Note how the request found its documents: by a lookup, or else by `_id`."""
@@ -132,6 +137,12 @@ class FastPathCommand:
         else:
             self._examined = (lookup.keys_examined, lookup.docs_examined)
             lookup.count_access()
+
+    def scanned(self, collection: Collection, documents: int) -> None:
+        """Note that the request found its documents by a collection scan."""
+        self.looks_up, self._examined = False, (0, documents)
+        self.context.node.operations.counters.collection_scans += 1
+        collection.scans += 1
 
     def answer(self, template: RequestTemplate, connection: Connection) -> Answer:
         """Execute a request, or return None if it must take the general path."""
@@ -179,13 +190,15 @@ class FastPathCommand:
             without_traceback(error)
             return self._failure(template, error) if journal.failure else None
         finally:
-            journal.release()
+            lone = journal.release()
         if elements is None:
             return None
         context.fsync_lock.entered += 1
         context.epoch.end = context.epoch.end and journal.end
         if context.replica_set is not None or journal.end.index > engine.versions.commit_index:
-            return self._when_committed(template, connection, elements, engine.writer.term)
+            return self._when_committed(
+                template, connection, elements, engine.writer.term, lone=lone
+            )
         reply, self._sent = self._sent, b""
         if not reply:
             reply = context.node.success(template.request_id, elements)
@@ -237,28 +250,33 @@ class FastPathCommand:
         started: float,
         reply: bytes,
     ) -> None:
-        """Update the counters of the member and an in-process router, as the dispatcher does."""
+        """Account for a request on the member and on an in-process router."""
         node, name = self.context.node, template.name
         micros = int((self._now() - started) * 1_000_000)
         for server in self._nodes:
             counters = server.operations.counters
-            counters.begun[name] += 1
-            counters.micros[name] += micros
+            counters.started(name)
+            counters.finished(name, micros)
             if self.is_statement:
-                counters.statements[name] += 1
+                counters.attempted(name)
             if template.lsid is not None:
-                server.sessions.last_use[template.lsid] = started
+                server.sessions.note(template.lsid)
         counters, (keys, docs) = node.operations.counters, self._examined
-        if self.counted:
-            counters.documents[self.counted] += 1
+        self.count_result(counters)
         account(counters, collection, name, micros, keys, docs, self.returns)
-        if micros >= node.slow_ms * 1000 or template.node.logs_all:
+        if is_slow(node, micros):
             op = Operation(0, node.world.clock, connection, name, template.db)
             op.ns, op.by_id, op.returned = template.ns, self.looks_up, self.returns
             node.log_if_slow(op, micros, reply[BODY_AT:], None)
 
     async def _when_committed(
-        self, template: RequestTemplate, connection: Connection, elements: bytes, term: int
+        self,
+        template: RequestTemplate,
+        connection: Connection,
+        elements: bytes,
+        term: int,
+        *,
+        lone: bool,
     ) -> bytes | None:
         context, node = self.context, self.context.node
         op = node.operations.show(connection, template.name, template.db)
@@ -268,7 +286,9 @@ class FastPathCommand:
                 await context.storage.engine.committed(context.storage.engine.log_end)
             else:
                 concern = template.generic.write_concern
-                failure = await replicated_writes.settle(context.replica_set, concern, term, None)
+                failure = await replicated_writes.settle(
+                    context.replica_set, concern, term, None, lone=lone
+                )
                 if failure is not None:
                     elements += document_elements({"writeConcernError": failure})
         except MongoError as error:

@@ -1,4 +1,4 @@
-"""Fast-path implementations of `insert`, `update` and `findAndModify`, and the table of all."""
+"""Fast-path implementations of the write commands, and the table of all fast paths."""
 
 from __future__ import annotations
 
@@ -10,19 +10,21 @@ from psdb_base.pausing import LARGE_BYTES
 from psdb_base.shard_versions import UNSHARDED, RoutingMetadata
 from psdb_query.updates import Update
 from psdb_query.updates.templates import UpdateTemplates
+from psdb_server.diagnostics.counters import Counters
 from psdb_server.dispatch.replies import close_body, document_elements
 from psdb_server.dispatch.templates import FastPath, RequestTemplate
 from psdb_shardsvr.fast_path.base import FastPathCommand, FastPathContext, varying_fields
 from psdb_shardsvr.fast_path.reads import Aggregate, Find, order_of
 from psdb_shardsvr.fast_path.transactions import Commit, Decide, Prepare, StagedInsert
-from psdb_shardsvr.planning.lookups import Order, is_by_id
+from psdb_shardsvr.planning.lookups import KEYS_MAX, Order, is_by_id
 from psdb_shardsvr.writes import documents
 from psdb_store.log.entry import SessionPart
 from psdb_store.records.collection import Collection
+from psdb_store.records.record import Record
 from psdb_store.write_unit import insert_alone
 
 _ONE: Final = bson_codec.encode({"n": 1})
-_INSERTED: Final = _ONE[4:-1]
+_N_IS_ONE: Final = _ONE[4:-1]
 _MODIFIED: Final = bson_codec.encode({"n": 1, "nModified": 1})
 _FOUND: Final = document_elements({"lastErrorObject": {"n": 1, "updatedExisting": True}})
 
@@ -37,9 +39,11 @@ def _session(template: RequestTemplate, result: bytes) -> SessionPart | None:
 class Insert(FastPathCommand):
     """`insert` of one document."""
 
-    counted = "inserted"
     looks_up = False
     is_statement = True
+
+    def count_result(self, counters: Counters) -> None:
+        counters.inserted(1)
 
     def execute(self, collection: Collection, template: RequestTemplate) -> bytes | None:
         raw = template.statement or template.only_element()
@@ -50,7 +54,7 @@ class Insert(FastPathCommand):
             _session(template, _ONE),
             self.wall_ms(),
         )
-        acknowledge = partial(self.acknowledge, template, _INSERTED)
+        acknowledge = partial(self.acknowledge, template, _N_IS_ONE)
         document, line = documents.try_plain_document(raw) or (None, b"")
         if document is None:
             raw, document = self.context.preparer.prepare_insert(raw)
@@ -65,7 +69,7 @@ class Insert(FastPathCommand):
             session,
             acknowledge,
         ):
-            return _INSERTED
+            return _N_IS_ONE
         unit = engine.unit("insert", collection if self.is_unsharded else None)
         try:
             unit.insert(collection, raw, document, line=line)
@@ -73,13 +77,12 @@ class Insert(FastPathCommand):
         except BaseException:
             unit.abort()
             raise
-        return _INSERTED
+        return _N_IS_ONE
 
 
 class UpdateOne(FastPathCommand):
     """`update` that modifies one existing document, selected by `_id` or by an index lookup."""
 
-    counted = "updated"
     is_statement = True
 
     def __init__(
@@ -89,6 +92,9 @@ class UpdateOne(FastPathCommand):
         self._templates = UpdateTemplates()
         self._latest = b""
         self._update: Update | None = None
+
+    def count_result(self, counters: Counters) -> None:
+        counters.updated(1, upserted=False)
 
     def execute(self, collection: Collection, template: RequestTemplate) -> bytes | None:
         raw = template.statement or template.only_element()
@@ -171,8 +177,67 @@ class FindAndModify(UpdateOne):
         return self.modify(collection, template, query, spec, wants_new=wants_new, wanted=wanted)
 
 
+class Delete(FastPathCommand):
+    """`delete` of a few documents, selected by `_id`, by an index lookup or by an empty filter."""
+
+    is_statement = True
+    _deleted = 0
+
+    def count_result(self, counters: Counters) -> None:
+        counters.deleted(self._deleted)
+
+    def execute(self, collection: Collection, template: RequestTemplate) -> bytes | None:
+        raw = template.statement or template.only_element()
+        statement = {} if raw is None else bson_codec.decode(raw)
+        query: Any = statement.get("q")
+        limit = statement.get("limit")
+        if len(statement) != 2 or type(limit) is not int or not self.is_unsharded:
+            return None
+        if limit != 1 and (limit != 0 or template.txn_number is not None):
+            return None
+        lookup, is_scan = None, query == {} and not limit
+        if is_scan:
+            if collection.count > KEYS_MAX or self.may_log_plan:
+                return None
+            records: list[Record] | None = collection.scan(None, KEYS_MAX)
+        elif is_by_id(query):
+            record = collection.by_id(order.key(query["_id"]))
+            records = None if record is None else [record]
+        else:
+            lookup = self.lookup(collection, query)
+            records = None if lookup is None else lookup.records(limit or KEYS_MAX + 1)
+        if records is None or not self._delete(collection, template, records):
+            return None
+        self._deleted = len(records)
+        if is_scan:
+            self.scanned(collection, len(records))
+        else:
+            self.used(lookup)
+        return document_elements({"n": len(records)})
+
+    def _delete(
+        self, collection: Collection, template: RequestTemplate, records: list[Record]
+    ) -> bool:
+        """Delete records in one log entry, or return False to use the general path."""
+        if collection.busy is not None or sum([len(each.raw) for each in records]) >= LARGE_BYTES:
+            return False
+        if not records:
+            return True
+        with self.context.storage.engine.unit("delete", collection) as unit:
+            if len(records) == 1:
+                unit.delete(collection, records[0])
+                acknowledge = partial(self.acknowledge, template, _N_IS_ONE)
+                unit.commit_statement(_session(template, _ONE), self.wall_ms(), acknowledge)
+            elif unit.delete_all(collection, records):
+                unit.commit()
+            else:
+                return False
+        return True
+
+
 _FAST_PATHS: Final[dict[str, type[FastPathCommand]]] = {
     "aggregate": Aggregate,
+    "delete": Delete,
     "find": Find,
     "findAndModify": FindAndModify,
     "insert": Insert,

@@ -1,14 +1,14 @@
-"""Fast-path implementations of `find`, and of pipelines that amount to a `find` or a count.
+"""Fast-path implementations of `find`, and of pipelines that select a few documents or count.
 
-They answer a query by `_id`, or one that has a cached index lookup (see `planning.lookups`) and
-whose whole result fits in the first batch.
+They answer a query by `_id`, or one that has an index lookup (see `planning.lookups`) and whose
+whole result fits in the first batch.
 """
 
 from __future__ import annotations
 
 import struct
 from types import NoneType
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from bson.int64 import Int64
 from msgspec import Struct, field
@@ -19,8 +19,13 @@ from psdb_base.limits import FIRST_BATCH_COUNT, YIELD_BYTES
 from psdb_base.pausing import LARGE_BYTES
 from psdb_base.shard_versions import RoutingMetadata
 from psdb_base.values import Document
-from psdb_query.context import DEFAULT_CONTEXT
+from psdb_query import steps
+from psdb_query.context import DEFAULT_CONTEXT, CompileContext
+from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.projection import compile_project, compile_projection
+from psdb_query.sizes import GUARDED_STAGES
+from psdb_query.stages.model import Transform
+from psdb_query.stages.table import STAGES
 from psdb_server.dispatch.replies import document_elements
 from psdb_server.dispatch.templates import RequestTemplate
 from psdb_shardsvr.fast_path.base import FastPathCommand, FastPathContext, varying_fields
@@ -37,7 +42,14 @@ _CURSOR_OF_ONE: Final = struct.Struct("<8si12si3s")
 _int32_at: Final = struct.Struct("<i").unpack_from
 _FIRST_STAGE_AT: Final = len(b"\x04pipeline\0size\x030\0")
 _SECOND_NAME_AT: Final = len(b"\x031\0size\x03")
-_SECOND_STAGES: Final = (b"$count", b"$group", b"$limit", b"$project", b"$skip", b"$sort")
+_RESHAPING: Final = frozenset(name for name, row in STAGES.items() if row.in_update)
+"""The stages that compute each output document from one input document."""
+_SECOND_STAGES: Final = tuple(
+    name.encode() for name in ("$count", "$group", "$limit", "$skip", "$sort", *_RESHAPING)
+)
+_RESHAPING_BYTES_MAX: Final = 2048
+_RESHAPED_BYTES_MAX: Final = 64 * 1024
+"""Expressions run without pause points here, so both they and their input must be small."""
 _SELECTIONS_MAX: Final = 32
 
 
@@ -45,6 +57,7 @@ class _Selection(Struct):
     """What a request does with the matches of its filter.
 
     Attributes:
+        stages: The compiled stages that reshape them.
         counted: If they are only counted, the name of the result's field.
         others: The fields that precede that one.
     """
@@ -53,6 +66,7 @@ class _Selection(Struct):
     skip: int = 0
     limit: int | None = None
     projector: Projector | None = None
+    stages: tuple[Transform, ...] = ()
     counted: str | None = None
     others: Document = field(default_factory=dict)
 
@@ -73,13 +87,11 @@ def _amount(value: Any, minimum: int) -> int:
     return int(value)
 
 
-def _only_fields(spec: Any) -> Document:
-    """Return a projection. Raises ValueError unless it only includes or excludes fields."""
-    if type(spec) is not dict or not all(type(value) in (bool, int) for value in spec.values()):
-        raise ValueError
-    if any("$" in path for path in spec):
-        raise ValueError
-    return spec
+def _has_only_fields(spec: Any) -> bool:
+    """Return whether a projection only includes or excludes fields."""
+    return type(spec) is dict and all(
+        type(value) in (bool, int) and "$" not in path for path, value in spec.items()
+    )
 
 
 class _Read(FastPathCommand):
@@ -98,7 +110,9 @@ class _Read(FastPathCommand):
     def select(self, collection: Collection, spec: Any, selection: _Selection) -> bytes | None:
         """Return the reply to a filter, or None if it needs the general path."""
         skip, limit = selection.skip, selection.limit
-        if is_by_id(spec) and not (selection.order or skip or selection.counted):
+        if is_by_id(spec) and not (
+            selection.order or skip or selection.counted or selection.stages
+        ):
             return self.reply_with(collection.by_id(order.key(spec["_id"])), selection.projector)
         lookup = self.lookup(collection, spec, selection.order)
         if lookup is None:
@@ -115,11 +129,18 @@ class _Read(FastPathCommand):
                 return None
             del records[:skip]
             raws = [record.raw for record in records]
-            if len(raws) == FIRST_BATCH_COUNT or sum(map(len, raws)) > YIELD_BYTES:
+            bytes_max = _RESHAPED_BYTES_MAX if selection.stages else YIELD_BYTES
+            if len(raws) == FIRST_BATCH_COUNT or sum(map(len, raws)) > bytes_max:
                 lookup.give_up()
                 return None
             if selection.projector is not None:
                 raws = list(map(selection.projector, records))
+            elif selection.stages:
+                reshaped = _reshaped(records, selection.stages)
+                if reshaped is None:
+                    lookup.give_up()
+                    return None
+                raws = reshaped
         self.used(lookup)
         self.returns = len(raws)
         batch = bson_codec.array_of(raws)
@@ -149,6 +170,26 @@ class _Read(FastPathCommand):
     def _count_owned(self, lookup: BoundLookup) -> int | None:
         records = lookup.records(KEYS_MAX + 1)
         return len(records) if records is not None and self._owns(records) else None
+
+
+def _reshaped(records: list[Record], stages: tuple[Transform, ...]) -> list[bytes] | None:
+    """Return the encoded output of the stages, or None if it takes long or grows too large.
+
+    A system variable such as `$$NOW` raises an error, which leaves the request to the general path.
+    """
+    raws, size = [], 0
+    try:
+        with steps.limited(steps.CHECK_STEPS):
+            for record in records:
+                batch = [record.document()]
+                for stage in stages:
+                    batch = stage.transform(batch, {})
+                raws.append(bson_codec.encode(batch[0]))
+                if (size := size + len(raws[-1])) > YIELD_BYTES:
+                    return None
+    except steps.TooLongError:
+        return None
+    return raws
 
 
 class Find(_Read):
@@ -190,15 +231,18 @@ def _selection_of_find(body: Document) -> _Selection:
         _amount(body.get("skip", 0), 0),
         _amount(body.get("limit", 0), 0) or None,
     )
-    if spec := _only_fields(body.get("projection", {})):
+    spec = body.get("projection", {})
+    if not _has_only_fields(spec):
+        raise ValueError
+    if spec:
         selection.projector = Projector(compile_projection(spec, DEFAULT_CONTEXT), {})
     return selection
 
 
 class Aggregate(_Read):
-    """`aggregate` of a `$match`, optionally followed by `$sort`, `$skip`, `$limit` and one more.
+    """`aggregate` of a `$match`, optionally followed by `$sort`, `$skip` and `$limit`.
 
-    That last stage is a `$project` of fields, or it counts the documents.
+    The remaining stages reshape each document, or one stage counts the documents.
     """
 
     def __init__(
@@ -224,13 +268,30 @@ class Aggregate(_Read):
             if len(self._selections) >= _SELECTIONS_MAX:
                 self._selections.clear()
             try:
-                self._selections[rest] = _selection_of_stages(list(map(_stage, pipeline[1:])))
-            except (MongoError, ValueError):
+                self._selections[rest] = self._selection_of(pipeline[1:], rest)
+            except (MongoError, RecursionError, ValueError):
                 self._selections[rest] = None
         selection = self._selections[rest]
         if selection is None:
             return None
         return self.select(collection, pipeline[0]["$match"], selection)
+
+    def _selection_of(self, specs: list[Any], raw: bytes) -> _Selection:
+        """Return what the stages after a `$match` do. Raises ValueError if that is unsupported."""
+        stages = list(map(_stage, specs))
+        selection = _take_selection(stages)
+        if not stages:
+            return selection
+        if selection.counted or not _RESHAPING.issuperset([name for name, _ in stages]):
+            raise ValueError
+        if len(raw) > _RESHAPING_BYTES_MAX or len(stages) > GUARDED_STAGES or b"$meta" in raw:
+            raise ValueError
+        scripts = self.context.node.scripts()
+        pipeline = compile_pipeline(specs[-len(stages) :], CompileContext(javascript=scripts))
+        if scripts is None or scripts.used:  # the engine is what detects slow expressions
+            raise ValueError
+        selection.stages = cast("tuple[Transform, ...]", pipeline.stages)
+        return selection
 
 
 def _stage(stage: Any) -> tuple[str, Any]:
@@ -238,8 +299,8 @@ def _stage(stage: Any) -> tuple[str, Any]:
     return next(iter(stage.items())) if type(stage) is dict and len(stage) == 1 else ("", None)
 
 
-def _selection_of_stages(stages: list[tuple[str, Any]]) -> _Selection:
-    """Return what the stages after a `$match` do. Raises ValueError if they do anything else."""
+def _take_selection(stages: list[tuple[str, Any]]) -> _Selection:
+    """Remove the leading stages that need no compilation, and return their effect."""
     selection = _Selection()
 
     def is_next(name: str) -> bool:
@@ -251,14 +312,12 @@ def _selection_of_stages(stages: list[tuple[str, Any]]) -> _Selection:
         selection.skip = _amount(stages.pop(0)[1], 0)
     if is_next("$limit"):
         selection.limit = _amount(stages.pop(0)[1], 1)
-    if is_next("$project"):
-        projection = compile_project(_only_fields(stages.pop(0)[1]), DEFAULT_CONTEXT)
+    if is_next("$project") and len(stages) == 1 and _has_only_fields(stages[0][1]):
+        projection = compile_project(stages.pop(0)[1], DEFAULT_CONTEXT)
         selection.projector = Projector(projection, {})
     elif not selection.order and (is_next("$count") or is_next("$group")):
         selection.order = COUNT
         selection.others, selection.counted = _count_result(*stages.pop(0))
-    if stages:
-        raise ValueError
     return selection
 
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from psdb_base.errors import MongoError
 from psdb_base.session_id import SessionId
+from psdb_server.diagnostics.counters import Counters
 from psdb_server.dispatch.replies import document_elements
 from psdb_server.dispatch.templates import Answer, RequestTemplate
 from psdb_shardsvr.fast_path.base import FastPathCommand
@@ -33,9 +34,11 @@ def _open(command: FastPathCommand, lsid: SessionId, number: int) -> SessionTran
 class StagedInsert(FastPathCommand):
     """`insert` of one document in a transaction, possibly as its first command. It logs nothing."""
 
-    counted = "inserted"
     writes = looks_up = False
     is_statement = serves_sharded = True
+
+    def count_result(self, counters: Counters) -> None:
+        counters.inserted(1)
 
     def answer(self, template: RequestTemplate, connection: Connection) -> Answer:
         reply = super().answer(template, connection)
@@ -106,12 +109,14 @@ class Ending(FastPathCommand):
         except MongoError as error:
             return self._failure(template, error)
         finally:
-            journal.release()
+            lone = journal.release()
         if elements is None:
             return None
         context.fsync_lock.entered += 1
         if context.replica_set is not None or journal.end.index > engine.versions.commit_index:
-            return self._when_committed(template, connection, elements, engine.writer.term)
+            return self._when_committed(
+                template, connection, elements, engine.writer.term, lone=lone
+            )
         reply = node.success(template.request_id, elements)
         self._count(template, connection, None, started, reply)
         return reply

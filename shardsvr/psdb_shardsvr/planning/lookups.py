@@ -3,7 +3,8 @@
 When the planner chooses a single index scan for a filter, it also caches an `IndexLookup` for the
 filter's shape. A later filter of that shape computes its key ranges directly from its constants,
 and is neither compiled nor planned. A lookup reads the latest state without yielding, so it gives
-up after a few hundred keys, and the caller then takes the general path.
+up after a few hundred keys, and the caller then takes the general path. A filter with an equality
+on `_id` has a lookup from the start, whatever its other conditions are.
 
 The planner contributes only the choice of the index. The lookup works out by itself which
 conditions and which order that index provides, so the result cannot depend on the constants of the
@@ -191,10 +192,7 @@ def bind_lookup(collection: Collection, spec: Any, wanted: Order = ()) -> BoundL
 
     The collection must have no options. Raises MongoError if a residual condition is invalid.
     """
-    shape = filter_shape(spec) if type(spec) is dict else None
-    if shape is None:
-        return None
-    lookup: IndexLookup | None = cache_of(collection).lookups(collection).get((shape, wanted))
+    lookup = _lookup_for(collection, spec, wanted) if type(spec) is dict else None
     if lookup is None:
         return None
     if lookup.skips:
@@ -204,12 +202,25 @@ def bind_lookup(collection: Collection, spec: Any, wanted: Order = ()) -> BoundL
     ranges = lookup.ranges(spec)
     if ranges is None or len(ranges) > KEYS_MAX:
         return None
+    if lookup.reverse and lookup.last and len(ranges) == 1 and _is_point(ranges[0]):
+        return None  # the planner sees an equality, and may return ties in the opposite order
     residual = None
     if lookup.residual:
         residual = compile_filter({path: spec[path] for path in lookup.residual}, DEFAULT_CONTEXT)
-        if residual.is_costly or residual.near is not None:
+        if residual.is_costly or residual.has_expression or residual.near or residual.text:
             return None
     return BoundLookup(collection, index, lookup, ranges, residual)
+
+
+def _lookup_for(collection: Collection, spec: Document, wanted: Order) -> IndexLookup | None:
+    if wanted == () and type(spec.get("_id")) in SCALAR_TYPES:
+        others = tuple([path for path in spec if path != "_id"])
+        return IndexLookup("_id_", (("_id", False),), None, others, reverse=False, keys_max=1)
+    shape = filter_shape(spec)
+    if shape is None:
+        return None
+    lookup: IndexLookup | None = cache_of(collection).lookups(collection).get((shape, wanted))
+    return lookup
 
 
 def remember_lookup(query: Query, winner: nodes.Node, entry: Entry | None = None) -> None:

@@ -39,6 +39,7 @@ async def execute(replica_set: ReplicaSet, request: Request, concern: Document, 
     failed: MongoError | None = None
     reply: Any = None
     limit = _write_timeout(concern)
+    lone = replica_set.storage.engine.journal.is_single_writer(request.connection.id)
     try:
         work = run(request)
         reply = await (work if limit is None else limit.run(replica_set.tasks, work))
@@ -49,7 +50,7 @@ async def execute(replica_set: ReplicaSet, request: Request, concern: Document, 
     has_proof = (
         replica_set.storage.engine.log_end > log_end
     )  # checked now, since entries appended later are not awaited
-    failure = await settle(replica_set, concern, term, limit)
+    failure = await settle(replica_set, concern, term, limit, lone=lone)
     if failure is None and not has_proof and _is_final(request.command.name):
         failure = await _confirm_leadership(replica_set, concern, limit)
     if failed is not None:
@@ -152,22 +153,25 @@ async def forward_to_primary(replica_set: ReplicaSet, request: Request) -> Docum
 
 
 async def settle(
-    replica_set: ReplicaSet, concern: Document, term: int, limit: WriteTimeout | None = None
+    replica_set: ReplicaSet, concern: Document, term: int, limit: WriteTimeout | None, *, lone: bool
 ) -> Document | None:
-    """Wait until the writes of `term` are committed and the write concern is met."""
+    """Wait until the writes of `term` are committed and the write concern is met.
+
+    `lone` means that there is no concurrent writer; see `Engine.committed`.
+    """
     replica_set.waiters.check_term(term)  # a follower's log tail may never commit
     replica_set.waiters.check_running()
-    failure = await _wait(replica_set, concern, limit)
+    failure = await _wait(replica_set, concern, limit, lone=lone)
     replica_set.waiters.check_term(term)
     return failure
 
 
 async def _wait(
-    replica_set: ReplicaSet, concern: Document, limit: WriteTimeout | None
+    replica_set: ReplicaSet, concern: Document, limit: WriteTimeout | None, *, lone: bool
 ) -> Document | None:
     index = replica_set.storage.engine.log_end
     if limit is None:
-        await replica_set.storage.engine.committed(index)
+        await replica_set.storage.engine.committed(index, lone=lone)
         return await replica_set.waiters.wait_for(index, concern) if concern else None
     from psdb_shardsvr.replication import write_concern as concerns
 

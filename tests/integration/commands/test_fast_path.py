@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import random
 import socket
 import uuid
@@ -109,6 +110,34 @@ def test_same_replies_and_effects_as_the_general_path(client):
     assert express_count(client) == before
     assert history(client, {}) == on_general_path
     assert express_count(client) > before + 100
+
+
+def test_deletes_match_the_general_path(client):
+    def counters():
+        status = client.admin.command("serverStatus")
+        return status["opcounters"]["delete"], status["metrics"]["document"]["deleted"]
+
+    def deletions(extra):
+        client.drop_database("deletes")
+        things, seen, before = client.deletes.c, [], counters()
+        things.create_index("k")
+        filters = [{}, {"k": 1}, {"k": 9}, {"_id": 2}, {"_id": 2, "k": 0}, {"k": {"$bad": 1}}]
+        with MongoClient(*client.address, maxPoolSize=1) as own, things.watch() as stream:
+            for spec, limit in itertools.product(filters * 2, (0, 1, 2)):
+                things.insert_many({"_id": n, "k": n % 3} for n in range(6))
+                command = {"delete": "c", "deletes": [{"q": spec, "limit": limit}], **extra}
+                reply = own.deletes.command(command, check=False)
+                seen += [reply.get("n"), reply.get("code"), reply.get("writeErrors")]
+                seen.append(things.distinct("_id"))
+                own.deletes.c.delete_many({}, **extra)
+            assert client.deletes.command("validate", "c")["valid"]
+            things.drop()
+            seen += [(one["operationType"], one.get("documentKey")) for one in stream]
+        return seen, [now - then for now, then in zip(counters(), before, strict=True)]
+
+    on_general_path, before = deletions({"comment": "general"}), express_count(client)
+    assert deletions({}) == on_general_path
+    assert express_count(client) > before + 20
 
 
 def test_middleware_conditions_apply_immediately(client):

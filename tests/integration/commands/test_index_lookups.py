@@ -33,6 +33,8 @@ def filters(rng):
         {"_id": {"$in": [rng.randrange(130) for _ in range(5)]}},
         {"_id": rng.randrange(130)},
         {"_id": rng.randrange(130), "other": None},
+        {"_id": rng.randrange(130), "$or": [{"a": one()}, {"b": {"$exists": True}}]},
+        {"_id": rng.randrange(130), "$expr": {"$lt": ["$a", "$$NOW"]}},
         {},
     ]
 
@@ -109,6 +111,7 @@ def test_find(things, options):
     "stages",
     [
         [COUNTING],
+        [{"$limit": 9}, {"$set": {"a": {"$type": "$b"}}}, {"$project": {"a": 1, "x": "$s.x"}}],
         [{"$sort": {"b": -1}}, {"$skip": 1}, {"$limit": 4}, {"$project": {"_id": 0, "n": 1}}],
         pytest.param([{"$skip": 2}, {"$limit": 4}, {"$count": "n"}], marks=pytest.mark.long),
     ],
@@ -119,6 +122,31 @@ def test_aggregate(things, stages):
         return {"aggregate": "c", "pipeline": [{"$match": spec}, *stages], "cursor": {}}
 
     assert_same(things, command, rounds=10)
+
+
+@pytest.mark.parametrize(
+    ("value", "is_fast"),
+    [
+        ({"$concat": ["n", {"$toString": "$n"}]}, True),
+        ({"$type": "$$NOW"}, False),
+        ({"$meta": "recordId"}, False),
+        ({"$size": {"$range": [0, "$n"]}}, False),
+        ({"$divide": [1, {"$subtract": ["$n", "$n"]}]}, False),
+    ],
+    ids=str,
+)
+def test_a_pipeline_of_a_new_shape(things, value, is_fast):
+    def run(number, more):
+        stages = [{"$match": {"_id": number}}, {"$set": {f"f{number}": value}}]
+        command = {"aggregate": "c", "pipeline": stages, "cursor": {}}
+        reply = things.database.command(command | more, check=False)
+        return bson.encode({"cursor": reply.get("cursor"), "code": reply.get("code")})
+
+    for _ in range(8):  # the connection learns the template
+        things.database.command("aggregate", "c", pipeline=[{"$match": {"_id": 0}}], cursor={})
+    before = fast_requests(things)
+    assert [run(n, {}) for n in range(3)] == [run(n, GENERAL) for n in range(3)]
+    assert fast_requests(things) - before == 3 * is_fast
 
 
 def test_a_lookup_follows_changes_to_the_indexes(things):

@@ -580,7 +580,7 @@ FAULTS: tuple[Fault, ...] = (
                 "psdb_shardsvr.replication.replicated_writes",
                 (
                     "    if limit is None:\n"
-                    "        await replica_set.storage.engine.committed(index)\n"
+                    "        await replica_set.storage.engine.committed(index, lone=lone)\n"
                 ),
                 "    if limit is None:\n",
             ),

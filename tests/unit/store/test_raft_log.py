@@ -85,6 +85,29 @@ def test_a_step_down_fails_commit_waiters_and_rejects_writes() -> None:
     run(main, SimDisk(2))
 
 
+@pytest.mark.parametrize("steps_down", [False, True])
+def test_a_collection_takes_no_writes_before_its_first_indexes(steps_down: bool) -> None:
+    async def main(world: World) -> None:
+        engine, _ = await _leader(world)
+        spec = {"v": 2, "key": {"a": 1}, "name": "a_1", "unique": True}
+        creation = asyncio.ensure_future(engine.create_with_indexes("d", "new", [spec]))
+        await asyncio.sleep(0)
+        engine.raft_log.advance_commit(engine.log_end - 1)
+        c = engine.collection("d", "new")
+        assert list(c.indexes) == ["_id_"]
+        with pytest.raises(MongoError, match="not writable now"):
+            _insert(engine, c, 1)
+        if steps_down:
+            engine.raft_log.step_down(REFUSAL, INTERRUPTION)
+        engine.raft_log.advance_commit(engine.log_end)
+        (outcome,) = await asyncio.gather(creation, return_exceptions=True)
+        assert (outcome is c) != steps_down
+        assert (c.busy, list(c.indexes)) == (None, ["_id_", "a_1"])
+        check_consistent(engine)
+
+    run(main, SimDisk(1))
+
+
 def test_the_log_knows_its_configurations() -> None:
     async def main(world: World) -> None:
         engine, _ = await _leader(world)

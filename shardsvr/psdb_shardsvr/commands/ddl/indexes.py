@@ -23,6 +23,7 @@ from psdb_shardsvr.concurrency.write_timeout import waiting
 from psdb_shardsvr.member import Member
 from psdb_store.indexes import specifications
 from psdb_store.indexes.kinds import compile_partial
+from psdb_store.records.catalog import ID_INDEX_SPEC
 from psdb_store.records.collection import Collection, Index
 
 
@@ -55,9 +56,12 @@ async def create_indexes(request: Request[Member]) -> Reply:
         raise MongoError(Code.BAD_VALUE, "Must specify at least one index to create")
     if request.args.get("commitQuorum") is not None:
         check_quorum(member, request.args["commitQuorum"])
-    _check_before_creation(request, member.collections.latest(request.op, request.db, name))
+    found = member.collections.latest(request.op, request.db, name)
+    checked = _check_before_creation(request, found)
     if request.op.snapshot is not None:
         return in_transactions.create_indexes(request, specs)
+    if found is None and (reply := await _create_with_collection(request, name, checked)):
+        return reply
     while True:
         existed = member.collections.latest(request.op, request.db, name) is not None
         collection = await member.collections.for_write(
@@ -72,8 +76,10 @@ async def create_indexes(request: Request[Member]) -> Reply:
                 raise
 
 
-def _check_before_creation(request: Request[Member], collection: Collection | None) -> None:
-    """Validate the specifications first, so that a failed command creates no collection."""
+def _check_before_creation(
+    request: Request[Member], collection: Collection | None
+) -> list[Document]:
+    """Return the validated specifications, so that a failed command creates no collection."""
     specs = request.args["indexes"]
     ignore_unknown = request.args.get("ignoreUnknownIndexOptions", False)
     checked = [specifications.check(spec, ignore_unknown=ignore_unknown) for spec in specs]
@@ -87,6 +93,26 @@ def _check_before_creation(request: Request[Member], collection: Collection | No
     _check_clustered(collection, specs)
     if collection is None:
         _check_together([], checked)
+    return checked
+
+
+async def _create_with_collection(
+    request: Request[Member], name: str, checked: list[Document]
+) -> Document | None:
+    """Create the missing collection with its indexes, or return None to do so step by step."""
+    specs = [ID_INDEX_SPEC]
+    try:
+        _check_together(specs, checked)
+        if len(specs) == 1:
+            return None
+        collection = await request.node.collections.create_with_indexes(
+            request.op, request.db, name, specs[1:]
+        )
+    except MongoError as error:
+        if error.code != Code.NAMESPACE_EXISTS:
+            raise
+        return None
+    return _reply(request, collection, 1, existed=False)
 
 
 def _check_clustered(collection: Collection | None, specs: list[Document]) -> None:
@@ -108,7 +134,7 @@ def _check_clustered(collection: Collection | None, specs: list[Document]) -> No
 async def _create_in(request: Request[Member], collection: Collection, *, existed: bool) -> Reply:
     member, specs = request.node, request.args["indexes"]
     ignore_unknown = request.args.get("ignoreUnknownIndexOptions", False)
-    known = frozenset(collection.indexes)
+    before = len(collection.indexes)
     _check_inherited(collection, specs)
     checked = [
         specifications.check(
@@ -132,18 +158,25 @@ async def _create_in(request: Request[Member], collection: Collection, *, existe
         for index in made:  # a command builds all of its indexes or none
             await member.catalog.change(member.engine.rollback_index(collection, index))
         raise
+    return _reply(request, collection, before, existed=existed)
+
+
+def _reply(
+    request: Request[Member], collection: Collection, before: int, *, existed: bool
+) -> Document:
+    """Return the reply of `createIndexes`, given the earlier number of indexes."""
     hidden = int(collection.is_clustered)  # the clustered index is not counted
     reply: Document = {
-        "numIndexesBefore": len(known) - hidden,
+        "numIndexesBefore": before - hidden,
         "numIndexesAfter": len(collection.indexes) - hidden,
         "createdCollectionAutomatically": not existed,
     }
     if reply["numIndexesAfter"] == reply["numIndexesBefore"]:
         del reply["createdCollectionAutomatically"]
         reply["note"] = "all indexes already exist"
-    elif "commitQuorum" in request.args or member.replica_set is not None:
+    elif "commitQuorum" in request.args or request.node.replica_set is not None:
         reply["commitQuorum"] = request.args.get("commitQuorum", "votingMembers")
-    if 0 < len(collection.indexes) - len(known) < len(checked):
+    if 0 < len(collection.indexes) - before < len(request.args["indexes"]):
         reply["note"] = "index already exists"
     return reply
 

@@ -100,7 +100,7 @@ async def _run(bulk: _Bulk, first: int, operations: list[Document]) -> None:
         if index > first:
             await request.op.checkpoint(1)
         request.op.moment = request.generic.moment  # each operation has its own `$$NOW`
-        request.node.operations.counters.statements[kind] += 1
+        request.node.operations.counters.attempted(kind)
         try:
             outcome = await execute(bulk, request, name, statement, ahead, index)
         except MongoError as error:
@@ -145,7 +145,8 @@ async def _insert(bulk: _Bulk, first: int, operations: list[Document]) -> None:
         await run.run([raw[_DOCUMENT_AT:-1] for raw in raws[places]], documents)
     else:
         await run.run(list(map(bson_codec.encode, documents)))
-    request.node.operations.counters.inserted(run.done, run.count)
+    request.node.operations.counters.attempted("insert", run.done)
+    request.node.operations.counters.inserted(run.count)
     bulk.counts["nInserted"] += run.count
     errors = dict(run.errors)
     bulk.rows += [

@@ -60,7 +60,7 @@ async def delete(request: Request[Member]) -> Reply:
     for index, statement in enumerate(statements):
         if index:
             await request.op.checkpoint(1)
-        request.node.operations.counters.statements["delete"] += 1
+        request.node.operations.counters.attempted("delete")
         begun = profiler.mark(request.op)
         try:
             gone = count_ahead(request, ahead, index)
@@ -87,7 +87,7 @@ def count_ahead(request: Request[Member], ahead: RunAhead, index: int) -> int | 
     if record is None:
         return None
     count: int = record["n"]
-    request.node.operations.counters.documents["deleted"] += count
+    request.node.operations.counters.deleted(count)
     return count
 
 
@@ -120,7 +120,7 @@ async def run_statement(
     deleted, _image = await request.node.deletes.execute(
         request, name, selection, multi=limit == 0, writer=writer, index=index
     )
-    request.node.operations.counters.documents["deleted"] += deleted
+    request.node.operations.counters.deleted(deleted)
     return deleted
 
 

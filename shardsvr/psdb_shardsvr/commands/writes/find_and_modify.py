@@ -159,7 +159,7 @@ async def _remove(
             count, image = await request.node.deletes.execute(
                 request, name, selection, multi=False, writer=writer, index=0, keep_image=True
             )
-        request.node.operations.counters.documents["deleted"] += count
+        request.node.operations.counters.deleted(count)
     return {"lastErrorObject": {"n": count}, "value": project(image)}
 
 

@@ -43,7 +43,8 @@ async def insert(request: Request[Member]) -> Reply:
         validate=not args.get("bypassDocumentValidation", False),
     )
     await run.run(raws)
-    request.node.operations.counters.inserted(run.done, run.count)
+    request.node.operations.counters.attempted("insert", run.done)
+    request.node.operations.counters.inserted(run.count)
     reply: Document = {"n": run.count}
     if run.errors:
         reply["writeErrors"] = [write_error(index, error) for index, error in run.errors]
@@ -64,7 +65,8 @@ async def _insert_buckets(request: Request[Member], collection: Collection) -> R
         validate=True,
     )
     await run.run(rows)
-    request.node.operations.counters.inserted(run.done, run.count)
+    request.node.operations.counters.attempted("insert", run.done)
+    request.node.operations.counters.inserted(run.count)
     if run.errors:
         return {"n": 0, "writeErrors": [write_error(0, run.errors[0][1])]}
     return {"n": len(raws)}

@@ -40,7 +40,7 @@ async def update(request: Request[Member]) -> Reply:
     for index, statement in enumerate(statements):
         if index:
             await request.op.checkpoint(1)
-        request.node.operations.counters.statements["update"] += 1
+        request.node.operations.counters.attempted("update")
         begun = profiler.mark(request.op)
         try:
             result = result_ahead(request, ahead, index) or await run_statement(

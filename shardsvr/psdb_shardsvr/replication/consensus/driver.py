@@ -111,6 +111,7 @@ class Driver:
     def _bind(self) -> None:
         self.engine.writer.on_append = self._on_append
         self.engine.raft_log.on_durable = self._on_durable
+        self.engine.raft_log.on_inline_flush = self._pump
         self.engine.writer.on_failed = self._on_failed
         self.engine.raft_log.terms_to = self._manifest_terms
 
@@ -134,7 +135,8 @@ class Driver:
         self.storage.cancel()
         self._apply_loop.cancel()
         self.engine.writer.on_append = None
-        self.engine.raft_log.on_durable = self.engine.writer.on_failed = _nothing
+        self.engine.raft_log.on_durable = self.engine.raft_log.on_inline_flush = _nothing
+        self.engine.writer.on_failed = _nothing
         self._end_transfer()
         for waiter in self._reads.values():
             if not waiter.done():
