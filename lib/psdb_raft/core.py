@@ -256,10 +256,10 @@ class Raft(State):
         if self.is_leader:
             leader.unreachable(self, peer)
 
-    def gone(self, peer: str) -> None:
+    def report_unreachable(self, peer: str) -> None:
         """Report that a peer refuses connections. It is no transfer target until it responds."""
         if self.is_leader:
-            leader.gone(self, peer)
+            leader.report_unreachable(self, peer)
 
     def snapshot_finished(self, peer: str, index: int | None) -> None:
         """Report the end of a snapshot transfer, with the snapshot's index or None on failure.

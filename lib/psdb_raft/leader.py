@@ -165,7 +165,7 @@ def handle_append_response(state: State, message: AppendResponse) -> None:
     progress = state.progress.get(message.sender)
     if progress is None:
         return
-    progress.heard()
+    progress.mark_active()
     _note_applied(state, progress, message.applied)
     if message.rejected:
         _handle_rejection(state, message, progress)
@@ -201,7 +201,7 @@ def handle_heartbeat_response(state: State, message: HeartbeatResponse) -> None:
     progress = state.progress.get(message.sender)
     if progress is None:
         return
-    progress.heard()
+    progress.mark_active()
     _note_applied(state, progress, message.applied)
     progress.round = max(progress.round, message.round)
     _confirm_reads(state)
@@ -228,7 +228,7 @@ def unreachable(state: State, peer: str) -> None:
         progress.probe()
 
 
-def gone(state: State, peer: str) -> None:
+def report_unreachable(state: State, peer: str) -> None:
     """Mark a peer as down, and cancel any leadership transfer to it."""
     progress = state.progress.get(peer)
     if progress is not None:

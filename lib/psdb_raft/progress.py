@@ -51,7 +51,7 @@ class PeerProgress(Struct):
     silent_ticks: int = 0
     gone: bool = False
 
-    def heard(self) -> None:
+    def mark_active(self) -> None:
         """Record a message from the peer."""
         self.silent_ticks = 0
         self.gone = False

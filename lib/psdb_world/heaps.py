@@ -46,7 +46,7 @@ class Glibc:
             self._mallinfo2.restype = _Mallinfo2
         self._overhead: int | None = None
 
-    def give_back(self) -> int:
+    def trim(self) -> int:
         """Trim the heaps if enough memory is free; return the decrease in resident size.
 
         glibc still counts trimmed memory as free, so its free count is no guide. Instead, this

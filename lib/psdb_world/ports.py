@@ -313,7 +313,7 @@ class Liveness(Protocol):
 class Memory(Protocol):
     """Control of the process's memory allocator."""
 
-    def give_back(self) -> Awaitable[int]:
+    def trim(self) -> Awaitable[int]:
         """Return freed memory to the system if there is enough; the result is the bytes freed."""
         ...
 

@@ -340,17 +340,17 @@ class RealMemory:
         self._worker: Worker | None = None
         self._heaps: Glibc | None = None
 
-    def give_back(self) -> Awaitable[int]:
+    def trim(self) -> Awaitable[int]:
         if self._worker is None:
             self._worker = Worker("memory")
-        return self._worker.submit(self._give_back)
+        return self._worker.submit(self._trim)
 
-    def _give_back(self) -> int:
+    def _trim(self) -> int:
         if self._heaps is None:
             from psdb_world.heaps import Glibc
 
             self._heaps = Glibc()
-        return self._heaps.give_back()
+        return self._heaps.trim()
 
 
 def _has_glibc() -> bool:

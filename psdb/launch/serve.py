@@ -274,7 +274,7 @@ async def _trim_memory(world: World) -> None:
         for _ in range(_TRIMS_PER_COLLECTION):
             await asyncio.sleep(_TRIM_SECONDS)
             if world.memory is not None:
-                await world.memory.give_back()
+                await world.memory.trim()
         collector.collect()
 
 

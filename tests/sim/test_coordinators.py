@@ -56,9 +56,9 @@ class Recorded:
         self.steps.append("undo")
 
 
-async def carry_out(cluster: SimCluster, kind: Kind) -> Document:
+async def run_coordinator(cluster: SimCluster, kind: Kind) -> Document:
     service = cluster.config.member.coordinators
-    answer: Document = await cluster.config.run(service.carry_out(kind, None, {"_id": "db.x"}))
+    answer: Document = await cluster.config.run(service.execute(kind, None, {"_id": "db.x"}))
     return answer
 
 
@@ -103,10 +103,10 @@ def test_phases_are_written_run_undone_and_repeated(
 ) -> None:
     async def script(cluster: SimCluster) -> None:
         if code is None:
-            assert await carry_out(cluster, recorded.kind) == {}
+            assert await run_coordinator(cluster, recorded.kind) == {}
         else:
             with pytest.raises(MongoError) as caught:
-                await carry_out(cluster, recorded.kind)
+                await run_coordinator(cluster, recorded.kind)
             assert caught.value.code == code
         assert recorded.steps == steps
         assert await nothing_under_way(cluster)
@@ -144,12 +144,12 @@ def test_an_identical_request_joins_and_a_different_one_waits() -> None:
     recorded = Recorded(AWAY)
 
     async def script(cluster: SimCluster) -> None:
-        first = asyncio.create_task(carry_out(cluster, recorded.kind))
+        first = asyncio.create_task(run_coordinator(cluster, recorded.kind))
         await until(cluster, lambda: recorded.steps)
         other = Recorded()
         kind = replace(other.kind, name="other")
         assert await asyncio.gather(
-            first, carry_out(cluster, recorded.kind), carry_out(cluster, kind)
+            first, run_coordinator(cluster, recorded.kind), run_coordinator(cluster, kind)
         ) == [{}, {}, {}]
         assert recorded.steps == ["first", "undo", "first", "second"]
         assert other.steps == ["first", "second"]
@@ -160,7 +160,7 @@ def test_an_identical_request_joins_and_a_different_one_waits() -> None:
 def test_waiting_clients_get_an_error_on_step_down() -> None:
     async def script(cluster: SimCluster) -> None:
         recorded = Recorded(*[AWAY] * 100, attempts=None)
-        waiting = asyncio.create_task(carry_out(cluster, recorded.kind))
+        waiting = asyncio.create_task(run_coordinator(cluster, recorded.kind))
         await until(cluster, lambda: recorded.steps)
         cluster.config.member.on_step_down()
         with pytest.raises(MongoError) as caught:

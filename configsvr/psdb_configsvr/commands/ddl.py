@@ -18,14 +18,14 @@ from psdb_configsvr.shards.participants import receiving_shard
 from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import check_new_collection_name, split_namespace
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.commands.coordinated import carry_out
+from psdb_shardsvr.commands.coordinated import run_coordinator
 
 
 async def drop_collection(request: Request[ConfigMember]) -> Reply:
     """Drop a sharded collection. `dropped` in the reply is false if it was not in the catalog."""
     return {
         "dropped": True,
-        **await carry_out(request, DROP, request.node.cluster, {"_id": request.args["ns"]}),
+        **await run_coordinator(request, DROP, request.node.cluster, {"_id": request.args["ns"]}),
     }
 
 
@@ -34,7 +34,7 @@ async def drop_database(request: Request[ConfigMember]) -> Reply:
     document = {"_id": request.args["database"]}
     return {
         "existed": True,
-        **await carry_out(request, DROP_DATABASE, request.node.cluster, document),
+        **await run_coordinator(request, DROP_DATABASE, request.node.cluster, document),
     }
 
 
@@ -48,7 +48,7 @@ async def move_primary(request: Request[ConfigMember]) -> Reply:
         cluster.store, routing.database_row(cluster.store, db)["primary"]
     )
     kind = MOVE_PRIMARY if is_native else FOREIGN_MOVE
-    await carry_out(request, kind, request.node.cluster, {"_id": db, "to": target["_id"]})
+    await run_coordinator(request, kind, request.node.cluster, {"_id": db, "to": target["_id"]})
     return {"primary": target["_id"]}
 
 
@@ -56,7 +56,7 @@ async def refine(request: Request[ConfigMember]) -> Reply:
     ns, args = str(request.target), request.args
     split_namespace(ns)
     check_pattern(args["key"])
-    return await carry_out(
+    return await run_coordinator(
         request,
         REFINE,
         request.node.cluster,
@@ -88,7 +88,7 @@ async def rename(request: Request[ConfigMember]) -> Reply:
             "'[binData, bool]'",
         )
     options = {name: args.get(name) for name in ("id", "to", "dropTarget", "collectionUUID")}
-    return await carry_out(request, RENAME, request.node.cluster, {"_id": ns, **options})
+    return await run_coordinator(request, RENAME, request.node.cluster, {"_id": ns, **options})
 
 
 COMMANDS = (

@@ -18,7 +18,7 @@ from psdb_configsvr.shards.participants import receiving_shard
 from psdb_server.arguments.fields import Field, FieldSet
 from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.dispatch.command import Command, Handler, Reply, Request
-from psdb_shardsvr.commands.coordinated import carry_out
+from psdb_shardsvr.commands.coordinated import run_coordinator
 from psdb_shardsvr.coordination.coordinator import Coordinator
 
 _NO_CHUNKS: Final = 4952602
@@ -86,7 +86,7 @@ async def start_resharding(request: Request[ConfigMember], options: Document) ->
         raise MongoError(
             Code.RESHARD_COLLECTION_IN_PROGRESS, f"{ns} is being resharded with other options"
         )
-    return await carry_out(request, RESHARD, request.node.cluster, document)
+    return await run_coordinator(request, RESHARD, request.node.cluster, document)
 
 
 def _running_resharding(request: Request[ConfigMember]) -> Coordinator[ClusterContext] | None:

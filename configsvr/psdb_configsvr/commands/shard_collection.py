@@ -17,7 +17,7 @@ from psdb_configsvr.shard_keys.key_indexes import check_collation
 from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_shardsvr.commands.coordinated import carry_out
+from psdb_shardsvr.commands.coordinated import run_coordinator
 
 _INTERNAL: Final = ("admin", "config", "local")
 
@@ -48,7 +48,9 @@ async def shard_collection(request: Request[ConfigMember]) -> Reply:
     options = {field.name: args[field.name] for field in _OPTIONS if field.name in args}
     row = request.node.cluster.store.find("collections", ns)
     if row is None or chunks.is_sharded(row):
-        await carry_out(request, SHARD_COLLECTION, request.node.cluster, {"_id": ns, **options})
+        await run_coordinator(
+            request, SHARD_COLLECTION, request.node.cluster, {"_id": ns, **options}
+        )
     else:
         await _shard_moved(request, chunks.ChunkMap(request.node.cluster.store, row))
     return {"collectionsharded": ns}

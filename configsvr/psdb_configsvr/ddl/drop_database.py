@@ -91,7 +91,7 @@ async def _drop_sharded(change: Coordinator[ClusterContext]) -> None:
     names += [row["_id"] for row in cluster.store.documents(COORDINATORS) if DROP.has(row)]
     for ns in names:
         if split_namespace(ns)[0] == change.ns:
-            await cluster.coordinators.carry_out(DROP, cluster, {"_id": ns})
+            await cluster.coordinators.execute(DROP, cluster, {"_id": ns})
 
 
 async def _commit(change: Coordinator[ClusterContext], identifier: Binary) -> None:

@@ -109,7 +109,7 @@ class Resharding(Coordinator[ClusterContext]):
                 {"_shardsvrReshardBegin": 1, "id": attempt, "ns": self.ns, **definition},
             )
         await self._follow(transfer)
-        await transfer.give_sessions()  # copy most of them before writes are blocked
+        await transfer.transfer_sessions()  # copy most of them before writes are blocked
         self._enter("blocking-writes")
         await participants.enter_critical_sections(self, attempt, self.ns)
         await transfer.finish()

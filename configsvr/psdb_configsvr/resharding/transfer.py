@@ -78,7 +78,7 @@ class Transfer:
         self._positions[donor] = reply["position"]
         return reply
 
-    async def give_sessions(self) -> None:
+    async def transfer_sessions(self) -> None:
         """Copy the donors' retryable-write history to the recipients."""
         for donor in self._source.parts:
             hosts = [
@@ -90,7 +90,7 @@ class Transfer:
         """Copy the remaining changes. Writes must be blocked."""
         while not await self.step():
             pass
-        await self.give_sessions()
+        await self.transfer_sessions()
         for shard in self.recipients:
             await command_on(self._cluster, shard, {"_shardsvrReshardFinish": 1, "id": self._id})
 

@@ -19,7 +19,7 @@ from psdb_server.commands import (
 )
 from psdb_server.dispatch.command import Command
 
-_NOT_YET: Final = (
+_UNSUPPORTED: Final = (
     "abortMoveCollection",
     "abortReshardCollection",
     "abortUnshardCollection",
@@ -76,8 +76,9 @@ _NOT_YET: Final = (
     "updateZoneKeyRange",
 )
 
-NOT_YET: Final = tuple(
-    Command(name, None, help="MongoDB has this command; PSDB does not yet.") for name in _NOT_YET
+UNSUPPORTED: Final = tuple(
+    Command(name, None, help="MongoDB has this command; PSDB does not yet.")
+    for name in _UNSUPPORTED
 )
 """Entries without a handler, unless a role overrides them.
 

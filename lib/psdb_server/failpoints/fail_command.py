@@ -111,7 +111,11 @@ def _with_write_concern_error(
     added: Document = {"writeConcernError": failure}
     if "errorLabels" in data:
         labels = list(data["errorLabels"])
-    elif failure.get("code") in RETRYABLE_CODES and is_sent_again(body) and node.role == "mongod":
+    elif (
+        failure.get("code") in RETRYABLE_CODES
+        and is_retried_by_drivers(body)
+        and node.role == "mongod"
+    ):
         labels = [RETRYABLE_WRITE_ERROR]
     else:
         labels = []
@@ -120,7 +124,7 @@ def _with_write_concern_error(
     return append_fields(reply, replies.document_elements(added))
 
 
-def is_sent_again(body: Document) -> bool:
+def is_retried_by_drivers(body: Document) -> bool:
     """Return whether drivers retry this command: a retryable write, a commit or an abort."""
     return "txnNumber" in body and ("autocommit" not in body or next(iter(body)) in ENDING)
 

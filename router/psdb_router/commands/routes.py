@@ -35,7 +35,7 @@ COMMANDS: Final = (
     Route("collStats", custom=catalog.coll_stats, sharded=catalog.coll_stats_sharded),
     Route("convertToCapped", alters_metadata=True, sharded=catalog.refuse, write_concern=True),
     Route("count", sharded=reads.count, collated=True, read_concern=True, api_v1=True),
-    Route("create", sharded=catalog.on_one, creates=True, write_concern=True, api_v1=True),
+    Route("create", sharded=catalog.on_any_shard, creates=True, write_concern=True, api_v1=True),
     Route(
         "createIndexes",
         sharded=catalog.create_indexes,
@@ -107,8 +107,8 @@ COMMANDS: Final = (
     ),
     Route("killCursors", custom=cursors.kill_cursors, database_level=True, api_v1=True),
     Route("listCollections", opens_cursor=True, database_level=True, api_v1=True),
-    Route("listIndexes", sharded=catalog.on_one, opens_cursor=True, api_v1=True),
-    Route("listSearchIndexes", sharded=catalog.on_one, opens_cursor=True),
+    Route("listIndexes", sharded=catalog.on_any_shard, opens_cursor=True, api_v1=True),
+    Route("listSearchIndexes", sharded=catalog.on_any_shard, opens_cursor=True),
     Route(
         "mapReduce",
         custom=aggregate.map_reduce,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from psdb_server.commands.table import COMMON, NOT_YET
+from psdb_server.commands.table import COMMON, UNSUPPORTED
 from psdb_server.dispatch.command import Command
 from psdb_server.dispatch.command_table import CommandTable
 
@@ -47,7 +47,7 @@ def _others() -> Iterable[Command]:
 
 
 def _unsupported() -> Iterable[Command]:
-    return (row for row in NOT_YET if not row.name.startswith(_SHARD_ONLY))
+    return (row for row in UNSUPPORTED if not row.name.startswith(_SHARD_ONLY))
 
 
 ROUTER_COMMANDS: Final = CommandTable(_connections, _forwarded, _others, _unsupported)

@@ -21,7 +21,7 @@ MemberT = TypeVar("MemberT", bound=Member)
 Handler: TypeAlias = Callable[[Request[MemberT]], Coroutine[Any, Any, Reply]]
 
 
-async def carry_out(
+async def run_coordinator(
     request: Request[Member], kind: Kind, context: object, document: Document
 ) -> Document:
     """Start a coordinator for a command, or join an identical one, and return its reply."""

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from psdb_server.commands.table import COMMON, NOT_YET
+from psdb_server.commands.table import COMMON, UNSUPPORTED
 from psdb_server.dispatch.command import Command
 from psdb_server.dispatch.command_table import CommandTable
 
-_OF_ROUTERS: Final = frozenset({
+_ROUTER_ONLY: Final = frozenset({
     "abortMoveCollection", "abortReshardCollection", "abortUnshardCollection", "addShardToZone",
     "balancerCollectionStatus", "balancerStart", "balancerStatus", "balancerStop",
     "checkMetadataConsistency", "cleanupReshardCollection", "clearJumboFlag",
@@ -109,7 +109,7 @@ def _others() -> Iterable[Command]:
 
 
 def _unsupported() -> Iterable[Command]:
-    return (row for row in NOT_YET if row.name not in _OF_ROUTERS)
+    return (row for row in UNSUPPORTED if row.name not in _ROUTER_ONLY)
 
 
 MEMBER_COMMANDS: Final = CommandTable(

@@ -489,7 +489,7 @@ class PrimaryOnlyService:
                 return change
         return None
 
-    async def carry_out(self, kind: Kind, context: object, document: Document) -> Document:
+    async def execute(self, kind: Kind, context: object, document: Document) -> Document:
         """Start or join a coordinator as a step of another operation, and return its reply."""
         change = self.joinable(kind, document) or self.start(kind, context, document)
         return await shield(change.answer)

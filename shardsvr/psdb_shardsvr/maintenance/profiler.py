@@ -82,14 +82,14 @@ class Profiler:
 
     def set(self, db: str, level: Level) -> None:
         self._levels[db] = level
-        self._look()
+        self._update_active()
 
     def forget(self, db: str) -> None:
         """Discard the settings of a dropped database."""
         self._levels.pop(db, None)
-        self._look()
+        self._update_active()
 
-    def _look(self) -> None:
+    def _update_active(self) -> None:
         self.active = self._default > 0 or any(settings.level for settings in self._levels.values())
 
 

@@ -53,9 +53,9 @@ class Usage:
         """Count one operation. Samples are aggregated in batches, which is cheaper."""
         self._fresh.append((command, micros))
         if len(self._fresh) >= _FRESH_MAX:
-            self._sum_up()
+            self._aggregate()
 
-    def _sum_up(self) -> None:
+    def _aggregate(self) -> None:
         for command, micros in self._fresh:
             total = self._totals.setdefault(command, [0, 0])
             total[0] += 1
@@ -67,7 +67,7 @@ class Usage:
 
     def top(self) -> Document:
         """Return the namespace's entry for `top`."""
-        self._sum_up()
+        self._aggregate()
         rows = {name: [0, 0] for name in ("total", "readLock", "writeLock", *_TOP)}
         for command, (count, micros) in self._totals.items():
             lock = "writeLock" if command in WRITES else "readLock"
@@ -81,7 +81,7 @@ class Usage:
 
     def latencies(self, *, histograms: bool) -> Document:
         """Return `latencyStats` without its namespace."""
-        self._sum_up()
+        self._aggregate()
         stats: Document = {}
         for kind in ("reads", "writes", "commands", "transactions"):
             mine = {name: row for name, row in self._totals.items() if kind_of(name) == kind}

@@ -80,11 +80,11 @@ async def _hold(change: SectionHolder) -> None:
                 await section.opened.wait()
         except TimeoutError:
             if not section.busy:
-                return await _learn_end(change)
+                return await _resolve_outcome(change)
     return None
 
 
-async def _learn_end(change: SectionHolder) -> None:
+async def _resolve_outcome(change: SectionHolder) -> None:
     await outcomes.fence(change.context, change.document["_id"])
     await release_section(change.context, change.document["_id"], change.ns)
 
@@ -116,7 +116,7 @@ async def release_section(migrations: Migrations, identifier: Any, ns: str) -> N
         await drop_moved_collections(migrations, identifier, reply.get("database"))
     elif "replacement" in reply:
         async with migrations.coordinators.lock(f"replacement of {reply['replacement']['to']}"):
-            await replacement.carry_out(migrations, identifier, reply["replacement"])
+            await replacement.replace_target(migrations, identifier, reply["replacement"])
     await migrations.sharding.records.ready()
     if migrations.sharding.records.find(names.COORDINATORS, identifier) is None:
         return  # a concurrent call has already done it
@@ -141,7 +141,7 @@ BLOCK = Kind(
     "block",
     "ShardsvrParticipantBlock",
     names.COORDINATORS,
-    (Phase("catalogue", _hold, undo=_learn_end),),
+    (Phase("catalogue", _hold, undo=_resolve_outcome),),
     begin=_close,
     make=SectionHolder,
 )

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from psdb_store.write_unit import WriteUnit
 
 
-async def carry_out(migrations: Migrations, block: Any, replacement: Document) -> None:
+async def replace_target(migrations: Migrations, block: Any, replacement: Document) -> None:
     """Rename the collection with this `uuid` from `from` to `to`, dropping the target."""
     source, target = replacement["from"], replacement["to"]
     metadata = await migrations.sharding.fetch_metadata(target)

@@ -59,7 +59,7 @@ class Trial(Struct):
         return self.execution.found / max(self.work, 1)
 
     @pausable
-    def work_up_to(self, limit: int, query: Query) -> None:
+    def run_until(self, limit: int, query: Query) -> None:
         """Run in growing steps until the work reaches `limit` or the plan has enough rows."""
         step = FIRST_ROUND
         while (left := limit - self.work) > 0 and not self.has_enough(query):
@@ -113,13 +113,13 @@ def choose(query: Query, plans: list[Node], fallbacks: Callable[[], list[Node]])
         # The number of fallback plans also depends on the query's constants.
         if entry.number < len(plans):
             cached = Trial(plans[entry.number], Execution(query, plans[entry.number]))
-            cached.work_up_to(max(entry.allowance, FIRST_ROUND), query)
+            cached.run_until(max(entry.allowance, FIRST_ROUND), query)
             if cached.has_enough(query) and not cached.failed:
                 return Outcome(entry.number, cached.execution, [], entry)
         cache.evict(shape)
     if len(plans) == 1:
         sole = Trial(plans[0], Execution(query, plans[0]))
-        sole.work_up_to(SOLE_PLAN_WORKS, query)
+        sole.run_until(SOLE_PLAN_WORKS, query)
         if not sole.is_wasteful:
             return Outcome(0, sole.execution, [])
         number, trials = 0, [sole]
@@ -180,7 +180,7 @@ def race(query: Query, plans: list[Node]) -> tuple[int, list[Trial]]:
     size = FIRST_ROUND
     while size <= WORKS_MAX:
         for trial in trials:
-            trial.work_up_to(size, query)
+            trial.run_until(size, query)
         finished = [
             number
             for number, trial in enumerate(trials)

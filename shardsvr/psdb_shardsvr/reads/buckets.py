@@ -51,7 +51,7 @@ _READS_ALL: Final = frozenset(
 )
 
 
-def behind(collections: CollectionAccess, request: Request) -> Collection | None:
+def time_series_of(collections: CollectionAccess, request: Request) -> Collection | None:
     """Return the time series collection whose buckets a command targets, or None.
 
     A filtered read also returns None, and is rejected later.

@@ -189,7 +189,7 @@ class Transport:
         if leader is not None and self.address(leader) == host:
             driver.core.campaign_now()
         elif config is not None and (row := config.by_host(host)) is not None:
-            driver.core.gone(row.member_id)
+            driver.core.report_unreachable(row.member_id)
             driver.schedule()
 
 

@@ -126,10 +126,10 @@ def test_a_replica_set_survives_a_full_disk_on_its_primary(
     small_disk: Path, tmp_path: Path
 ) -> None:
     """No client sees an error, and the member rejoins when it has free space again."""
-    folders = [small_disk / "db", tmp_path / "m1", tmp_path / "m2"]
+    directories = [small_disk / "db", tmp_path / "m1", tmp_path / "m2"]
     members = [
         Server(["shardsvr", "--replSet", "rs0", "--dbpath", str(directory)], directory)
-        for directory in folders
+        for directory in directories
     ]
     for number, member in enumerate(members):
         member.log_path = tmp_path / f"m{number}.log"

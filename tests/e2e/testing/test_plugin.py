@@ -31,13 +31,13 @@ def test_four(mongo_db, psdb_faults):
 """
 
 
-def run(folder: Path, *flags: str, tests: str = TESTS) -> str:
+def run(directory: Path, *flags: str, tests: str = TESTS) -> str:
     """Run tests in a directory and return pytest's output."""
-    (folder / "test_it.py").write_text(tests)
-    (folder / "pytest.ini").write_text("[pytest]\n")
+    (directory / "test_it.py").write_text(tests)
+    (directory / "pytest.ini").write_text("[pytest]\n")
     done = subprocess.run(
         [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", *flags],
-        cwd=folder,
+        cwd=directory,
         capture_output=True,
         text=True,
         check=False,
@@ -47,15 +47,15 @@ def run(folder: Path, *flags: str, tests: str = TESTS) -> str:
 
 
 @pytest.mark.parametrize(
-    ("setting", "told"),
+    ("setting", "message"),
     [
         ("psdb_deployment=x", "psdb_deployment must be one of standalone, replica_set, cluster"),
         ("psdb_durability=x", "psdb_durability must be disk or none"),
         ("psdb_members=many", "psdb_members must be a number, not 'many'"),
     ],
 )
-def test_invalid_settings_end_the_run(tmp_path: Path, setting: str, told: str) -> None:
-    assert f"ERROR: {told}" in run(tmp_path, "-o", setting)
+def test_invalid_settings_end_the_run(tmp_path: Path, setting: str, message: str) -> None:
+    assert f"ERROR: {message}" in run(tmp_path, "-o", setting)
 
 
 def test_the_same_tests_run_against_another_server(tmp_path: Path, standalone: Standalone) -> None:

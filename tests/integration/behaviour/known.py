@@ -38,7 +38,7 @@ def save(known: Known) -> None:
     KNOWN_PATH.write_text(HEAD + "".join(lines), "utf-8")
 
 
-def first_words(wrong: str) -> str:
+def summarize(wrong: str) -> str:
     """Summarize how a reply differs, for a case that has not been investigated."""
     codes = re.fullmatch(r"expected \{'code': (\d+).*?\}, got \{(?:.*'code': (\d+))?.*", wrong)
     if codes:

@@ -47,7 +47,7 @@ def write(results: suite.Results, reasons: known.Known) -> None:
         if not wrong:
             reasons.pop(case, None)
         elif reasons.get(case, known.NEW).startswith(known.NEW):
-            reasons[case] = known.first_words(wrong)
+            reasons[case] = known.summarize(wrong)
     known.save(reasons)
 
 

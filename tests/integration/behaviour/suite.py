@@ -20,8 +20,8 @@ ROOT = Path(__file__).resolve().parents[3]
 SAMPLE = 12
 """The sampling interval of the cases that are also sent to a router."""
 
-AGAIN_MAX = 3
-LATE = "'code': 50,"
+RETRIES_MAX = 3
+TIMED_OUT = "'code': 50,"
 
 Results = dict[str, str]
 """The difference found in each case, or ''."""
@@ -74,8 +74,10 @@ def run(cases: Path, target: str, only: str = "", *, later: bool = False, each: 
         runner.Connection = lambda _uri, number=0: server.client(number)
         kept = runner.databases("")
         results: Results = runner.work("", 0, together)
-        for _ in range(AGAIN_MAX):  # some allow a command one millisecond
-            late = [line for line in together if LATE in results.get(line.split('"', 4)[3], "")]
+        for _ in range(RETRIES_MAX):  # some allow a command one millisecond
+            late = [
+                line for line in together if TIMED_OUT in results.get(line.split('"', 4)[3], "")
+            ]
             results |= runner.work("", 0, late)
         runner.databases("", kept)
         results |= runner.work("", 0, alone)

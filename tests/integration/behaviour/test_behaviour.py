@@ -28,8 +28,8 @@ def test_answers_are_mongodbs(target: str) -> None:
     assert len(results) > size(500, 1000)
     new = {case: wrong for case, wrong in results.items() if wrong and case not in reasons}
     assert not new, "\n".join(f"{case}: {wrong[:300]}" for case, wrong in list(new.items())[:40])
-    mended = [case for case in reasons if results.get(case) == ""]
-    assert not mended, "take these off the list of known differences"
+    fixed = [case for case in reasons if results.get(case) == ""]
+    assert not fixed, "take these off the list of known differences"
 
 
 def test_the_list_names_cases_that_exist() -> None:

@@ -23,10 +23,10 @@ class Report:
 
     def by_folder(self) -> dict[str, list[str]]:
         """Return the results of each specification directory."""
-        folders: dict[str, list[str]] = {}
+        directories: dict[str, list[str]] = {}
         for name, result in self.results.items():
-            folders.setdefault(name.split("/")[0], []).append(result)
-        return folders
+            directories.setdefault(name.split("/")[0], []).append(result)
+        return directories
 
     def run(self, case: Case, deployments: Deployments) -> None:
         """Run a case and compare its result with the list of known differences."""

@@ -19,7 +19,7 @@ LEADER, LOG, STATE, VALUES = (
 FAULTS: tuple[Fault, ...] = (
     # -- hard state and disks ----------------------------------------------------------------------
     Fault(
-        "a vote leaves before it is durable",
+        "a vote is sent before it is durable",
         (
             (
                 STATE,
@@ -30,7 +30,7 @@ FAULTS: tuple[Fault, ...] = (
         script="votes_and_disk",
     ),
     Fault(
-        "a candidate asks before its term is durable",
+        "a candidate requests votes before its term is durable",
         (
             (
                 STATE,
@@ -44,7 +44,7 @@ FAULTS: tuple[Fault, ...] = (
         script="votes_and_disk",
     ),
     Fault(
-        "the vote is forgotten over a restart",
+        "the vote is lost in a restart",
         (
             (
                 CORE,
@@ -58,7 +58,7 @@ FAULTS: tuple[Fault, ...] = (
         script="votes_and_disk",
     ),
     Fault(
-        "an election lasts no longer than its timeout, whatever the disks need",
+        "the election timeout ignores slow disks",
         (
             (
                 CANDIDATE,
@@ -73,13 +73,13 @@ FAULTS: tuple[Fault, ...] = (
         script="slow_disks",
     ),
     Fault(
-        "time counts against a candidate whose vote is not durable yet",
+        "the election timer runs before the candidate's vote is durable",
         ((FOLLOWER, "        if state.is_saving:\n            return\n", ""),),
         finders=("scripts",),
         script="slow_disks",
     ),
     Fault(
-        "the term is forgotten over a restart",
+        "the term is lost in a restart",
         (
             (
                 CORE,
@@ -96,7 +96,7 @@ FAULTS: tuple[Fault, ...] = (
         script="restarts",
     ),
     Fault(
-        "a follower acknowledges before its disk has it",
+        "a follower acknowledges entries before they are durable",
         (
             (
                 STATE,
@@ -107,7 +107,7 @@ FAULTS: tuple[Fault, ...] = (
         script="commit",
     ),
     Fault(
-        "a leader counts its own entries before its disk has them",
+        "a leader counts its own entries before they are durable",
         (
             (
                 LEADER,
@@ -118,7 +118,7 @@ FAULTS: tuple[Fault, ...] = (
         script="commit",
     ),
     Fault(
-        "a late report about removed entries counts",
+        "a late flush report of truncated entries is accepted",
         (
             (CORE, "        if generation != self.generation:\n            return\n", ""),
             (
@@ -130,7 +130,7 @@ FAULTS: tuple[Fault, ...] = (
         script="log_repair",
     ),
     Fault(
-        "what is committed is applied before the own disk has it",
+        "committed entries are applied before they are durable locally",
         (
             (
                 CORE,
@@ -141,7 +141,7 @@ FAULTS: tuple[Fault, ...] = (
         script="commit",
     ),
     Fault(
-        "a leader whose disk hangs stays",
+        "a leader whose disk hangs does not step down",
         (
             (
                 LEADER,
@@ -178,7 +178,7 @@ FAULTS: tuple[Fault, ...] = (
         script="prevote",
     ),
     Fault(
-        "a pre-vote does not look at the log",
+        "a pre-vote ignores the candidate's log",
         (
             (
                 CANDIDATE,
@@ -193,7 +193,7 @@ FAULTS: tuple[Fault, ...] = (
         script="prevote",
     ),
     Fault(
-        "a vote does not look at the log",
+        "a vote ignores the candidate's log",
         (
             (
                 CANDIDATE,
@@ -247,7 +247,7 @@ FAULTS: tuple[Fault, ...] = (
         script="prevote",
     ),
     Fault(
-        "a member with a higher term leaves its leader in the dark",
+        "a member does not report its higher term to the leader",
         (
             (
                 CORE,
@@ -273,7 +273,7 @@ FAULTS: tuple[Fault, ...] = (
         script="prevote",
     ),
     Fault(
-        "all members wait equally long",
+        "election timeouts are not randomized",
         (
             (
                 STATE,
@@ -283,7 +283,7 @@ FAULTS: tuple[Fault, ...] = (
         ),
     ),
     Fault(
-        "a leader that hears nobody goes on",
+        "a leader without a quorum does not step down",
         (
             (
                 LEADER,
@@ -298,7 +298,7 @@ FAULTS: tuple[Fault, ...] = (
         script="check_quorum",
     ),
     Fault(
-        "members refuse to vote for whom their configuration does not know",
+        "members reject candidates outside their configuration",
         (
             (
                 CANDIDATE,
@@ -335,7 +335,7 @@ FAULTS: tuple[Fault, ...] = (
         script="figure8",
     ),
     Fault(
-        "entries are taken without a look at the one before",
+        "entries are appended without the log-matching check",
         (
             (
                 FOLLOWER,
@@ -346,7 +346,7 @@ FAULTS: tuple[Fault, ...] = (
         script="log_repair",
     ),
     Fault(
-        "every message cuts the log behind its entries",
+        "every append truncates the log after its entries",
         (
             (
                 FOLLOWER,
@@ -357,7 +357,7 @@ FAULTS: tuple[Fault, ...] = (
         script="log_repair",
     ),
     Fault(
-        "the commit index falls",
+        "the commit index decreases",
         (
             (
                 STATE,
@@ -368,7 +368,7 @@ FAULTS: tuple[Fault, ...] = (
         script="commit",
     ),
     Fault(
-        "a heartbeat tells a commit index beyond what the peer has",
+        "a heartbeat carries a commit index beyond the peer's log",
         (
             (
                 LEADER,
@@ -401,7 +401,7 @@ FAULTS: tuple[Fault, ...] = (
         script="flow_control",
     ),
     Fault(
-        "an answer older than the log blocks its peer",
+        "a response that predates the log's start blocks its peer",
         (
             (
                 LEADER,
@@ -418,7 +418,7 @@ FAULTS: tuple[Fault, ...] = (
         script="snapshots",
     ),
     Fault(
-        "a follower that does not keep up is flooded",
+        "a slow follower has no flow control",
         (
             (
                 "psdb_raft.progress",
@@ -445,13 +445,13 @@ FAULTS: tuple[Fault, ...] = (
         script="snapshots",
     ),
     Fault(
-        "a snapshot does not bring its configuration",
+        "a snapshot's configuration is not installed",
         ((STATE, "        self.configs = [(config_index, config)]\n", ""),),
         script="snapshots",
     ),
     # -- membership --------------------------------------------------------------------------------
     Fault(
-        "two changes of the membership at a time",
+        "two membership changes run at a time",
         (
             (
                 LEADER,
@@ -493,7 +493,7 @@ FAULTS: tuple[Fault, ...] = (
         script="membership",
     ),
     Fault(
-        "a configuration that was taken away stays in effect",
+        "a truncated configuration stays in effect",
         (
             (STATE, "            self.configs.pop()\n", "            break\n"),
             (STATE, "        assert index > self.config_index or not self.configs\n", ""),
@@ -501,20 +501,20 @@ FAULTS: tuple[Fault, ...] = (
         script="membership",
     ),
     Fault(
-        "learners count",
+        "learners count toward the quorum",
         ((VALUES, "for member in self.members if member.voter]", "for member in self.members]"),),
         finders=("scripts",),
         script="learners",
     ),
     Fault(
-        "a leader that is removed stays",
+        "a removed leader does not step down",
         ((LEADER, "        state.leaving = True\n", "        pass\n"),),
         finders=("scripts",),
         script="membership",
     ),
     # -- reads and hand-over -----------------------------------------------------------------------
     Fault(
-        "a read asks nobody",
+        "a read does not confirm leadership",
         (
             (
                 LEADER,
@@ -539,7 +539,7 @@ FAULTS: tuple[Fault, ...] = (
         script="read_index",
     ),
     Fault(
-        "a heartbeat sent before the question confirms a read",
+        "a heartbeat sent before a read confirms it",
         (
             (
                 LEADER,
@@ -550,13 +550,13 @@ FAULTS: tuple[Fault, ...] = (
         script="read_index",
     ),
     Fault(
-        "leadership is handed to a member that lacks entries",
+        "leadership is transferred to a member that lacks entries",
         ((LEADER, "    if state.progress[to].match == state.log.last_index:\n", "    if True:\n"),),
         finders=("scripts",),
         script="transfer",
     ),
     Fault(
-        "a hand-over that fails blocks writes for ever",
+        "a failed leadership transfer blocks writes forever",
         (
             (
                 LEADER,
@@ -569,12 +569,12 @@ FAULTS: tuple[Fault, ...] = (
     ),
     # -- the member --------------------------------------------------------------------------------
     Fault(
-        "what is not committed stays in memory when the leader steps down",
+        "uncommitted writes stay in memory after a stepdown",
         (("psdb_store.log.raft_log", "        state.undo_to(versions.commit_index)\n", ""),),
         finders=("sim",),
     ),
     Fault(
-        "a write is answered before it is committed",
+        "a write is acknowledged before it is committed",
         (
             (
                 "psdb_shardsvr.replication.replicated_writes",
@@ -588,7 +588,7 @@ FAULTS: tuple[Fault, ...] = (
         finders=("sim",),
     ),
     Fault(
-        "a member tells its leader of entries that its disk does not have",
+        "a member reports entries that are not durable to its leader",
         (
             (
                 DRIVER,
@@ -607,12 +607,12 @@ FAULTS: tuple[Fault, ...] = (
         finders=("sim",),
     ),
     Fault(
-        "the records of statements are not read at a start",
+        "retryable-write records are not loaded at startup",
         (("psdb_store.files.session_file", "    table.load(records)\n", "    table.load({})\n"),),
         finders=("sim",),
     ),
     Fault(
-        "the records of statements stay when what they tell of is undone",
+        "retryable-write records survive the rollback of their writes",
         (
             (
                 "psdb_store.records.mvcc",
@@ -623,7 +623,7 @@ FAULTS: tuple[Fault, ...] = (
         finders=("sim",),
     ),
     Fault(
-        "a session's earlier statements are forgotten when its last one is undone",
+        "rolling back a statement drops the session's earlier ones",
         (
             (
                 "psdb_store.records.mvcc",
@@ -656,7 +656,7 @@ FAULTS: tuple[Fault, ...] = (
         finders=("sim",),
     ),
     Fault(
-        "a follower applies what is not committed",
+        "a follower applies uncommitted entries",
         (
             (
                 DRIVER,

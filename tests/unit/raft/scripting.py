@@ -275,7 +275,7 @@ class Script:
         self.lab.work()
 
     def gone(self, words: list[str]) -> None:
-        self.node(words[0]).core.gone(words[1])
+        self.node(words[0]).core.report_unreachable(words[1])
         self.lab.work()
 
     # -- looking -----------------------------------------------------------------------------------

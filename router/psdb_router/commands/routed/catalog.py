@@ -109,7 +109,7 @@ async def refuse(request: Request[Router], chunk_map: ChunkMap) -> Any:
     )
 
 
-async def on_one(request: Request[Router], chunk_map: ChunkMap) -> Any:
+async def on_any_shard(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Forward a command to one shard, because all would give the same answer."""
     return await request.node.forwarder.forward_to(
         request, chunk_map.owners[0], chunk_map, opens_cursor=True

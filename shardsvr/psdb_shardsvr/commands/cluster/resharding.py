@@ -55,7 +55,7 @@ async def read(request: Request[Member]) -> Reply:
     return await donor.read(engine, _collection(request), args["plan"], args.get("position"))
 
 
-async def give_sessions(request: Request[Member]) -> Reply:
+async def transfer_sessions(request: Request[Member]) -> Reply:
     """Send the retryable-write records to other shards, which will receive the retries."""
     member = request.node
     parts = list(await session_parts(member.storage))
@@ -87,7 +87,7 @@ def _required(**kinds: str) -> tuple[Field, ...]:
 COMMANDS = (
     internal(
         "_shardsvrGiveSessions",
-        give_sessions,
+        transfer_sessions,
         _required(toHosts="array"),
         "send retryable-write records to other shards",
     ),

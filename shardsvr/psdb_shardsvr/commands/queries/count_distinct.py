@@ -64,7 +64,7 @@ def query_plan(request: Request[Member], collection: Collection) -> Plan:
 async def count(request: Request[Member]) -> Reply:
     """Count the documents a query matches, within skip and limit."""
     args = request.args
-    measurements = buckets.behind(request.node.collections, request)
+    measurements = buckets.time_series_of(request.node.collections, request)
     if measurements is not None:  # an estimate, which assumes that every bucket is full
         total = request.node.collections.state_of(request.op, measurements).count
         return {"n": -(-total // buckets.COUNT_MAX)}

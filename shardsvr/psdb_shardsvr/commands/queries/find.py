@@ -144,7 +144,7 @@ def check_options(args: Document) -> None:
 async def find(request: Request[Member]) -> Reply:
     """Run a query."""
     args = request.args
-    measurements = buckets.behind(request.node.collections, request)
+    measurements = buckets.time_series_of(request.node.collections, request)
     if measurements is not None:
         source = open_find(request, measurements)
         packed = buckets.BucketSource(source, measurements.options["timeseries"])

@@ -28,7 +28,7 @@ def raw_documents(request: Request[Member], field: str) -> list[bytes]:
 
 async def insert(request: Request[Member]) -> Reply:
     """Insert documents. An ordered batch stops at its first error."""
-    measurements = buckets.behind(request.node.collections, request)
+    measurements = buckets.time_series_of(request.node.collections, request)
     if measurements is not None:
         return await _insert_buckets(request, measurements)
     name = name_of(request)
