@@ -341,6 +341,18 @@ _LEAVES: Final = re.compile(
 """Matches a run of fixed-size elements, which is much faster than a Python loop over them."""
 
 
+def _nested_type_bytes(raw: bytes, limit: int) -> int:
+    """Count the bytes that could be the type of a nested value; stop at any count from `limit`."""
+    if len(raw) < LARGE_BYTES:
+        return raw.count(_OBJECT) + raw.count(_ARRAY) + raw.count(_CODE_WITH_SCOPE)
+    count = 0
+    for kind in _NESTED:  # `find` skips ten times as many bytes per second as `count`
+        at = 0
+        while count < limit and (at := raw.find(kind, at) + 1):
+            count += 1
+    return count
+
+
 def check_depth(raw: bytes, limit: int) -> None:
     """Reject a document with more than `limit` levels, including the top level.
 
@@ -354,7 +366,7 @@ def check_depth(raw: bytes, limit: int) -> None:
         return
     if len(raw) >= (LONG_SCAN_BYTES if limit == NESTING_STORED_MAX else LARGE_BYTES):
         pace_bytes(len(raw))  # a library call on the document precedes or follows
-    if raw.count(b"\x03") + raw.count(b"\x04") + raw.count(b"\x0f") < limit:
+    if _nested_type_bytes(raw, limit) < limit:
         return
     ends: list[int] = []
     position, end = 4, len(raw) - 1

@@ -116,7 +116,7 @@ class OutputStages:
     async def _fill(
         self, op: Operation, collection: Collection, batch: Batch, env: Env, *, validates: bool
     ) -> None:
-        for raws in _encoded_units(batch):
+        for raws, encoded_from in _encoded_units(batch):
             await self.storage.engine.throttle()
             is_large = len(raws[0]) >= LARGE_BYTES and not collection.options
             if is_large and await self._insert_large(op, collection, raws[0]):
@@ -125,7 +125,9 @@ class OutputStages:
             try:
                 done = 0
                 for piece in () if collection.options else cache_sized(raws, sum(map(len, raws))):
-                    plain = documents.try_plain_documents(piece)
+                    plain = documents.try_plain_documents(
+                        piece, encoded_from[done : done + len(piece)]
+                    )
                     if plain is None or not unit.insert_all(collection, piece, *plain):
                         break
                     done += len(piece)
@@ -221,18 +223,18 @@ class OutputStages:
 
 
 @pausable
-def _encoded_units(batch: Batch) -> Iterator[list[bytes]]:
-    """Encode documents and group them into write units. A large document has its own."""
+def _encoded_units(batch: Batch) -> Iterator[tuple[list[bytes], Batch]]:
+    """Yield the BSON and the documents of each write unit. A large document has its own."""
     raws: list[bytes] = []
-    size = 0
+    size = start = 0
     for raw in map(bson_codec.encode, batch):
         size += len(raw)
         if raws and (len(raws) == UNIT_DOCUMENTS or size >= LARGE_BYTES):
-            yield raws
-            raws, size = [], len(raw)
+            yield raws, batch[start : start + len(raws)]
+            raws, size, start = [], len(raw), start + len(raws)
         raws.append(raw)
     if raws:
-        yield raws
+        yield raws, batch[start:]
 
 
 class _Merge:
@@ -318,10 +320,10 @@ class _Merge:
         )
 
     def _find(self, collection: Collection) -> Any:
-        spec = self.statement.filter
-        if is_by_id(spec) and self.collation is None and not collection.options:
-            return collection.by_id(collection.id_key(spec["_id"]))
-        chosen = compile_filter(spec, self._context())
+        values = self.statement.query
+        if is_by_id(values) and self.collation is None and not collection.options:
+            return collection.by_id(collection.id_key(values["_id"]))
+        chosen = compile_filter(self.statement.filter, self._context())
         execution = plan_query(
             Query(collection, chosen, self.env, limit=1, collation=self.collation)
         ).open()
