@@ -38,6 +38,7 @@ from psdb_store.files.data_file import (
     deletion_line,
     header_line,
     record_line,
+    record_lines,
     verify,
 )
 from psdb_store.files.directory_names import directory_name
@@ -352,7 +353,7 @@ async def _append_slice(
     texts = [text for _, text in rows if type(text) is bytes]
     if len(texts) == len(rows) and sum(map(len, texts)) <= PIECE_BYTES:
         rids = [rid for rid, _ in rows]
-        lines = list(map(record_line, rids, texts))
+        lines = record_lines(rids, texts)
         offsets.put_all(rids, list(accumulate(map(len, lines[:-1]), initial=writer.position)))
         await writer.add(b"".join(lines), len(lines))
         return

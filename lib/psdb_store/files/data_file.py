@@ -25,7 +25,7 @@ from msgspec import Struct, field
 from psdb_base.extjson import EXACT
 from psdb_base.values import MISSING
 from psdb_store.errors import StorageDamagedError, newer_format
-from psdb_store.log.lines import PREFIX_BYTES, has_valid_checksum, seal
+from psdb_store.log.lines import PREFIX_BYTES, has_valid_checksum, seal, seal_all
 from psdb_world.ports import Disk, DiskFile
 
 if TYPE_CHECKING:
@@ -35,6 +35,7 @@ FORMAT: Final = 1
 NAME: Final = re.compile(r"\d{8}\.jsonl")
 THREAD: Final = "checkpoint"
 
+_RECORD: Final = b'"rid":%d,"o":%b}'
 _RID_AT: Final = PREFIX_BYTES + len('"rid":')
 _GONE_AT: Final = PREFIX_BYTES + len('"gone":')
 
@@ -73,7 +74,11 @@ def header_line(ns: str, uuid: bytes) -> bytes:
 
 
 def record_line(rid: int, json: bytes) -> bytes:
-    return seal(b'"rid":%d,"o":%b}' % (rid, json))
+    return seal(_RECORD % (rid, json))
+
+
+def record_lines(rids: list[int], texts: list[bytes]) -> list[bytes]:
+    return seal_all(list(map(_RECORD.__mod__, zip(rids, texts, strict=True))))
 
 
 def deletion_line(rid: int) -> bytes:

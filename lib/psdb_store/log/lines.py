@@ -26,6 +26,11 @@ def seal(rest: bytes) -> bytes:
     return b"".join((b'{"c":"', hexlify(crc32(rest).to_bytes(4)), b'",', rest, b"\n"))
 
 
+def seal_all(rests: list[bytes]) -> list[bytes]:
+    """Return the result of `seal` for each item, without a Python call for each."""
+    return list(map(b'{"c":"%08x",%b\n'.__mod__, zip(map(crc32, rests), rests, strict=True)))
+
+
 def has_valid_checksum(line: bytes) -> bool:
     """Return whether a line, given without its newline, has a valid checksum."""
     return line[:PREFIX_BYTES] == b'{"c":"%08x",' % crc32(memoryview(line)[PREFIX_BYTES:])

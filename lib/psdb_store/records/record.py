@@ -170,6 +170,20 @@ class DocumentCache:
             oldest.doc = None
             self._bytes -= len(oldest.raw)
 
+    def supersede(self, old: Record, new: Record, doc: Document) -> None:
+        """Cache the document of a new version in place of the old one's.
+
+        This takes linear time. It pays for a large document, whose old versions would otherwise
+        displace everything else, and whose next update would have to decode it again.
+        """
+        if old.is_decoded:
+            self._records.remove(old)
+            self._bytes -= len(old.raw)
+            old.doc = None
+        if new.doc is None:
+            new.doc = doc
+            self.add(new)
+
     def clear_if_stale(self, removed: int) -> None:
         """Clear the cache after `removed` records were purged, if they may fill much of it."""
         if removed * 4 > len(self._records):

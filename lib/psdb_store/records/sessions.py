@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from itertools import repeat
 from math import inf
+from operator import eq, is_
 from typing import Any, Final, TypeAlias
 
 from msgspec import Struct
@@ -146,6 +148,11 @@ def add_run(runs: list[Run], run: Run) -> None:
 
 def pack_statements(statements: dict[int, Document]) -> list[Run]:
     """Run-length encode results given by statement id."""
+    if len(statements) > 1:  # a bulk insert is one run, which needs no loop in Python
+        first, result = next(iter(statements.items()))
+        numbers = range(first, first + len(statements))
+        if all(map(is_, statements.values(), repeat(result))) and all(map(eq, statements, numbers)):
+            return [(first, numbers[-1], encode(result))]
     runs: list[Run] = []
     first = last = 0
     same: Document | None = None

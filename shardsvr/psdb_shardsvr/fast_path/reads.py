@@ -287,7 +287,8 @@ class Aggregate(_Read):
         if len(raw) > _RESHAPING_BYTES_MAX or len(stages) > GUARDED_STAGES or b"$meta" in raw:
             raise ValueError
         scripts = self.context.node.scripts()
-        pipeline = compile_pipeline(specs[-len(stages) :], CompileContext(javascript=scripts))
+        context = CompileContext(javascript=scripts)
+        pipeline = compile_pipeline(specs[-len(stages) :], context, optimize=len(stages) > 1)
         if scripts is None or scripts.used:  # the engine is what detects slow expressions
             raise ValueError
         selection.stages = cast("tuple[Transform, ...]", pipeline.stages)
