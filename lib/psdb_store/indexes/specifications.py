@@ -436,7 +436,7 @@ def same_or_conflict(existing: Iterable[Document], spec: Document) -> str | None
         if other["name"] == spec["name"]:
             return _same_name(other, spec)
     for other in present:
-        if _signature(other) == _signature(spec):
+        if other["key"].keys() == spec["key"].keys() and _signature(other) == _signature(spec):
             if is_id_pattern(spec["key"]):
                 return str(other["name"])
             if _options(other) == _options(spec):

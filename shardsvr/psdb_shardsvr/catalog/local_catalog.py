@@ -49,6 +49,7 @@ class LocalCatalog:
         task.add_done_callback(retrieve_error)
         try:
             with nullcontext() if works else waiting():
+                await asyncio.sleep(0)  # most changes end in their first step
                 if op is not None:
                     await self._watch(task, op)
                 return await shield(task)

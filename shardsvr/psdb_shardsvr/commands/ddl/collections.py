@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, Final
 
 from bson.int64 import Int64
 
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.limits import NAMESPACE_BYTES_MAX
+from psdb_base.limits import NAMESPACE_BYTES_MAX, YIELD_BYTES
 from psdb_base.namespaces import check_database_name, check_new_namespace
 from psdb_base.values import Document
 from psdb_query.filters.restricted import compile_restricted
@@ -301,9 +302,7 @@ def describe_collection(collection: Collection, *, name_only: bool) -> Document:
 async def list_collections(request: Request[Member]) -> Reply:
     """List a database's collections, filtered."""
     args, member = request.args, request.node
-    chosen = compile_restricted(args.get("filter", {}), member.contexts.context())
-    env = member.contexts.env()
-    env.pop("CLUSTER_TIME", None)  # as in MongoDB
+    is_chosen = _listing_filter(request)
     found = member.collections.of_database(request.op, request.db)
     name_only = bool(args.get("nameOnly"))
     rows = [
@@ -322,14 +321,26 @@ async def list_collections(request: Request[Member]) -> Reply:
         )
     if name_only:
         rows = [{"name": row["name"], "type": row["type"]} for row in rows]
-    rows = [row for row in rows if chosen.matches(row, env)]
+    rows = list(filter(is_chosen, rows))
     return await cursor_reply(request, f"{request.db}.$cmd.listCollections", rows)
+
+
+def _listing_filter(request: Request[Member]) -> Callable[[Document], bool]:
+    """Compile the `filter` of `listCollections` or `listDatabases`."""
+    spec, contexts = request.args.get("filter", {}), request.node.contexts
+    if spec == {}:
+        return lambda _row: True
+    chosen, env = compile_restricted(spec, contexts.context()), contexts.env()
+    env.pop("CLUSTER_TIME", None)  # as in MongoDB
+    return lambda row: chosen.matches(row, env)
 
 
 async def cursor_reply(request: Request[Member], ns: str, rows: list[Document]) -> RawReply:
     """Reply with a cursor over a precomputed list of documents."""
     size = batch_size_of(request.args.get("cursor", {}))
     raws = [bson_codec.encode(row) for row in rows]
+    if len(raws) < size and sum(map(len, raws)) < YIELD_BYTES:
+        return RawReply(cursor_elements(0, ns, raws, b"firstBatch"))
     source = BatchSource(_once(raws))
     cursor = Cursor(0, ns, source, request.generic.lsid)
     batch = await cursor.batch(request.op, size) if size else []
@@ -348,9 +359,7 @@ async def _once(raws: list[bytes]) -> Any:
 async def list_databases(request: Request[Member]) -> Reply:
     """List databases with sizes."""
     args, member = request.args, request.node
-    chosen = compile_restricted(args.get("filter", {}), member.contexts.context())
-    env = member.contexts.env()
-    env.pop("CLUSTER_TIME", None)  # as in MongoDB
+    is_chosen = _listing_filter(request)
     rows: list[Document] = []
     names = set(member.engine.databases())
     if member.replica_set is not None:
@@ -363,7 +372,7 @@ async def list_databases(request: Request[Member]) -> Reply:
         row: Document = {"name": name}
         if not args.get("nameOnly"):
             row |= {"sizeOnDisk": Int64(size), "empty": empty}
-        if chosen.matches(row, env) and may_list_database(request, name):
+        if is_chosen(row) and may_list_database(request, name):
             rows.append(row)
     if args.get("nameOnly"):
         return {"databases": rows}
