@@ -85,13 +85,14 @@ def sections(results: Results) -> list[str]:
         f"turns, and 100 documents change between rounds. Times are the median of "
         f"{runs[0]['rounds']} rounds; the first run, which precedes them, is reported separately. "
         "A ratio is PSDB's time over MongoDB's, so lower is better. `make bench ARGS=--publish` "
-        "measures all the figures in this section."
+        "measures the figures in this section."
     )
     return [
         "## Compared with MongoDB",
         method,
         "![PSDB's time divided by MongoDB's, for each workload](../pictures/versus.svg)",
         *_workloads(runs[0]),
+        *_large(results.get("large")),
         *_topologies(runs),
         *_throughput([run for run in runs if "throughput" in run]),
         *_resources([run for run in runs if "start_seconds" in run]),
@@ -118,6 +119,22 @@ def _workloads(run: Results) -> list[str]:
     )
     heading = ("Work", "PSDB, ms", "MongoDB, ms", "Ratio", "First run", "Server CPU")
     return ["### Workloads", method, table(heading, rows)]
+
+
+def _large(run: Results | None) -> list[str]:
+    if run is None:
+        return []
+    rows = []
+    for title, ratios in _ratios(run).items():
+        worst = max(ratios, key=ratios.__getitem__)
+        rows.append([title, _ratio(_mean(ratios)), f"`{worst}`: {_ratio(ratios[worst])}"])
+    memory = run["final_mib"]
+    method = (
+        f"`make bench ARGS=--publish-large` runs the analytics on {run['documents']:,} orders and "
+        f"repeats them once. Afterward PSDB uses {memory['psdb']:,.0f} MiB of memory, and MongoDB "
+        f"{memory['mongodb']:,.0f} MiB."
+    )
+    return ["### A large collection", method, table(("Workloads", "Geometric mean", "Worst"), rows)]
 
 
 def _topologies(runs: list[Results]) -> list[str]:
