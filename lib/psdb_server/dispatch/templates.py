@@ -98,6 +98,7 @@ class RequestTemplate:
         varying: The names of the varying fields, in message order.
         elements: The latest request's varying fields, as unvalidated BSON.
         statement: The only document of its document sequence, as unvalidated BSON.
+        is_batch: It is an `insert` whose sequence has several documents; `statement` is then empty.
         raw, lsid, txn_number, request_id: Its whole message and its identifiers.
         after: Its `afterClusterTime`, as an integer.
         send: Sends its reply at once, so that the client need not wait for the accounting.
@@ -123,6 +124,7 @@ class RequestTemplate:
         "fast_path",
         "generic",
         "head",
+        "is_batch",
         "lsid",
         "name",
         "node",
@@ -164,6 +166,7 @@ class RequestTemplate:
         self._compile_tail(raw, rest[count - 1][3] if count else first[3], rest[count:])
         self.raw = self.elements = self.statement = b""
         self.request_id = 0
+        self.is_batch = False
         self.after: int | None = None
         self._is_from_server = connection.kind is PeerKind.SERVER
         self.fast_path: FastPath | None = None
@@ -224,9 +227,10 @@ class RequestTemplate:
         if self._after:
             self.after = parts[self._after]
         if self._sequence:
-            if parts[-1] != left + 4 or parts[-3] != left + 8 + len(self._sequence):
+            self.is_batch = is_batch = parts[-1] != left + 4
+            if parts[-3] != left + 8 + len(self._sequence) or (is_batch and self.name != "insert"):
                 return False
-            self.statement = raw[-left - 4 :]
+            self.statement = b"" if is_batch else raw[-left - 4 :]
         elif left:
             return False
         lsid = self.lsid
@@ -329,7 +333,7 @@ async def _learn(node: Node, connection: Connection, message: Message) -> Result
             and connection.account is None
             and connection.kind is not PeerKind.SERVER
         )
-        or any(len(documents) != 1 for _, documents in message.sequences)
+        or (name != "insert" and any(len(documents) != 1 for _, documents in message.sequences))
         or not message.generic.read_concern.keys() <= {"afterClusterTime"}
         or not _has_succeeded(reply[BODY_AT:])
         or (name == "aggregate" and not _reads_collection(body))

@@ -82,7 +82,7 @@ class Relay:
         if template.name not in _WRITES:
             if not template.elements.startswith(b"\x03filter\0"):
                 return None
-        elif template.varying and template.only_element() is None:
+        elif template.is_batch or (template.varying and template.only_element() is None):
             return None
         if template.after is not None or not self._sessions.renew(template.lsid):
             return None

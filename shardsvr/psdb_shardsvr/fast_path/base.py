@@ -84,6 +84,7 @@ class FastPathCommand:
     Attributes:
         returns: The number of documents in the latest cursor reply.
         looks_up: The latest request looked up a document by `_id`.
+        statements: The number of statements in the latest request.
         is_unsharded: The log identifies the collection's documents by `_id` alone.
         serves_sharded: The command respects `ownership`, so it may run on sharded collections.
         ownership: The ranges of a sharded collection that a routed request may read and write.
@@ -92,6 +93,7 @@ class FastPathCommand:
     returns: int | None = None
     writes: ClassVar[bool] = True
     looks_up = True
+    statements = 1
     is_statement: ClassVar[bool] = False
     serves_sharded: ClassVar[bool] = False
 
@@ -258,7 +260,7 @@ class FastPathCommand:
             counters.started(name)
             counters.finished(name, micros)
             if self.is_statement:
-                counters.attempted(name)
+                counters.attempted(name, self.statements)
             if template.lsid is not None:
                 server.sessions.note(template.lsid)
         counters, (keys, docs) = node.operations.counters, self._examined

@@ -18,10 +18,12 @@ from psdb_shardsvr.fast_path.reads import Aggregate, Find, order_of
 from psdb_shardsvr.fast_path.transactions import Commit, Decide, Prepare, StagedInsert
 from psdb_shardsvr.planning.lookups import KEYS_MAX, Order, is_by_id
 from psdb_shardsvr.writes import documents
+from psdb_shardsvr.writes.units import DOCUMENTS_MAX
 from psdb_store.log.entry import SessionPart
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
 from psdb_store.write_unit import insert_alone
+from psdb_wire.frames import parse
 
 _ONE: Final = bson_codec.encode({"n": 1})
 _N_IS_ONE: Final = _ONE[4:-1]
@@ -37,16 +39,18 @@ def _session(template: RequestTemplate, result: bytes) -> SessionPart | None:
 
 
 class Insert(FastPathCommand):
-    """`insert` of one document."""
+    """`insert` of one document, or of a few that need no changes."""
 
     looks_up = False
     is_statement = True
 
     def count_result(self, counters: Counters) -> None:
-        counters.inserted(1)
+        counters.inserted(self.statements)
 
     def execute(self, collection: Collection, template: RequestTemplate) -> bytes | None:
-        raw = template.statement or template.only_element()
+        if template.is_batch:
+            return self._insert_batch(collection, template)
+        raw, self.statements = template.statement or template.only_element(), 1
         if raw is None:
             return None
         engine, session, wall_ms = (
@@ -78,6 +82,19 @@ class Insert(FastPathCommand):
             unit.abort()
             raise
         return _N_IS_ONE
+
+    def _insert_batch(self, collection: Collection, template: RequestTemplate) -> bytes | None:
+        ((_, raws),) = parse(template.raw).sequences
+        plain = documents.try_plain_documents(raws) if len(raws) <= DOCUMENTS_MAX else None
+        if plain is None or not self.is_unsharded:
+            return None
+        with self.context.storage.engine.unit("insert", collection) as unit:
+            if not unit.insert_all(collection, raws, *plain):
+                return None
+            unit.statements(range(len(raws)), {"n": 1})
+            unit.commit(template.lsid, template.txn_number)
+        self.statements = len(raws)
+        return document_elements({"n": len(raws)})
 
 
 class UpdateOne(FastPathCommand):

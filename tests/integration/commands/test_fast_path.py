@@ -112,6 +112,31 @@ def test_same_replies_and_effects_as_the_general_path(client):
     assert express_count(client) > before + 100
 
 
+def test_small_batches_of_inserts_match_the_general_path(client):
+    def insertions(extra):
+        client.drop_database("small")
+        things, raw, seen = client.small.c, RawClient(client.address), []
+        things.create_index("u", unique=True, sparse=True)
+        session, rng = {"id": Binary.from_uuid(uuid.uuid4())}, random.Random(3)
+        before = client.admin.command("serverStatus")["opcounters"]["insert"]
+        for number in range(60):
+            rows = [{"_id": rng.randrange(900), "u": rng.randrange(900)} for _ in range(3)]
+            rows[1] |= rng.choice([{}] * 3 + [{"v": value} for value in VALUES[3:6]])
+            body = {"insert": "c", "lsid": session, "txnNumber": Int64(number), **extra}
+            sequence = ("documents", list(map(bson.encode, rows[: rng.choice([1, 3, 3])])))
+            message = build_op_msg(1, 0, bson.encode(body | {"$db": "small"}), sequences=[sequence])
+            replies = map(raw.exchange, [message] * rng.choice([1, 1, 2]))  # the second is a retry
+            seen += [{k: v for k, v in reply.items() if "Time" not in k} for reply in replies]
+        raw.close()
+        assert client.small.command("validate", "c")["valid"]
+        counted = client.admin.command("serverStatus")["opcounters"]["insert"] - before
+        return seen, list(things.find()), counted
+
+    on_general_path, before = insertions({"comment": "general"}), express_count(client)
+    assert insertions({}) == on_general_path
+    assert express_count(client) > before + 25
+
+
 def test_deletes_match_the_general_path(client):
     def counters():
         status = client.admin.command("serverStatus")
