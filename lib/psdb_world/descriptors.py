@@ -8,12 +8,14 @@ cannot start its next segment is treated as a disk failure. Therefore:
 - A few spare descriptors are kept open. If none is available for a file, a spare is closed, and it
   is reopened when a file is closed. With no spares left, the disk threads wait. The event loop
   never waits, because it is the thread that closes sockets.
+- Modules that are imported on first use get a spare too (`reserve_for_imports`).
 """
 
 from __future__ import annotations
 
 import errno
 import os
+import sys
 import threading
 import time
 from typing import Final
@@ -95,3 +97,18 @@ class Reserve:
         except IndexError:
             return False
         return True
+
+
+class _ImportHook:
+    """An import finder that finds nothing, but frees a descriptor for the module's file."""
+
+    def __init__(self, reserve: Reserve) -> None:
+        self._reserve = reserve
+
+    def find_spec(self, *_arguments: object) -> None:
+        os.close(self._reserve.open(os.devnull, os.O_RDONLY))
+
+
+def reserve_for_imports(reserve: Reserve) -> None:
+    """Let later imports succeed when sockets have taken all other descriptors."""
+    sys.meta_path.insert(0, _ImportHook(reserve))

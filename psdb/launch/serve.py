@@ -171,6 +171,7 @@ async def _serve(
         print_error(f"{context}{error}")
         return EXIT_CANNOT_OPEN
     collector.gc_freeze()
+    descriptors.reserve_for_imports(FILES)
     front.server = server = Server(
         world,
         front.handler,

@@ -2,14 +2,23 @@
 
 from __future__ import annotations
 
+import importlib.machinery
 import os
 import resource
+import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
+from pathlib import Path
 
 import pytest
 
-from psdb_world.descriptors import SPARE_DESCRIPTORS, Reserve, client_limit, server_limit
+from psdb_world.descriptors import (
+    SPARE_DESCRIPTORS,
+    Reserve,
+    client_limit,
+    reserve_for_imports,
+    server_limit,
+)
 
 
 @pytest.fixture
@@ -38,6 +47,19 @@ def test_files_open_when_sockets_exhaust_the_limit(none_left: Reserve) -> None:
     none_left.close(first)
     none_left.close(second)
     assert none_left.is_full
+
+
+def test_modules_are_imported_when_sockets_exhaust_the_limit(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
+) -> None:
+    (tmp_path / "imported_late.py").write_text("ANSWER = 42")
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setattr(sys, "meta_path", [importlib.machinery.PathFinder])
+    reserve = request.getfixturevalue("none_left")
+    with pytest.raises(OSError, match="Too many open files"):
+        importlib.import_module("imported_late")
+    reserve_for_imports(reserve)
+    assert importlib.import_module("imported_late").ANSWER == 42
 
 
 def test_other_errors_are_raised() -> None:
