@@ -34,6 +34,19 @@ def replicas(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Replicas]:
         yield started
 
 
+@pytest.fixture(autouse=True)
+def healthy_set(replicas: Replicas) -> None:
+    """Undo the restarts and stepdowns of earlier tests: both secondaries are up and electable."""
+
+    def states(number: int) -> list[int]:
+        members = replicas.direct(number).admin.command("replSetGetStatus")["members"]
+        return sorted(member["state"] for member in members)
+
+    wait_until(lambda: all(states(number) == [1, 2, 2] for number in range(3)))
+    for number in {0, 1, 2} - {replicas.primary()}:
+        replicas.direct(number).admin.command("replSetFreeze", 0)
+
+
 def _secondary(replicas: Replicas) -> int:
     primary = replicas.primary()
     return next(number for number in range(3) if number != primary)
