@@ -12,13 +12,14 @@ PYTEST = $(BIN)/python -m pytest $(PYTEST_FLAGS)
 # The tests start hundreds of processes. Without cached bytecode, each would recompile its modules.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: help install run quick test test-slice test-all test-windows coverage replay soak compat parity tools lint \
-  format docs bench bench-scale lock clean
+.PHONY: help install run quick test test-external test-slice test-all test-windows coverage replay soak compat \
+  parity tools lint format docs bench bench-scale lock clean
 
 help:
 	@echo "make run          start PSDB and its dashboard on mongodb://127.0.0.1:27017"
 	@echo "make quick        run ruff and the fast unit tests"
 	@echo "make test         run the tests, with a sample of the long repetitions"
+	@echo "make test-external run the tests that need a browser, mongosh or other projects' suites"
 	@echo "make test-slice   run a quarter of the long tests, selected by SEED=N"
 	@echo "make test-all     run all tests with all seeds, examples and recorded cases"
 	@echo "make test-windows run the tests of Windows support under Wine"
@@ -61,7 +62,10 @@ quick: install
 	$(PYTEST) --quick tests/unit $(ARGS)
 
 test: install
-	$(PYTEST) --directory-times $(ARGS)
+	$(PYTEST) --external omit --directory-times $(ARGS)
+
+test-external: install
+	$(PYTEST) --external only $(ARGS)
 
 test-slice: install
 	$(PYTEST) --long-slice $(SEED) $(ARGS)
@@ -75,7 +79,7 @@ test-windows: install
 # Tracing slows the servers, so a test with a time limit can fail. The report is written anyway.
 coverage: install
 	rm -rf .cache/coverage
-	$(BIN)/coverage run -m pytest $(PYTEST_FLAGS) --timeout 600 $(ARGS); \
+	$(BIN)/coverage run -m pytest $(PYTEST_FLAGS) --external omit --timeout 600 $(ARGS); \
 	status=$$?; $(BIN)/coverage combine --quiet && $(BIN)/coverage html --quiet \
 	  && $(BIN)/coverage report && exit $$status
 

@@ -52,6 +52,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         metavar="SEED",
         help="run only the slice of the tests marked long that SEED selects",
     )
+    group.addoption(
+        "--external",
+        choices=("only", "omit"),
+        help="select or omit the browser tests and those marked external",
+    )
     group.addoption("--directory-times", action="store_true", help="print the time per directory")
 
 
@@ -68,6 +73,10 @@ def is_selected(item: pytest.Item) -> bool:
     is_long = item.get_closest_marker("long") is not None
     if options.long_slice is not None:
         return is_long and is_in_slice(item.nodeid, options.long_slice)
+    uses_browser = "browser" in getattr(item, "fixturenames", ())
+    is_external = uses_browser or item.get_closest_marker("external") is not None
+    if options.external == ("omit" if is_external else "only"):
+        return False
     if options.quick and (item.get_closest_marker("slow") or is_hypothesis_test(item.obj)):
         return False
     return WHOLE or not is_long

@@ -57,6 +57,7 @@ def test_a_seed_repeats_every_step(seed: int) -> None:
     assert run_seed(seed, expected=first.checksums).trace == first.trace
 
 
+@pytest.mark.long
 def test_seeds_differ() -> None:
     assert first_run(15).trace != first_run(2).trace
 

@@ -31,10 +31,13 @@ KINDS = {
     "two shards": ("--shards", "2"),
 }
 
-pytestmark = pytest.mark.skipif(
-    shutil.which("mongodump", path=PATH) is None,
-    reason="MongoDB's database tools are missing (tests/tools.sh brings them with micromamba)",
-)
+pytestmark = [
+    pytest.mark.external,
+    pytest.mark.skipif(
+        shutil.which("mongodump", path=PATH) is None,
+        reason="MongoDB's database tools are missing (tests/tools.sh brings them with micromamba)",
+    ),
+]
 
 
 @pytest.fixture(scope="module", params=list(KINDS))

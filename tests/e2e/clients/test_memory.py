@@ -149,6 +149,7 @@ def test_memory_does_not_grow_with_repeated_work(fresh_server: Server) -> None:
             time.sleep(0.1)
 
 
+@pytest.mark.long
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="other libraries cannot be told to")
 def test_dropping_a_collection_releases_its_memory(fresh_server):
     with MongoClient(fresh_server.uri) as client:

@@ -16,6 +16,7 @@ from support.waiting import wait_until
 MONGOSH = Path(__file__).resolve().parents[3] / "node_modules/.bin/mongosh"
 
 pytestmark = [
+    pytest.mark.external,
     pytest.mark.skipif(
         not MONGOSH.exists(), reason="mongosh is not there: Node is missing, or run tests/tools.sh"
     ),

@@ -38,6 +38,7 @@ def test_the_python_session(world: Server) -> None:
 
 @pytest.mark.skipif(not MONGOSH.exists(), reason="mongosh is not installed: run tests/tools.sh")
 @needs_countries
+@pytest.mark.external
 def test_the_mongosh_session(world: Server) -> None:
     (typing,) = blocks(PAGE, "js", "Query with mongosh")
     typed = [line.removeprefix(PROMPT) for line in typing.splitlines() if PROMPT in line]

@@ -11,6 +11,7 @@ CASES = suite.directory()
 SECONDS_MAX = 600
 
 pytestmark = [
+    pytest.mark.external,
     pytest.mark.slow,
     pytest.mark.skipif(
         CASES is None,

@@ -7,6 +7,7 @@ import threading
 import time
 from typing import Any
 
+import pytest
 from pymongo.errors import DuplicateKeyError, PyMongoError
 
 from psdb.testing import ReplicaSet
@@ -44,6 +45,7 @@ def consume(things: Any, token: Any, seen: Seen, stop: threading.Event) -> None:
             continue
 
 
+@pytest.mark.long
 def test_a_consumer_over_killed_primaries() -> None:
     with ReplicaSet(members=3) as replica_set:
         things = replica_set.client(serverSelectionTimeoutMS=5000).kills.things

@@ -68,6 +68,7 @@ def test_a_result_no_reply_can_hold_is_an_error(big: Coll) -> None:
     assert caught.value.code == 10334
 
 
+@pytest.mark.long
 def test_others_are_served_while_a_result_explodes(numbers: Coll, server: Server) -> None:
     pings = 0
     begun, done = threading.Event(), threading.Event()

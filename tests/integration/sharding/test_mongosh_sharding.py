@@ -10,6 +10,8 @@ from typing import Any
 
 import pytest
 
+pytestmark = pytest.mark.external
+
 MONGOSH = Path(__file__).resolve().parents[3] / "node_modules/.bin/mongosh"
 SCRIPT = """
 const ns = NAME + ".orders", orders = db.getSiblingDB(NAME).orders, r = {};

@@ -20,10 +20,11 @@ from psdb.testing import ReplicaSet, ShardedCluster, Standalone
 from support.errors import code_of
 from support.other_engines import other_engine
 from support.servers import Server
+from support.slices import sample
 from support.waiting import wait_until
 
 
-@pytest.fixture(scope="module", params=["standalone", "set", "ferretdb", "mongod"])
+@pytest.fixture(scope="module", params=sample(["set", "standalone", "ferretdb", "mongod"]))
 def mixed(request, tmp_path_factory):
     kind, options = request.param, {}
     with ExitStack() as stack:

@@ -10,13 +10,14 @@ from pymongo import MongoClient
 from integration.sharding.writers import written
 from psdb.testing import ShardedCluster
 from support.errors import code_of
+from support.slices import long
 from support.waiting import wait_until
 
 
 @pytest.fixture(scope="module")
 def cluster():
-    until_told = {"reshardingMinimumOperationDurationMillis": 600_000}
-    with ShardedCluster(replicas=3, config_servers=3, parameters=until_told) as running:
+    until_committed = {"reshardingMinimumOperationDurationMillis": 600_000}
+    with ShardedCluster(replicas=3, config_servers=3, parameters=until_committed) as running:
         yield running
 
 
@@ -28,7 +29,7 @@ def progress(admin):
 
 @pytest.mark.parametrize(
     ("verb", "options"),
-    [("Reshard", {"key": {"k": 1}}), ("Unshard", {}), ("Move", {"toShard": "shard1"})],
+    [("Reshard", {"key": {"k": 1}}), long("Unshard", {}), long("Move", {"toShard": "shard1"})],
 )
 def test_an_abort_leaves_nothing(cluster, verb, options):
     client, ns = cluster.client(), f"{verb}.c"
@@ -45,6 +46,7 @@ def test_an_abort_leaves_nothing(cluster, verb, options):
     assert client[verb].command("dbStats")["objects"] == 200
 
 
+@pytest.mark.long
 def test_resharding_survives_the_loss_of_every_primary(cluster):
     client = cluster.client()
     admin = client.admin

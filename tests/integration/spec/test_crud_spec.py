@@ -9,6 +9,8 @@ from integration.spec.cases import Case
 from integration.spec.deployments import Deployments
 from integration.spec.report import NEEDS_FAIL_POINTS, REPORT
 
+pytestmark = pytest.mark.external
+
 if spec_cases.tests_folder() is None:
     pytest.skip(spec_cases.HOW_TO_GET_THEM, allow_module_level=True)
 

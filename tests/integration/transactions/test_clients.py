@@ -67,6 +67,7 @@ def test_an_error_of_the_application_aborts(client: MongoClient[dict[str, Any]])
     assert things.count_documents({}) == 1
 
 
+@pytest.mark.long
 def test_a_large_transaction(client: MongoClient[dict[str, Any]]) -> None:
     """The transaction exceeds the message size limit, and cursors read it before the commit."""
     things = client.shop.large

@@ -17,6 +17,8 @@ import pytest
 from psdb_base import bson_codec, exact_codec, extjson
 from psdb_base.errors import Code, MongoError
 
+pytestmark = pytest.mark.external
+
 _ROOT = Path(__file__).resolve().parents[3]
 _FOLDER = (
     Path(os.environ.get("PSDB_SPEC_TESTS", _ROOT.parent / "shared" / "spec-tests"))
