@@ -35,6 +35,7 @@ from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.indexes.kinds import make_index
 from psdb_store.records.catalog_history import CatalogHistory
 from psdb_store.records.collection import Collection, split_options
+from psdb_store.records.lazy_record_map import LazyRecordMap
 from psdb_store.records.record import DOCUMENT_CACHE
 from psdb_store.records.sessions import SessionTable
 
@@ -113,7 +114,7 @@ class Catalog:
         self.history.dropped(c)
         if c.search_indexes is not None:
             self.on_search_change(c)
-        DOCUMENT_CACHE.clear_if_stale(c.count)
+        DOCUMENT_CACHE.forget(c.records.loaded if type(c.records) is LazyRecordMap else c.records)
         if c.data is not None:
             c.data.cached_file.drop()
             self.discarded.append(c.data)

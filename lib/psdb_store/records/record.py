@@ -8,7 +8,7 @@ therefore need no check for eviction.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import repeat
 from typing import TYPE_CHECKING, Any, Final
 
@@ -183,6 +183,17 @@ class DocumentCache:
         if new.doc is None:
             new.doc = doc
             self.add(new)
+
+    def forget(self, records: Mapping[int, Record]) -> None:
+        """Remove the records of a dropped collection, if they may fill much of the cache."""
+        if len(records) * 4 > len(self._records):
+            cached, self._records = self._records, deque()
+            for record in cached:
+                if records.get(record.rid) is record:
+                    record.doc = None
+                    self._bytes -= len(record.raw)
+                else:
+                    self._records.append(record)
 
     def clear_if_stale(self, removed: int) -> None:
         """Clear the cache after `removed` records were purged, if they may fill much of it."""

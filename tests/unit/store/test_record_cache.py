@@ -16,7 +16,13 @@ from psdb_base.order import key
 from psdb_store.engine import Engine
 from psdb_store.errors import StorageDamagedError
 from psdb_store.records.collection import Collection
-from psdb_store.records.record import CACHE_BYTES, DOCUMENT_CACHE, EvictedRecord
+from psdb_store.records.record import (
+    CACHE_BYTES,
+    DOCUMENT_CACHE,
+    DocumentCache,
+    EvictedRecord,
+    Record,
+)
 from psdb_world.ports import World
 from support.simdisk import SimDisk
 from support.slices import sample
@@ -445,3 +451,25 @@ def test_measurements_may_share_an_id_over_a_lazy_start() -> None:
         await engine.close()
 
     run(scenario, SimDisk())
+
+
+def decoded_record(cache: DocumentCache, rid: int) -> Record:
+    record = Record(rid, encode({"_id": rid}), 0, doc={"_id": rid})
+    cache.add(record)
+    return record
+
+
+def test_a_drop_keeps_the_decoded_documents_of_other_collections() -> None:
+    cache = DocumentCache(2 * len(encode({"_id": 1})))
+    kept, dropped = decoded_record(cache, 1), decoded_record(cache, 1)
+    cache.forget({1: dropped})
+    decoded_record(cache, 2)  # it takes the space that the drop has freed
+    assert (kept.is_decoded, dropped.is_decoded) == (True, False)
+
+
+def test_a_new_version_takes_the_place_of_the_old_one() -> None:
+    cache = DocumentCache(2 * len(encode({"_id": 1})))
+    other, old = decoded_record(cache, 1), decoded_record(cache, 2)
+    new = Record(2, old.raw, 1)
+    cache.supersede(old, new, {"_id": 2})
+    assert [record.doc for record in (other, old, new)] == [{"_id": 1}, None, {"_id": 2}]
