@@ -109,7 +109,7 @@ soak: install tools
 	$(BIN)/python tests/soak.py
 
 compat: install
-	PYTHONPATH=tests $(BIN)/python -m e2e.compat.run
+	PYTHONPATH=tests $(BIN)/python -m e2e.compat.run $(ARGS)
 
 parity: install
 	PYTHONPATH=tests $(BIN)/python -m parity.run $(ARGS)

@@ -56,6 +56,8 @@ class Leeway(StrEnum):
     """Which document fails first, and what a write has changed by then."""
     NUMBER_TYPE = "number type"
     """Which of several equal numbers, such as 1 and 1.0, represents them."""
+    INTERNAL_SESSION = "internal session"
+    """Whether events have the `lsid` and `txnNumber` of a transaction that a router started."""
     ROUNDING = "rounding"
     """The last digits of floating-point sums, which depend on the order of the terms."""
 

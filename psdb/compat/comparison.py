@@ -63,6 +63,8 @@ def _agree(step: Step, expected: Document, actual: Document) -> bool:
         return False
     if step.view in (View.EVENTS, View.OPLOG):
         expected, actual = _with_sorted_removals(expected), _with_sorted_removals(actual)
+    if step.view is View.EVENTS and Leeway.INTERNAL_SESSION in step.leeway:
+        expected, actual = _without_sessions(expected), _without_sessions(actual)
     if step.view is View.PLAN and expected["scan"] == Scan.WHOLE_INDEX:
         # Such a plan is only one of the eligible ones, and no better than a collection scan.
         return bool(expected["nReturned"] == actual["nReturned"])
@@ -72,6 +74,14 @@ def _agree(step: Step, expected: Document, actual: Document) -> bool:
         else _same(value, actual[name], step.leeway)
         for name, value in expected.items()
     )
+
+
+def _without_sessions(answer: Document) -> Document:
+    events = [
+        {name: value for name, value in event.items() if name not in ("lsid", "txnNumber")}
+        for event in answer["documents"]
+    ]
+    return {"documents": events}
 
 
 def _with_sorted_removals(value: Any) -> Any:
@@ -95,7 +105,7 @@ def _same_in_any_order(step: Step, expected: list[Any], actual: list[Any]) -> bo
         return False
     if step.view is View.EVENTS:  # the events of each document are still in order
         expected, actual = (
-            sorted(events, key=lambda event: repr(event.get("documentKey", {}).get("_id")))
+            sorted(events, key=lambda event: repr(event.get("documentKey")))
             for events in (expected, actual)
         )
         return _same(expected, actual, step.leeway)

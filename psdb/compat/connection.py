@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from threading import current_thread
 from typing import Any, Final
 
 from bson import Int64, Timestamp
 from bson.codec_options import CodecOptions, DatetimeConversion
+from msgspec.structs import replace
 from pymongo import MongoClient
 from pymongo.client_session import ClientSession
 
@@ -19,7 +21,7 @@ CODEC: Final[CodecOptions[Document]] = CodecOptions(
 )
 _TRANSACTIONS_PER_CASE: Final = 1000
 _EVENT_WAIT_MS: Final = 5
-_EVENT_POLLS_MAX: Final = 3000
+_EVENT_POLLS_MAX: Final = 80
 
 
 class Connection:
@@ -75,6 +77,8 @@ class Connection:
     def read(self, case: Case) -> Answers:
         """Run a case that `is_read`. Several threads may call this method at once."""
         (step,) = case.steps
+        # An implicit session could go to another thread between a command and its `getMore`.
+        step = replace(step, session=current_thread().name)
         reply = self._run_step(step, step.command)
         reply.pop("cursor", None)
         return [answer_of(step, reply, self.topology)]
@@ -104,7 +108,7 @@ class Connection:
                     self._kill(step, cursor)
                     break
                 polls += 1
-                more["maxTimeMS"] = _EVENT_WAIT_MS
+                more["maxTimeMS"] = _EVENT_WAIT_MS * polls
                 if polls.bit_count() == 1:  # an idle shard would hold the stream back for seconds
                     self.command({"appendOplogNote": 1, "data": {"psdb": "compat"}}, "admin")
             continued = self.command(more, step.database, step.session)

@@ -60,8 +60,14 @@ class Runner:
     def run_reads(self, collections: Sequence[Collection], cases: Sequence[Case]) -> list[Answers]:
         """Return the answers to cases of a single read each, which run concurrently."""
         self._loaded = self._load(collections)
-        with ThreadPoolExecutor(_CONCURRENT_READS) as pool:
+        with ThreadPoolExecutor(_CONCURRENT_READS, "reader") as pool:
             return list(pool.map(self._connection.read, cases))
+
+    def adopt(self, collection: Collection) -> None:
+        """Record that the last case has left a collection in this state, which saves a reload."""
+        if self._loaded is not None:
+            self._loaded[collection.name] = collection
+            self._modified.discard(collection.name)
 
     def drop_database(self) -> None:
         self._loaded = None
@@ -87,16 +93,19 @@ class Runner:
         return wanted
 
     def _replace(self, old: Collection | None, new: Collection) -> None:
+        missing = new.indexes
         if old is None or _definition(old) != _definition(new):
             self._require({"drop": new.name})
             self._create(new)
         else:
-            if old.indexes:
+            if old.indexes is new.indexes:
+                missing = []
+            elif old.indexes:
                 names = [index["name"] for index in old.indexes]
                 self._require({"dropIndexes": new.name, "index": names})
             self._delete_documents(new)
-        if new.indexes:
-            self._require({"createIndexes": new.name, "indexes": new.indexes})
+        if missing:
+            self._require({"createIndexes": new.name, "indexes": missing})
         self._insert_documents(new)
 
     def _create(self, collection: Collection) -> None:

@@ -14,7 +14,7 @@ from psdb.cli.columns import columns
 from psdb.compat.cases import View
 from psdb.compat.report import as_text, describe, percentage
 
-RESTART_EVERY = 40
+RESTART_EVERY = 100
 """PSDB is restarted between the setup and the cases of one batch in this many."""
 
 
@@ -57,7 +57,8 @@ class Campaign:
                     break
         for outcome in differences:  # afterwards, because shrinking replaces the collections
             if reason := documented_reason(outcome.case, outcome.difference):
-                self.documented[reason] += 1
+                self.documented[topology, batch.area, reason] += 1
+                saved.append(self.output, batch.area, outcome)
                 continue
             kind = (batch.area, *outcome.kind)
             self.kinds[kind] += 1
@@ -81,8 +82,8 @@ class Campaign:
         lines = columns(("", "cases", "differ", "agreement", "with data", "not counted"), rows)
         for (area, command, expected, actual), count in self.kinds.most_common():
             lines.append(f"{count:5} in {area}: {command}: MongoDB {expected}, PSDB {actual}")
-        for reason, count in self.documented.most_common():
-            lines.append(f"{count:5} documented: {reason}")
+        for (topology, area, reason), count in self.documented.most_common():
+            lines.append(f"{count:5} in {topology} {area}, documented: {reason}")
         for language, names in self.reach.missing().items():
             if names:
                 lines.append(f"Never reached, of the {language}: {' '.join(names)}")

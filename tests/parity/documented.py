@@ -5,16 +5,20 @@ They count against the agreement, but the tester neither shrinks them nor fails 
 
 from __future__ import annotations
 
+import re
+
 from msgspec.structs import replace
 
 from psdb.compat.cases import Case, Leeway, View
 from psdb.compat.comparison import first_difference, with_approximate_functions
 
+_SORT_BY_POSITION = re.compile(r"'\$sort': \{[^}]*\.\d")
+
 
 def is_corrupt(answers):
-    """Return whether MongoDB's `$lookup` has wrapped MinKey or MaxKey in a document."""
+    """Return whether MongoDB has wrapped MinKey or MaxKey, or has failed to write an `errInfo`."""
     text = repr(answers)
-    return "{'': MinKey()}" in text or "{'': MaxKey()}" in text
+    return any(mark in text for mark in ("{'': MinKey()", "{'': MaxKey()", "'code': 4994600"))
 
 
 def documented_reason(case, difference):
@@ -31,25 +35,30 @@ def documented_reason(case, difference):
     if "getDefaultRWConcern" in step.command and "error" in difference.expected:
         return "default read and write concerns on a standalone server"
     has_transaction = any("startTransaction" in each.command for each in case.steps)
-    if step.view is View.EVENTS and not has_transaction:
-        events = [
-            {name: value for name, value in event.items() if name not in ("lsid", "txnNumber")}
-            for event in difference.expected.get("documents", ())
-        ]
-        alone = Case(case.name, (step,))
-        if first_difference(alone, [{"documents": events}], [difference.actual]) is None:
-            return "events of a write without the shard key"
     if step.view is View.OPLOG and not has_transaction:
         expected, actual = (_ungrouped(each) for each in (difference.expected, difference.actual))
         if first_difference(Case(case.name, (step,)), [expected], [actual]) is None:
             return "grouping of inserts in the oplog"
+    if "fields" in step.command and "txnNumber" in step.command and not has_transaction:
+        if "error" not in difference.actual and _unprojected(difference):
+            return "projection of a findAndModify that moves its document"
     if "Decimal128" in repr(difference.expected) and vanishes_in(with_approximate_functions(case)):
         return "last digits of transcendental functions of decimals"
+    if _SORT_BY_POSITION.search(repr(step.command.get("pipeline"))) and not both_fail:
+        if sorted(repr(difference.expected)) == sorted(repr(difference.actual)):
+            return "sorting by array position in a later stage"
     any_order = replace(step, leeway=(*step.leeway, Leeway.FIELD_ORDER))
     if len(step.command.get("pipeline", ())) > 1 or "$setField" in repr(step.command):
         if vanishes_in(replace(case, steps=(any_order,) * len(case.steps))):
             return "order of a field that is removed and set again"
     return None
+
+
+def _unprojected(difference):
+    """Return whether only the returned documents differ, and MongoDB's has more fields."""
+    expected, actual = (dict(each) for each in (difference.expected, difference.actual))
+    whole, projected = (each.pop("value", None) or {} for each in (expected, actual))
+    return expected == actual and len(whole) > len(projected) > 0
 
 
 def _ungrouped(answer):

@@ -15,6 +15,11 @@ from psdb.compat.cases import Case, Collection, View
 from psdb.compat.comparison import Difference, first_difference
 from psdb.compat.runner import SetupError
 
+CHAIN_LENGTH = 8
+"""The largest number of consecutive writes that run without reloading their collection."""
+DOCUMENTS_MIN = 6
+"""A collection is reloaded if it has fewer documents, because most writes would match nothing."""
+
 
 class Verdict(Enum):
     AGREES = "agrees"
@@ -67,7 +72,11 @@ class Judge:
         return Outcome(collections, case, Verdict.DIFFERS, expected, difference)
 
     def judge_batch(self, batch):
-        """Yield the outcome of each case. Reads first run concurrently, which saves round trips."""
+        """Yield the outcome of each case.
+
+        Reads first run concurrently, which saves round trips. A write continues from the documents
+        that the previous one has left, if the servers agree on them.
+        """
         answers = [None] * len(batch.cases)
         if all(case.is_read for case in batch.cases):
             with suppress(Crash, SetupError), ThreadPoolExecutor() as pool:
@@ -76,9 +85,16 @@ class Judge:
                     (self.mongodb, self.psdb),
                 )
                 answers = zip(expected, actual, strict=True)
-        for case, both in zip(batch.cases, answers, strict=True):
-            outcome = _outcome(batch.collections, case, *both) if both else None
-            yield self._discounted(outcome or self.compare(batch.collections, case))
+        collections = batch.collections
+        for number, (case, both) in enumerate(zip(batch.cases, answers, strict=True), 1):
+            outcome = _outcome(collections, case, *both) if both else None
+            outcome = self._discounted(outcome or self.compare(collections, case))
+            collections = batch.collections
+            if number % CHAIN_LENGTH and (written := _written_collection(outcome)):
+                collections = (written,)
+                self.mongodb.adopt(written)
+                self.psdb.adopt(written)
+            yield outcome
 
     def judge(self, collections, case):
         """Compare, and discount a difference that MongoDB also shows against itself."""
@@ -102,10 +118,26 @@ class Judge:
 def _outcome(collections, case, expected, actual):
     difference = first_difference(case, expected, actual)
     if difference is None:
-        return Outcome(collections, case, Verdict.AGREES, expected)
+        return Outcome(collections, case, Verdict.AGREES, expected, actual=actual)
     if is_corrupt(expected):
         return Outcome(collections, case, Verdict.NO_REFERENCE, expected)
     return Outcome(collections, case, Verdict.DIFFERS, expected, difference, actual)
+
+
+def _written_collection(outcome):
+    """Return the collection as a checked write has left it, if it is the same on both servers."""
+    case, (collection, *others) = outcome.case, outcome.collections
+    is_checked = len(case.steps) == 2 and case.steps[1].command == {"find": collection.name}
+    if others or not is_checked or outcome.verdict is not Verdict.AGREES:
+        return None
+    expected, actual = (each[1].get("documents", []) for each in (outcome.expected, outcome.actual))
+    if collection.shard_key:
+        expected, actual = sorted(expected, key=repr), sorted(actual, key=repr)
+    # The generated sorts rely on `_id` to break ties, and only each shard keeps it unique.
+    distinct = len({repr(each["_id"]) for each in expected})
+    if repr(expected) != repr(actual) or not DOCUMENTS_MIN <= distinct == len(expected):
+        return None
+    return replace(collection, documents=expected)
 
 
 def equivalent_collections(collections, case):

@@ -16,8 +16,9 @@ from parity.campaign import Campaign
 from parity.generators.areas import AREAS, generate
 from parity.judge import Judge
 from parity.record import record
-from parity.servers import PSDB, VERSION, MongoDB, find_mongod
+from parity.servers import PSDB, MongoDB
 from psdb.compat.cases import Topology
+from support.mongodb import VERSION, find_mongod
 from support.sources import ROOT
 
 OUTPUT = ROOT / ".cache" / "parity" / "differences.jsonl"

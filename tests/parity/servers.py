@@ -2,12 +2,7 @@
 
 from __future__ import annotations
 
-import os
-import shutil
-import subprocess
-import tempfile
 from contextlib import ExitStack, suppress
-from pathlib import Path
 
 from pymongo import MongoClient
 from pymongo.errors import ConnectionFailure
@@ -15,33 +10,14 @@ from pymongo.errors import ConnectionFailure
 from psdb.compat.cases import Topology
 from psdb.compat.runner import Runner, SetupError
 from psdb.testing import ReplicaSet, ShardedCluster, Standalone
-from support.replication_kit import free_ports
-from support.sources import ROOT
+from support.mongodb import Launcher
 from support.waiting import wait_until
 
-VERSION = "8.3"
-INSTALLED = ROOT / ".cache" / "mongodb"
-START_SECONDS_MAX = 120
 REPLY_MS_MAX = 60_000
 
 
 class Crash(Exception):
     """A server ended or stopped answering during a case. It has been started again."""
-
-
-def find_mongod(*, install=True):
-    """Return the path of MongoDB 8.3's `mongod`, installing it if necessary, or None."""
-    installed = INSTALLED / "bin" / "mongod"
-    for path in (os.environ.get("PSDB_MONGOD"), shutil.which("mongod"), installed):
-        if path and Path(path).exists():
-            banner = subprocess.run([path, "--version"], capture_output=True, text=True).stdout
-            if banner.startswith(f"db version v{VERSION}."):
-                return Path(path)
-    if not install or shutil.which("micromamba") is None:
-        return None
-    create = ["micromamba", "create", "--yes", "--quiet", "--prefix", INSTALLED]
-    subprocess.run([*create, "--channel", "conda-forge", f"mongodb={VERSION}"])
-    return installed if installed.exists() else None
 
 
 class Server:
@@ -82,6 +58,9 @@ class Server:
         """Return the answers to several cases that only read. Raises Crash and SetupError."""
         return self._guarded(self._runner.run_reads, collections, cases)
 
+    def adopt(self, collection):
+        self._runner.adopt(collection)
+
     def _guarded(self, run, *arguments):
         try:
             answers = run(*arguments)
@@ -109,55 +88,18 @@ class MongoDB(Server):
         return self._client.admin.command("buildInfo")["version"]
 
     def _start(self):
-        self._processes = []
-        self._directory = Path(self._resources.enter_context(tempfile.TemporaryDirectory()))
+        launcher = Launcher(self._mongod, mongod_flags=("--setParameter=ttlMonitorEnabled=false",))
+        self._launcher = self._resources.enter_context(launcher)
         if self.topology is Topology.STANDALONE:
-            return self._launch_mongod()
-        if self.topology is Topology.REPLICA_SET:
-            return self._initiate("rs", self._launch_mongod("--replSet=rs"))
-        roles = {"config_rs": "--configsvr", "shard0": "--shardsvr", "shard1": "--shardsvr"}
-        hosts = {name: self._launch_mongod(f"--replSet={name}", roles[name]) for name in roles}
-        config, *shards = (f"{name}/{self._initiate(name, host)}" for name, host in hosts.items())
-        router = self._launch(self._mongod.with_name("mongos"), f"--configdb={config}")
-        with MongoClient(router, serverSelectionTimeoutMS=START_SECONDS_MAX * 1000) as client:
-            for shard in shards:
-                client.admin.command("addShard", shard)
-            client.admin.command("balancerStop")
-        return router
-
-    def _launch_mongod(self, *flags):
-        dbpath = tempfile.mkdtemp(dir=self._directory)
-        return self._launch(
-            self._mongod,
-            f"--dbpath={dbpath}",
-            "--wiredTigerCacheSizeGB=0.5",
-            "--setParameter=ttlMonitorEnabled=false",
-            *(("--oplogSize=200", *flags) if flags else ()),
-        )
-
-    def _launch(self, program, *flags):
-        (port,) = free_ports(1)
-        common = ("--nounixsocket", "--setParameter=diagnosticDataCollectionEnabled=false")
-        process = subprocess.Popen(
-            [program, f"--port={port}", "--quiet", *common, *flags],
-            stdout=subprocess.DEVNULL,
-            cwd=self._directory,
-        )
-        self._resources.callback(process.wait)
-        self._resources.callback(process.kill)
-        self._processes.append(process)
+            port = launcher.standalone()
+        elif self.topology is Topology.REPLICA_SET:
+            port = launcher.replica_set("rs", 1)
+        else:
+            port = launcher.cluster()
         return f"127.0.0.1:{port}"
 
-    def _initiate(self, name, host):
-        timeout = START_SECONDS_MAX * 1000
-        with MongoClient(host, directConnection=True, serverSelectionTimeoutMS=timeout) as client:
-            config = {"_id": name, "members": [{"_id": 0, "host": host}]}
-            client.admin.command("replSetInitiate", config)
-            wait_until(lambda: client.admin.command("hello")["isWritablePrimary"])
-        return host
-
     def _has_exited(self):
-        return any(process.poll() is not None for process in self._processes)
+        return self._launcher.has_exited()
 
 
 class PSDB(Server):

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import json
 import os
+import socket
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +18,7 @@ import pytest
 
 _PATH = Path(os.environ["COMPAT_RECORD"])
 _TEXT_MAX = 300
+_LOOPBACK = (None, "localhost", "127.0.0.1", "::1")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -26,6 +29,20 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "asyncio: of the plugin that only the async half needs")
     dns.resolver.resolve = _no_such_name
+    sys.addaudithook(_allow_only_loopback)
+
+
+def _allow_only_loopback(event: str, arguments: tuple[Any, ...]) -> None:
+    """Keep the tests that name other hosts from resolving or contacting them."""
+    if event == "socket.getaddrinfo" and arguments[0] not in _LOOPBACK:
+        raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+
+
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Keep only the tests that the file in `COMPAT_ONLY` lists, if there is one."""
+    if path := os.environ.get("COMPAT_ONLY"):
+        wanted = set(Path(path).read_text(encoding="utf-8").splitlines())
+        items[:] = [item for item in items if item.nodeid.removeprefix("test/") in wanted]
 
 
 def _no_such_name(*_arguments: Any, **_options: Any) -> Any:

@@ -20,6 +20,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+import msgspec
 import pymongo
 
 ROOT: Final = Path(__file__).resolve().parents[3]
@@ -29,17 +30,7 @@ FOLDER: Final = CACHE / f"pymongo-{VERSION}"
 FETCH_SECONDS_MAX: Final = 180
 TEST_SECONDS_MAX: Final = 45
 
-SAMPLE: Final = (
-    "test_bulk.py",
-    "test_client.py",
-    "test_collection.py",
-    "test_cursor.py",
-    "test_database.py",
-    "test_grid_file.py",
-    "test_gridfs.py",
-    "test_gridfs_bucket.py",
-)
-
+RESULTS: Final = ("passed", "failed", "skipped", "not eligible")
 NOT_ELIGIBLE: Final = re.compile(
     r"runonrequirements|fail ?point|failcommand|test commands|not enough secondaries"
     r"|not connected to|must be connected to|must be able to connect|must have multiple"
@@ -159,7 +150,9 @@ class FileRun:
         return sum(outcome.result == result for outcome in self.outcomes)
 
 
-def run_files(names: Sequence[str], port: int, record: Path, seconds_max: float) -> list[FileRun]:
+def run_files(
+    names: Sequence[str], port: int, record: Path, seconds_max: float, only: Sequence[str] = ()
+) -> list[FileRun]:
     """Run files of the suite against a server, in one process.
 
     Args:
@@ -167,7 +160,7 @@ def run_files(names: Sequence[str], port: int, record: Path, seconds_max: float)
         port: Of the server on 127.0.0.1.
         record: Where the outcomes are written line by line; replaced.
         seconds_max: The run is ended after this time.
-
+        only: If not empty, the ids of the only tests to run.
     """
     record.parent.mkdir(parents=True, exist_ok=True)
     record.write_text("", encoding="utf-8")
@@ -195,8 +188,11 @@ def run_files(names: Sequence[str], port: int, record: Path, seconds_max: float)
         "DB_PORT": str(port),
         "COMPAT_RECORD": str(record),
         "PYTHONPATH": str(Path(__file__).parent),
-        "PYTHONDONTWRITEBYTECODE": "1",
+        "PYTHONPYCACHEPREFIX": str(CACHE / "bytecode"),
     }
+    if only:
+        record.with_suffix(".only").write_text("\n".join(only), encoding="utf-8")
+        env["COMPAT_ONLY"] = str(record.with_suffix(".only"))
     with record.with_suffix(".out").open("wb") as out:
         process = subprocess.Popen(
             command,
@@ -251,6 +247,17 @@ def read_record(names: Sequence[str], record: Path) -> list[FileRun]:
         hung = Outcome(_short(open_id), "failed", f"did not end: {ended_early}", 0.0)
         outcomes[hung.id.partition("::")[0]].append(hung)
     return [FileRun(name, found, ended_early) for name, found in outcomes.items()]
+
+
+def save(run: FileRun, directory: Path) -> None:
+    """Keep the results of a file, in place of its earlier ones."""
+    (directory / f"{run.file}.json").write_bytes(msgspec.json.encode(run))
+
+
+def load(names: Sequence[str], directory: Path) -> list[FileRun]:
+    """Return the saved results of those files that have any."""
+    paths = (directory / f"{name}.json" for name in names)
+    return [msgspec.json.decode(path.read_bytes(), type=FileRun) for path in paths if path.exists()]
 
 
 def _short(nodeid: str) -> str:

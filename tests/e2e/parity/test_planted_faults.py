@@ -7,9 +7,10 @@ from pymongo import MongoClient
 
 from parity.generators.areas import generate
 from parity.judge import Judge, Verdict
-from parity.servers import PSDB, MongoDB, find_mongod
+from parity.servers import PSDB, MongoDB
 from psdb.compat.cases import Topology
 from sim.planted.hook import patched
+from support.mongodb import find_mongod
 from support.servers import Server
 from support.sources import ROOT
 from support.waiting import wait_until

@@ -81,6 +81,8 @@ def change_stream(source, shared):
     else:
         reading = watch({source.expand(("resumeAfter", "startAfter")): {"$saved": "token"}})
     leeway = (Leeway.ORDER,) if collection.shard_key else ()
+    if collection.shard_key and not any(step.session for step in steps):
+        leeway += (Leeway.INTERNAL_SESSION,)
     leeway += writes.upsert_leeway(step.command for step in steps)
     events = Step(reading, session="S", view=View.EVENTS, leeway=leeway)
     return [opening, *steps, events], Effect.CATALOG if changes_catalog else Effect.DOCUMENTS
