@@ -91,6 +91,7 @@ class CompileContext(Struct, frozen=True):
         javascript: The script engine for `$function` and `$where`. None disables scripting.
         api_strict: Whether to reject operators outside the Stable API (`apiStrict: true`).
         fold: Whether to fold constants. Disabling it must not change the results.
+        fold_raises: Whether an error in constant folding is raised at once, or at run time.
         current_rebound: Whether `$$CURRENT` may differ from `$$ROOT`, which is then in the `Env`.
         table_scans: Whether the planner may scan a whole collection to evaluate a filter.
         skip_scans: Whether the planner may use an index whose first field is unconstrained.
@@ -106,6 +107,7 @@ class CompileContext(Struct, frozen=True):
     javascript: ScriptEngine | None = None
     api_strict: bool = False
     fold: bool = True
+    fold_raises: bool = True
     current_rebound: bool = False
     table_scans: bool = True
     skip_scans: bool = False

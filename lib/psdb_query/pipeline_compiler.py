@@ -79,7 +79,7 @@ def compile_pipeline(
     elements = _elements(spec)
     ctx = _scope_search_meta(ctx, elements, place)
     context = StageContext(ctx, database, collection, place, depth, compile_pipeline)
-    stages = [stage for element in elements for stage in _parse_stage(element, context)]
+    stages = _parse_stages(elements, context)
     _check_places(elements, context)
     _check_text(stages)
     if optimize:
@@ -139,6 +139,17 @@ def _elements(spec: Any) -> list[Document]:
                 Code.TYPE_MISMATCH, "Each element of the 'pipeline' array must be an object"
             )
     return spec
+
+
+def _parse_stages(elements: list[Any], context: StageContext) -> list[Stage]:
+    """Parse all stages. As in MongoDB, syntax errors precede the errors of constant folding."""
+    try:
+        return [stage for element in elements for stage in _parse_stage(element, context)]
+    except MongoError:
+        if context.expressions.fold_raises and not context.depth:
+            deferring = replace(context.expressions, fold_raises=False)
+            _parse_stages(elements, replace(context, expressions=deferring))
+        raise
 
 
 def _parse_stage(element: Document, context: StageContext) -> list[Stage]:

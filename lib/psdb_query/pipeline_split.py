@@ -25,6 +25,7 @@ from msgspec import Struct
 from psdb_base.values import Document
 from psdb_query.context import DEFAULT_CONTEXT, Env
 from psdb_query.sorting import Sorter, compile_sort
+from psdb_query.stages import sbe
 from psdb_query.stages.geo_near import GeoNearStage, RestoreDistanceStage
 from psdb_query.stages.group import GroupStage
 from psdb_query.stages.match import MatchStage
@@ -122,6 +123,7 @@ def _is_implied_sort(stage: Stage) -> bool:
 def _make_split(
     pipeline: Pipeline, shard: Sequence[Stage], merge: Sequence[Stage], sort: Sorter | None
 ) -> SplitPipeline:
+    sbe.revert(merge)
     spec = tuple(spec for stage in merge for spec in stage.wire())
     merger = Pipeline(tuple(merge), spec, needed_paths(merge), pipeline.context)
     return SplitPipeline(tuple(shard), merger, sort)

@@ -61,7 +61,7 @@ class WritePlan:
         along: WrittenPathsGetter | None,
     ) -> None:
         raw, doc = new
-        key = effects.key_line(self._shard_key(c), doc)
+        key = effects.key_line(self._shard_key(c), old.document)
         line, effect = effects.updated(c, rid, key, raw, doc, old.document, kind, along)
         plain = not line.startswith(EXACT_PREFIX) and (old.is_plain or is_plain(raw, doc))
         self.changes.add(c, rid, old.document, Version(raw, doc, plain))

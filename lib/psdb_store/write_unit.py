@@ -185,7 +185,7 @@ class WriteUnit:
         if self._writer.entry_format == 1:
             line, effect = effects.updated_format_1(c, rid, raw, doc, old_doc)
         else:
-            key = key_line(self._shard_key(c), doc)
+            key = key_line(self._shard_key(c), old_doc)
             line, effect = effects.updated(c, rid, key, raw, doc, old_doc, kind, along)
             if c.options and c.keeps_pre_images:
                 effect = effects.with_pre_image(effect, record.raw, old_doc)
@@ -230,7 +230,7 @@ class WriteUnit:
         self._check(c)
         diffs = document_lines(list(map(diff, old_docs, docs, repeat(along))))
         rids = [record.rid for record in records]
-        keys = effects.key_lines(self._shard_key(c), docs)
+        keys = effects.key_lines(self._shard_key(c), old_docs)
         affected = [index for index in c.secondary if index.depends_on(names)]
         if EXACT_PREFIX in b"".join(diffs) or not reindex_batch(affected, rids, old_docs, docs):
             return False

@@ -90,7 +90,8 @@ async def _run_with_snapshot_retry(
         if not await transaction.restart():
             raise
     else:
-        if code_of(reply) != Code.SNAPSHOT_TOO_OLD or not request.generic.start_transaction:
+        failure = _failure_in(reply) if request.generic.start_transaction else None
+        if failure is None or failure.code != Code.SNAPSHOT_TOO_OLD:
             return reply
         if not await transaction.restart():
             return reply

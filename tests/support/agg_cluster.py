@@ -208,7 +208,8 @@ def check_on(cluster: Cluster, one: Case, layout: Layout) -> None:
     if isinstance(one.expected, Fails):
         with pytest.raises(MongoError) as caught:
             run_on(cluster, one, layout)
-        assert caught.value.code == one.expected.code, caught.value
+        merged_code = layout.shards > 1 and layout.main and one.expected.merged_code
+        assert caught.value.code == (merged_code or one.expected.code), caught.value
         assert one.expected.part in caught.value.message
         return
     found, ordered = run_on(cluster, one, layout)

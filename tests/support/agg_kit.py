@@ -26,10 +26,14 @@ Doc = dict[str, Any]
 
 @dataclass(frozen=True)
 class Fails:
-    """An expected error: its code and a substring of its message."""
+    """An expected error: its code and a substring of its message.
+
+    `merged_code` replaces `code` if the results of several shards are merged first.
+    """
 
     code: int
     part: str = ""
+    merged_code: int = 0
 
 
 @dataclass(frozen=True)

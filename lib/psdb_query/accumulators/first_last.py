@@ -16,7 +16,7 @@ from psdb_query.accumulators.core import (
     simple,
 )
 from psdb_query.accumulators.n_argument import compile_with_n
-from psdb_query.context import CompileContext, Env
+from psdb_query.context import SLOT_BASED, CompileContext, Env
 from psdb_query.expressions.core import compile_expression
 
 
@@ -104,18 +104,21 @@ class LastColumn(Column):
 class FirstN(State):
     """The first `n` values; missing ones count as null."""
 
-    __slots__ = ("_kept", "_n")
+    __slots__ = ("_kept", "_n", "has_overflowed")
 
     def __init__(self, n: int) -> None:
         self._n = n
         self._kept: list[Any] = []
+        self.has_overflowed = False
 
     @property
     def is_full(self) -> bool:
         return len(self._kept) >= self._n
 
     def add(self, value: Any) -> None:
-        if not self.is_full:
+        if self.is_full:
+            self.has_overflowed = True
+        else:
             self._kept.append(null_if_missing(value))
 
     def finish(self) -> Any:
@@ -129,15 +132,20 @@ class FirstN(State):
 
 
 class FirstNColumn(StateColumn):
-    """The states of `$firstN`. Documents of a group that is full are not evaluated."""
+    """The states of `$firstN`. Documents of a group that is full are not evaluated.
+
+    MongoDB's classic engine evaluates one more, whose errors are therefore raised.
+    """
 
     __slots__ = ()
 
     def take(self, slots: Sequence[int], batch: list[Document], env: Env) -> None:
         states = cast("list[FirstN]", self._states)
+        is_slot_based = SLOT_BASED in env
         for slot, doc in zip(slots, batch, strict=True):
-            if not states[slot].is_full:
-                states[slot].add(self._values([doc], env)[0])
+            state = states[slot]
+            if not (state.is_full if is_slot_based else state.has_overflowed):
+                state.add(self._values([doc], env)[0])
 
 
 class LastN(FirstN):

@@ -289,7 +289,7 @@ def _compile_zip(spec: Any, ctx: CompileContext) -> Expr:
                     34468, f"$zip found a non-array expression in input: {value_text(array)}"
                 )
             arrays.append(array)
-        if not longest:
+        if not longest or len(set(map(len, arrays))) == 1:  # the defaults are not evaluated
             return [list(row) for row in zip(*arrays, strict=False)]
         padding = [fill(doc, env) for fill in fills]
         return [

@@ -36,8 +36,8 @@ def _compile_in(spec: Any, ctx: CompileContext) -> Expr:
     read_needle, read_haystack = needle.evaluate, haystack.evaluate
     collation = ctx.collation
     key = partial(order.key, collation=collation)
-    if haystack.is_constant:
-        haystack_keys = frozenset(map(key, paced(_haystack(haystack.value))))
+    if haystack.is_constant and type(haystack.value) is list:
+        haystack_keys = frozenset(map(key, paced(haystack.value)))
         return derive(lambda doc, env: key(read_needle(doc, env)) in haystack_keys, operands)
 
     def evaluate(doc: Any, env: Env) -> bool:

@@ -245,14 +245,17 @@ def _folded(expr: Expr, ctx: CompileContext, *, folds: bool = True) -> Expr:
     if not expr.is_constant:
         return expr
     if folds and ctx.fold:
-        if SCRIPT not in expr.variables:
-            return constant(expr.evaluate({}, {}))
         try:
+            if SCRIPT not in expr.variables:
+                return constant(expr.evaluate({}, {}))
             with steps.limited(FOLD_STEPS_MAX):
                 return constant(expr.evaluate({}, {}))
         except steps.TooLongError:
             if ctx.javascript is not None:
                 ctx.javascript.used = True
+        except MongoError:
+            if ctx.fold_raises:
+                raise
     return replace(expr, is_constant=False)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any, Final
 
 from psdb_base.errors import MongoError
@@ -33,10 +34,11 @@ def _compile_merge(spec: Any, ctx: CompileContext) -> Expr:
 
     def evaluate(doc: Any, env: Env) -> Document:
         result: Document = {}
-        values = [read(doc, env) for read in evaluates]
-        if has_single_operand and type(values[0]) is list:
-            values = values[0]  # a single operand may be an array of the objects to merge
-        for value in paced(values):
+        values: Iterable[Any] = (read(doc, env) for read in evaluates)
+        if has_single_operand:  # it may be an array of the objects to merge
+            (only,) = values
+            values = paced(only) if type(only) is list else (only,)
+        for value in values:
             if type(value) is dict:
                 result.update(value)
             elif not is_nullish(value):
@@ -162,6 +164,9 @@ def _set_operator(name: str, *required: str) -> Operator:
         source, value = operands["input"], operands["value"]
         key = _constant_name(spec["field"], operands["field"])
         read, read_value = source.evaluate, value.evaluate
+        # In MongoDB, a field of an object literal keeps its position while its value is missing.
+        literal = spec["input"]
+        keeps_position = type(literal) is dict and key in literal and not key.startswith("$")
 
         def evaluate(doc: Any, env: Env) -> Any:
             document = read(doc, env)
@@ -175,6 +180,8 @@ def _set_operator(name: str, *required: str) -> Operator:
                 result.pop(key, None)
             else:
                 result[key] = new
+            if keeps_position:
+                return {name: result[name] for name in literal if name in result}
             return result
 
         return derive(evaluate, (source, value))

@@ -272,7 +272,7 @@ def _field_ne(path: str, _spec: Document, value: Any, _scope: Scope) -> tree.Nod
     return tree.Not(operands.parse_comparison(path, "$eq", value), "$ne")
 
 
-def _parse_in(path: str, name: str, value: Any) -> tree.In:
+def _parse_in(path: str, name: str, value: Any, scope: Scope) -> tree.In:
     if value.__class__ is not list:
         raise bad_value(f"{name} needs an array")
     values: list[Any] = []
@@ -286,15 +286,15 @@ def _parse_in(path: str, name: str, value: Any) -> tree.In:
             raise bad_value("InMatchExpression equality cannot be undefined")
         else:
             values.append(item)
-    return tree.In(path, tuple(values), tuple(regexes))
+    return tree.In(path, tuple(values), tuple(regexes), tuple(value) if scope.literal else ())
 
 
-def _field_in(path: str, _spec: Document, value: Any, _scope: Scope) -> tree.Node:
-    return _parse_in(path, "$in", value)
+def _field_in(path: str, _spec: Document, value: Any, scope: Scope) -> tree.Node:
+    return _parse_in(path, "$in", value, scope)
 
 
-def _field_nin(path: str, _spec: Document, value: Any, _scope: Scope) -> tree.Node:
-    return tree.Not(_parse_in(path, "$nin", value), "$nin")
+def _field_nin(path: str, _spec: Document, value: Any, scope: Scope) -> tree.Node:
+    return tree.Not(_parse_in(path, "$nin", value, scope), "$nin")
 
 
 def _field_not(path: str, _spec: Document, value: Any, scope: Scope) -> tree.Node:
@@ -312,9 +312,9 @@ def _field_exists(path: str, _spec: Document, value: Any, _scope: Scope) -> tree
     return node if operands.is_true(value) else tree.Not(node, "$exists")
 
 
-def _field_type(path: str, _spec: Document, value: Any, _scope: Scope) -> tree.Node:
+def _field_type(path: str, _spec: Document, value: Any, scope: Scope) -> tree.Node:
     codes, number = parse_types(value, path)
-    return tree.Type(path, codes, number)
+    return tree.Type(path, codes, number, value if scope.literal else None)
 
 
 def _field_size(path: str, _spec: Document, value: Any, _scope: Scope) -> tree.Node:

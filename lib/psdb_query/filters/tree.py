@@ -78,11 +78,15 @@ class Regex(Struct, frozen=True):
 
 
 class In(Struct, frozen=True):
-    """Equality with one of `values`, or a match of one of `regexes`."""
+    """Equality with one of `values`, or a match of one of `regexes`.
+
+    In a literal parse, `written` holds both in their original order.
+    """
 
     path: str
     values: tuple[Any, ...]
     regexes: tuple[Regex, ...] = ()
+    written: tuple[Any, ...] = ()
 
 
 class Exists(Struct, frozen=True):
@@ -92,11 +96,15 @@ class Exists(Struct, frozen=True):
 
 
 class Type(Struct, frozen=True):
-    """The value has one of the BSON type codes, or any numeric type if `number` is set."""
+    """The value has one of the BSON type codes, or any numeric type if `number` is set.
+
+    In a literal parse, `written` holds the original operand.
+    """
 
     path: str
     codes: tuple[int, ...]
     number: bool = False
+    written: Any = None
 
 
 class Mod(Struct, frozen=True):

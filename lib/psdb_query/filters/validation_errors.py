@@ -20,7 +20,6 @@ from psdb_query.describe import type_name
 from psdb_query.filters import tree
 from psdb_query.filters.build import compile_match, looks_at_elements
 from psdb_query.filters.traverse import match_path
-from psdb_query.filters.types import TYPE_NAMES
 
 _BYTES_MAX: Final = 12 * 1024 * 1024
 """If the details exceed this size, the values are omitted from them."""
@@ -103,11 +102,11 @@ def _write_all(path: str, values: list[Any], subject: _Subject, *, inverted: boo
     if not values:
         return {**out, "reason": "expression always evaluates to false"}
     found = _values_at(path, subject.document, elements=False)
-    if found is None or all(value is MISSING for value in found):
+    if not found:
         return {**out, "reason": "field was missing"}
     not_ = "" if inverted else "not "
     out["reason"] = f"array did {not_}contain all specified values"
-    return out | _considered_values([value for value in found if value is not MISSING])
+    return out | _considered_values(found)
 
 
 def _write_or(node: tree.Or, subject: _Subject, inverted: bool) -> Document:
@@ -264,12 +263,11 @@ def _describe_leaf(node: Any, subject: _Subject, *, inverted: bool) -> Document:
     out: Document = {"operatorName": next(iter(operand)), "specifiedAs": specified}
     if isinstance(node, tree.Exists):
         return {**out, "reason": reasons.matched if inverted else reasons.failed}
-    found = _values_at(node.path, subject.document, elements=looks_at_elements(node))
-    if found is None or (found and all(value is MISSING for value in found)):
+    present = _values_at(node.path, subject.document, elements=looks_at_elements(node))
+    if present is None:
         return {**out, "reason": "field was missing"}
-    present = [value for value in found if value is not MISSING]
     types = sorted({type_name(value) for value in present})
-    if reasons.expected and types and not inverted and not set(types) & set(reasons.expected):
+    if reasons.expected and not inverted and not set(types) & set(reasons.expected):
         out["reason"] = "type did not match"
         out |= _considered_types(types)
         many = len(reasons.expected) > 1
@@ -301,11 +299,14 @@ def _considered_types(types: list[str]) -> Document:
 def _values_at(path: str, document: Document, *, elements: bool) -> list[Any] | None:
     """Return the values that a condition compared, or None if the path yields none.
 
-    If `elements` is true, an array is replaced by its elements.
+    If `elements` is true, an array is replaced by its elements. As in MongoDB, the values end at
+    the first array element that lacks the field.
     """
     found: list[Any] = []
 
     def collect(value: Any) -> bool:
+        if value is MISSING:
+            return True
         if elements and value.__class__ is list:
             found.extend(value)
             entered.append(True)
@@ -314,10 +315,7 @@ def _values_at(path: str, document: Document, *, elements: bool) -> list[Any] | 
         return False
 
     entered: list[bool] = []
-    walk = match_path(tuple(path.split(".")), collect, elements=False)
-    # `match_path` calls the test with MISSING at compile time; discard that call.
-    found.clear()
-    walk(document)
+    match_path(tuple(path.split(".")), collect, elements=False)(document)
     return found if found or entered else None
 
 
@@ -332,16 +330,6 @@ def _regex_operand(node: tree.Regex) -> Document:
     if node.options:
         out["$options"] = node.options
     return out
-
-
-def _in_operand(node: tree.In) -> Document:
-    regexes = [make_regex(regex.pattern, regex.options) for regex in node.regexes]
-    return {"$in": [*node.values, *regexes]}
-
-
-def _type_operand(node: tree.Type) -> Document:
-    names = [TYPE_NAMES[code] for code in node.codes] + (["number"] if node.number else [])
-    return {"$type": names[0] if len(names) == 1 else names}
 
 
 def _elem_match_operand(node: tree.ElemMatchObject | tree.ElemMatchValue) -> Document:
@@ -361,9 +349,9 @@ _OPERANDS: Final[dict[type, Callable[[Any], Document]]] = {
     tree.Exists: lambda _node: {"$exists": True},
     tree.GeoIntersects: _geo_operand,
     tree.GeoWithin: _geo_operand,
-    tree.In: _in_operand,
+    tree.In: lambda node: {"$in": list(node.written)},
     tree.Mod: lambda node: {"$mod": [node.divisor, node.remainder]},
     tree.Regex: _regex_operand,
     tree.Size: lambda node: {"$size": node.count},
-    tree.Type: _type_operand,
+    tree.Type: lambda node: {"$type": node.written},
 }

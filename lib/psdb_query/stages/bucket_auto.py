@@ -115,8 +115,9 @@ class _BucketBuilder:
         if self.count < self.size or len(self.done) + 1 >= self.stage.buckets:
             return True
         rounder = self.stage.rounder
-        if rounder is None:
-            return order.equal(value, self.greatest, self.stage.collation)
+        is_tie = order.equal(value, self.greatest, self.stage.collation)
+        if rounder is None or is_tie:  # zero is its own boundary, so its ties are not below it
+            return is_tie
         if self.boundary is MISSING:
             self.boundary = rounder.up(self.greatest)
         return order.compare(value, self.boundary, self.stage.collation) < 0

@@ -122,14 +122,12 @@ class GroupStage(Stage):
         merging: Whether the input consists of such states, as on the router.
         slot_based: Whether MongoDB would run the stage in its slot-based engine.
         translate_error: Converts an error to the one that this engine raises.
-        convert_output: Converts results as this engine does when it passes them to the next stage.
     """
 
     name = "$group"
     reads_exhaustive = True
     slot_based = False
     translate_error: Callable[[MongoError], MongoError] | None = None
-    convert_output: Callable[[Batch], Batch] | None = None
 
     def __init__(
         self,
@@ -171,7 +169,7 @@ class GroupStage(Stage):
                 if groups.is_full():
                     await groups.spill()
             async for result in groups.results():
-                yield result if self.convert_output is None else self.convert_output(result)
+                yield result
         finally:
             await groups.runs.close()
 

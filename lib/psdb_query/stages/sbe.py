@@ -1,30 +1,22 @@
 """Emulation of the visible differences of MongoDB's slot-based execution engine (SBE).
 
 MongoDB runs the `$group` and `$lookup` stages that directly follow the query plan in SBE, and all
-other stages in its classic engine. In SBE, expressions raise different errors, and a few values
-change type when they are passed on to a classic stage.
+other stages in its classic engine. In SBE, expressions raise different errors.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
-from typing import Any, Final
-
-from bson.code import Code
-from bson.max_key import MaxKey
-from bson.min_key import MinKey
+from collections.abc import Callable, Iterable, Iterator
+from typing import Final
 
 from psdb_base.errors import MongoError
-from psdb_base.pausing import paced
-from psdb_base.values import Document
 from psdb_query.filters import tree
 from psdb_query.filters.filter import Filter, walk
 from psdb_query.stages.group import GroupStage
 from psdb_query.stages.lookup import LookupStage
 from psdb_query.stages.match import MatchStage
 from psdb_query.stages.model import Stage
-from psdb_query.stages.ports import Batch
 from psdb_query.stages.sbe_errors import SBE_ERRORS, SBE_ERRORS_BY_MESSAGE
 
 _CLASSIC_ONLY_EXPRESSIONS: Final = frozenset(
@@ -69,9 +61,13 @@ def emulate(stages: list[Stage]) -> None:
         else:
             stage.slot_based = True
             stage.translate_error = _translator(stage)
-            successor = stages[at] if at < len(stages) else None
-            if successor is not None and not isinstance(successor, GroupStage):
-                stage.convert_output = _convert_batch
+
+
+def revert(stages: Iterable[Stage]) -> None:
+    """Undo `emulate` for stages that merge the results of shards, which SBE never runs."""
+    for stage in stages:
+        if isinstance(stage, GroupStage):
+            stage.slot_based, stage.translate_error = False, None
 
 
 def _query_plan_length(stages: list[Stage]) -> int | None:
@@ -150,31 +146,3 @@ def _strip_value(message: str) -> str:
     return message[
         : min((at for end in _VALUE_MARKERS if (at := message.find(end)) >= 0), default=None)
     ]
-
-
-_CONVERTED_TYPES: Final = frozenset((Code, MaxKey, MinKey))
-
-
-def _convert_batch(batch: Batch) -> Batch:
-    """Convert values as SBE does when it passes groups to a classic stage."""
-    return [
-        doc
-        if _CONVERTED_TYPES.isdisjoint(_kinds(doc))
-        else {n: _convert_value(v) for n, v in doc.items()}
-        for doc in batch
-    ]
-
-
-def _kinds(doc: Document) -> Iterator[type]:
-    for value in doc.values():
-        if type(value) is list:
-            yield from map(type, value)
-        yield type(value)
-
-
-def _convert_value(value: Any) -> Any:
-    if type(value) is MinKey or type(value) is MaxKey:
-        return {"": value}
-    if type(value) is Code:
-        return str(value) if value.scope is None else value
-    return [_convert_value(item) for item in paced(value)] if type(value) is list else value

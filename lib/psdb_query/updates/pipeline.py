@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
+from msgspec.structs import replace
+
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_query.context import CompileContext, Env
@@ -25,6 +27,7 @@ def compile_stages(specs: list[Any], ctx: CompileContext) -> list[Stage]:
     Raises InvalidOptions (72) for a stage that is not allowed in an update, and MongoDB's pipeline
     errors for a malformed or unknown stage.
     """
+    ctx = replace(ctx, fold_raises=False)  # MongoDB evaluates nothing until a document matches
     stages = []
     for spec in specs:
         if spec.__class__ is not dict:

@@ -91,7 +91,7 @@ def updated(
     """Encode an update. Returns the JSON of the diff or document, and the effect.
 
     Args:
-        key: The encoded key of the new document.
+        key: The encoded key of the old document.
         raw, doc: The new document.
         kind: `operators` is always logged as a diff, `replacement` always as the whole document,
             and `pipeline` as whichever is smaller.

@@ -81,7 +81,12 @@ def exact_key(pattern: KeyPattern, spec: Document, collation: Any) -> bytes | No
 
 
 def upsert_key(pattern: KeyPattern, spec: Document, context: CompileContext) -> bytes | None:
-    """Return the shard key that an upsert takes from its filter, or None if it is incomplete."""
+    """Return the shard key that an upsert takes from its filter, or None if it is incomplete.
+
+    As in MongoDB, no filter determines a hashed key under a collation.
+    """
+    if pattern.hashed and context.collation is not None:
+        return None
     document = initial_document(spec, context, id_only=False)
     for name in pattern.names:
         value = paths.get(document, paths.split(name))

@@ -192,10 +192,11 @@ class WriteBatch:
             if write.multi:
                 raise cross_shard_upsert_error()
             return placement.owners
-        if key is not None:
+        is_multi_upsert = write.multi and write.document.get("upsert")
+        if key is not None and not is_multi_upsert:
             return [placement.shard_of(key)]
         context, env = self._writer.contexts.for_command({**self.options, "collation": collation})
-        if write.multi and write.document.get("upsert"):
+        if is_multi_upsert:
             key = targeting.upsert_key(pattern, spec, context)
             if key is None:
                 raise missing_shard_key_error()

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections import deque
 from typing import Any, Final, NamedTuple
 
-from psdb_base import bson_codec, order, resume_tokens
+from psdb_base import bson_codec, order, paths, resume_tokens
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX
 from psdb_base.pausing import pausable
-from psdb_base.values import Document
+from psdb_base.values import MISSING, Document
 from psdb_query.context import Env
 from psdb_query.event_pipeline import EventPipeline, check_size, with_full_document
 from psdb_query.stages.change_stream import ChangeStreamOptions
@@ -321,13 +321,22 @@ class ChangeStreamSource:
     def _look_up(self, change: Change) -> Record | None:
         """Return the currently committed version of an updated document, for `updateLookup`.
 
-        As in MongoDB, the collection is found by name, so it may have been recreated since.
+        As in MongoDB, the collection is found by name, so it may have been recreated since. The
+        document must still have the shard key of the event.
         """
         collection = self._streams.storage.engine.collection(change.db, change.collection)
         if collection is None or change.key is None:
             return None
         key = order.key(change.key["_id"], collection.collation)
-        return Committed(collection, self._streams.storage.engine.versions).by_id(key)
+        record = Committed(collection, self._streams.storage.engine.versions).by_id(key)
+        if record is None or len(change.key) == 1:
+            return record
+        document = record.document()
+        for name, expected in change.key.items():
+            value = paths.get(document, paths.split(name))
+            if not order.equal(None if value is MISSING else value, expected):
+                return None
+        return record
 
     async def wait(self, op: Operation, milliseconds: int) -> bool:
         """Return True when there may be more events, or False on timeout."""

@@ -10,8 +10,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
+from psdb_base.errors import MongoError
 from psdb_base.pausing import pausable
 from psdb_base.values import Document
+from psdb_query.context import Env
+from psdb_query.sorting import Sorter, key_values
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.planning.execution import Execution
 from psdb_shardsvr.planning.plan import Plan
@@ -24,6 +27,24 @@ if TYPE_CHECKING:
     from psdb_shardsvr.planning.stages.scanning import Stage
 
 BATCH_SIZE_MAX: Final = 256
+
+
+class CandidateSorter(Sorter):
+    """Sorts the candidates of a filter. A document that has no valid sort key comes first.
+
+    Such a document must fail the query only if it passes the filter, which is applied later.
+    """
+
+    __slots__ = ()
+
+    def __init__(self, sorter: Sorter) -> None:
+        super().__init__(sorter.spec, sorter.parts, sorter.collation)
+
+    def key(self, doc: Document, env: Env | None = None) -> bytes:
+        try:
+            return super().key(doc, env or {})
+        except MongoError:
+            return b""
 
 
 class ScriptedExecution:
@@ -78,6 +99,10 @@ class ScriptedExecution:
         return min(BATCH_SIZE_MAX, max(wanted, self._min_batch_size))
 
     def _keep(self, records: list[Record], kept: list[Record]) -> None:
+        if self.query.sort is not None:
+            paths = [part.parts for part in self.query.sort.parts if part.meta is None]
+            for record in kept:
+                key_values(record.document(), paths)  # raises the errors that the sort deferred
         self._accepted += kept
         self._min_batch_size = (
             1 if kept else min(BATCH_SIZE_MAX, 2 * max(len(records), self._min_batch_size))

@@ -440,4 +440,6 @@ class DistinctScan(Node, Struct, frozen=True):
         return document
 
     def open(self, query: Query) -> Stage:
-        return count_distinct.DistinctKeys(query.state, self.index, self.ranges, self.descending)
+        return count_distinct.DistinctKeys(
+            query.state, self.index, self.ranges, self.descending, query.filter.guard
+        )

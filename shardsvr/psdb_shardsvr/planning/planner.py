@@ -23,7 +23,7 @@ from psdb_shardsvr.planning.access_paths import (
 from psdb_shardsvr.planning.access_paths.enumeration import Candidate
 from psdb_shardsvr.planning.index_filters import allowed_indexes, apply_query_settings
 from psdb_shardsvr.planning.indexes import same_collation
-from psdb_shardsvr.planning.javascript import ScriptedPlan
+from psdb_shardsvr.planning.javascript import CandidateSorter, ScriptedPlan
 from psdb_shardsvr.planning.lookups import remember_lookup
 from psdb_shardsvr.planning.multi_planner import choose
 from psdb_shardsvr.planning.nodes import Node
@@ -81,6 +81,7 @@ def _scripted(query: Query) -> Plan:
     inner = replace(
         query,
         filter=query.filter.without_scripts(),
+        sort=query.sort and CandidateSorter(query.sort),
         projection=None,
         skip=0,
         limit=None,

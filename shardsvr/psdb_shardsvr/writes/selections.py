@@ -50,6 +50,12 @@ class Selection(Struct):
             self._filter = self.scope.guarded(own, writes=not self.multi)
         return self._filter
 
+    @pausable
+    def check(self) -> None:
+        """Compile the filter unless it is always valid, to report errors before any effect."""
+        if len(self.spec) != 1 or type(self.spec.get("_id", MISSING)) in _TO_BE_CHECKED:
+            _ = self.filter
+
 
 @pausable
 async def planned(state: State, selection: Selection, *, limit: int | None) -> AnyExecution:
@@ -130,6 +136,7 @@ class DocumentSelector:
         let: Document | None = None,
         variables: tuple[str, ...] = (),
         multi: bool = False,
+        for_update: bool = False,
     ) -> Selection:
         """Compile the query part of a write statement.
 
@@ -139,6 +146,8 @@ class DocumentSelector:
             collation: None means the collection's default collation.
             variables: The names of additional variables that the update's expressions can use.
             multi: The statement applies to all matching documents.
+            for_update: Leave the filter's errors to `compile_update_statement`, because MongoDB
+                reports those of the update first.
         """
         if collation is None:
             collection = self._collections.get(request.op, request.db, name)
@@ -158,8 +167,8 @@ class DocumentSelector:
         scope = self._versions.scope(request, name)
         scope.check()
         selection = Selection(spec, context, env, scope, collation, hint, sorter, multi)
-        if len(spec) != 1 or type(spec.get("_id", MISSING)) in _TO_BE_CHECKED:
-            _ = selection.filter  # compile now, to report errors before any effect
+        if not for_update:
+            selection.check()
         return selection
 
     async def writable(self, request: Request, name: str) -> Collection | None:

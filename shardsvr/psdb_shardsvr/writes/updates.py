@@ -67,15 +67,17 @@ def compile_update_statement(statement: Document, selection: Selection) -> Updat
         raise MongoError(
             Code.FAILED_TO_PARSE, "cannot specify 'upsertSupplied: true' for a non-upsert operation"
         )
-    if statement.get("upsert") and list(selection.spec) != ["_id"]:
-        check_filter(selection.filter.tree)
-    return compile_update(
+    update = compile_update(
         spec,
         selection.context,
         array_filters=statement.get("arrayFilters"),
         constants=constants,
         upsert_supplied=supplied,
     )
+    selection.check()
+    if statement.get("upsert") and list(selection.spec) != ["_id"]:
+        check_filter(selection.filter.tree)
+    return update
 
 
 class _Updater:

@@ -43,7 +43,7 @@ def test_a_replica_set(replica_set, area):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("area", sorted({*recordings.areas()} - {"oplog", "regressions"}))
+@pytest.mark.parametrize("area", sorted({*recordings.areas()} - {"oplog"}))
 def test_two_shards(cluster, area):
     check(cluster, area)
 

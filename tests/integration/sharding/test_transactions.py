@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import closing
 from typing import Any
 
 import pymongo
@@ -10,6 +11,7 @@ import pytest
 from bson.int64 import Int64
 from pymongo.client_session import ClientSession
 from pymongo.errors import OperationFailure
+from pymongo.read_concern import ReadConcern
 
 from integration.sharding.conftest import Sharded
 from support.errors import code_of
@@ -244,3 +246,32 @@ def raw(port: int, command: dict[str, Any]) -> dict[str, Any]:
     reply = client.command(command)
     client.close()
     return reply
+
+
+def test_a_distinct_scan_skips_orphans(sharded: Sharded, accounts: Any) -> None:
+    accounts.create_index("money")
+    accounts.update_one({"n": 1}, {"$set": {"money": 5}})
+    admin = sharded.client.admin
+    admin.command("split", accounts.full_name, middle={"n": 2})
+    with accounts.find({"n": {"$gte": 0}}, batch_size=1) as cursor:
+        next(cursor)  # an open cursor delays the deletion of the orphans
+        admin.command("moveChunk", accounts.full_name, find={"n": 0}, to=shards(sharded)[0])
+        accounts.delete_many({"n": {"$lt": 2}})
+        # The orphans have the values 5 and 10, and one precedes the only owned document.
+        assert accounts.distinct("money") == [10]
+    explained = accounts.database.command("explain", {"distinct": "accounts", "key": "money"})
+    assert "DISTINCT_SCAN" in repr(explained)
+
+
+@pytest.mark.long
+def test_the_first_snapshot_transaction_of_a_shard_can_start_with_update_many(tmp_path) -> None:
+    """The shard has no history yet, and another router has advanced it past the chosen time."""
+    with closing(Sharded(tmp_path / "data", 2, 2)) as cluster:
+        first, second = (client.db.c for client in cluster.clients)
+        cluster.client.admin.command("shardCollection", "db.c", key={"_id": "hashed"})
+        first.insert_many([{"_id": n} for n in range(8)])
+        second.update_many({}, {"$set": {"v": 1}})
+        snapshot = ReadConcern("snapshot")
+        with cluster.client.start_session() as session, session.start_transaction(snapshot):
+            assert first.update_many({}, {"$inc": {"v": 1}}, session=session).matched_count == 8
+        assert first.distinct("v") == [2]

@@ -494,14 +494,17 @@ def engines(stage: Doc, here: int, elsewhere: int, *found: Any) -> list[Case]:
     """Cases of an error that MongoDB's two engines number differently."""
     docs = values(*found)
     return [
-        case("engines", docs, [*before, stage], Fails(code))
-        for before, code in (
-            ([], here),
-            ([{"$match": {"v": {"$exists": True}}}, {"$sort": {"v": 1}}], here),
-            ([{"$project": {"v": 1}}], here),
-            ([{"$match": {"_id": 0}}], elsewhere),
-            ([{"$match": {"$jsonSchema": {}}}], elsewhere),
-            ([{"$set": {"w": 1}}], elsewhere),
+        case("engines", docs, [*before, stage], failure)
+        for before, failure in (
+            ([], Fails(here)),
+            (
+                [{"$match": {"v": {"$exists": True}}}, {"$sort": {"v": 1}}],
+                Fails(here, merged_code=elsewhere),
+            ),
+            ([{"$project": {"v": 1}}], Fails(here)),
+            ([{"$match": {"_id": 0}}], Fails(elsewhere)),
+            ([{"$match": {"$jsonSchema": {}}}], Fails(elsewhere)),
+            ([{"$set": {"w": 1}}], Fails(elsewhere)),
         )
     ]
 
@@ -530,11 +533,9 @@ def test_case(one: Case) -> None:
     check(one)
 
 
-@pytest.mark.parametrize(
-    ("value", "seen"), [(MinKey(), {"": MinKey()}), (Code("x"), "x"), ("y", "y"), ([1], [1])]
-)
-def test_stages_after_a_group_see_some_values_changed(value: Any, seen: Any) -> None:
+@pytest.mark.parametrize("value", [MinKey(), Code("x"), "y", [1]])
+def test_stages_after_a_group_see_its_values_unchanged(value: Any) -> None:
     group = pushed("$v")
     assert run_case(case("", values(value), [group], [])) == [{"_id": None, "r": [value]}]
     behind = run_case(case("", values(value), [group, {"$set": {"s": 1}}], []))
-    assert behind == [{"_id": None, "r": [seen], "s": 1}]
+    assert behind == [{"_id": None, "r": [value], "s": 1}]

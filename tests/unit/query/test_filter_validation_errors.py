@@ -196,11 +196,12 @@ CASES: list[Case] = [
         ),
     ),
     ({"p": {"$all": [1, 2]}}, {}, leaf({"p": {"$all": [1, 2]}}, MISSING)),
+    ({"p.0": {"$all": [1]}}, {"p": [{}]}, leaf({"p.0": {"$all": [1]}}, MISSING)),
     (
         {"p.0": {"$all": [1]}},
-        {"p": [{}]},
+        {"p": [5]},
         leaf(
-            {"p.0": {"$all": [1]}}, "array did not contain all specified values", consideredValue={}
+            {"p.0": {"$all": [1]}}, "array did not contain all specified values", consideredValue=5
         ),
     ),
     (

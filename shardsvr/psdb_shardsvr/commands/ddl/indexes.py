@@ -171,12 +171,14 @@ def _reply(
         "numIndexesAfter": len(collection.indexes) - hidden,
         "createdCollectionAutomatically": not existed,
     }
-    if reply["numIndexesAfter"] == reply["numIndexesBefore"]:
+    is_unchanged = reply["numIndexesAfter"] == reply["numIndexesBefore"]
+    if is_unchanged and existed:
         del reply["createdCollectionAutomatically"]
-        reply["note"] = "all indexes already exist"
     elif "commitQuorum" in request.args or request.node.replica_set is not None:
         reply["commitQuorum"] = request.args.get("commitQuorum", "votingMembers")
-    if 0 < len(collection.indexes) - before < len(request.args["indexes"]):
+    if is_unchanged:
+        reply["note"] = "all indexes already exist"
+    elif 0 < len(collection.indexes) - before < len(request.args["indexes"]):
         reply["note"] = "index already exists"
     return reply
 

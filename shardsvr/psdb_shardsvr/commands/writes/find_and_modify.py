@@ -56,6 +56,7 @@ async def find_and_modify(request: Request[Member]) -> Reply:
         hint=args.get("hint"),
         sort=args.get("sort"),
         let=args.get("let"),
+        for_update=not args.get("remove"),
     )
     project = _projection(args, selection)
     writer = request.node.writers.for_request(request)

@@ -134,6 +134,7 @@ async def run_statement(
         let=let,
         variables=tuple(statement.get("c", ())),
         multi=multi,
+        for_update=True,
     )
     selection.env.update(statement.get("c", {}))
     compiled = updates.compile_update_statement(

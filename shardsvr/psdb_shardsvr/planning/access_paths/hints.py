@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from bson.max_key import MaxKey
+from bson.min_key import MinKey
+
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_query.bounds import intervals
@@ -98,9 +101,13 @@ def _min_max_candidate(query: Query, index: Index, predicates: Predicates) -> Ca
         raise MongoError(
             Code.BAD_VALUE, "min() and max() need a hint of an ascending or descending index"
         )
-    low = b"" if not query.min else _index_key(query, index, query.min, "min")
-    high = b"\xff" if not query.max else _index_key(query, index, query.max, "max")
-    if query.min and query.max and low >= high:
+    first, last = (
+        {name: ends[is_descending(direction)] for name, direction in index.key_pattern.items()}
+        for ends in ((MinKey(), MaxKey()), (MaxKey(), MinKey()))
+    )
+    low = _index_key(query, index, query.min or first, "min")
+    high = _index_key(query, index, query.max or last, "max")
+    if low >= high:
         raise MongoError(
             51175, "The value provided for min() does not come before the value provided for max()"
         )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from psdb_base.pausing import pausable
 from psdb_query.bounds import intervals
-from psdb_query.bounds.index import Predicates
+from psdb_query.bounds.index import Predicates, conjuncts
 from psdb_query.projection import Projection
 from psdb_shardsvr.planning import nodes
 from psdb_shardsvr.planning.access_paths.enumeration import Candidate
@@ -64,7 +64,11 @@ def candidate(query: Query, predicates: Predicates) -> Candidate | None:
 
 def of_access(query: Query, access: Access) -> Candidate | None:
     """Return a count or distinct scan over one index if its bounds enforce the whole filter."""
-    if not access.exact or not access.same_collation:
+    is_exact = access.exact
+    if query.distinct is not None and query.filter.guard is not None:
+        # A distinct scan applies the shard filter itself.
+        is_exact = len(access.bounds.answered) == len(conjuncts(query.filter.tree)) - 1
+    if not is_exact or not access.same_collation:
         return None
     if query.count:
         return Candidate(nodes.CountScan(access.index, access.bounds, access.ranges), access=access)
@@ -80,8 +84,9 @@ def _distinct(query: Query, access: Access) -> nodes.Node | None:
     if access.columns[position].point_key is not None:
         return None
     # With a filter, a skipped document could have further array elements that are needed.
-    is_whole_field = query.filter.is_trivial and "." not in query.distinct
-    if any(field.mask for field in fields_of(index)) and not is_whole_field:
+    is_unfiltered = query.filter.is_trivial or not query.filter.spec
+    is_whole_field = is_unfiltered and "." not in query.distinct
+    if fields_of(index)[position].mask and not is_whole_field:
         return None
     values = access.bounds.fields[position]
     if values.is_points and intervals.contains(values.intervals, intervals.NULL_KEY):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from psdb_base.values import Document
 from psdb_query.bounds.keys import component_ends
 from psdb_query.bounds.ranges import PREFIX_END, KeyRanges
+from psdb_query.filters.tree import GuardRule
 from psdb_shardsvr.planning.stages.scanning import IndexScan, Stage, check_index
 from psdb_store.indexes.index import Index
 from psdb_store.records.record import Record
@@ -25,12 +26,15 @@ class DistinctKeys(Stage):
         index: The index to scan.
         ranges: The key ranges. They must not need a check of later components.
         descending: The directions of the leading fields, up to and including the distinct field.
+        guard: The shard filter. A value counts only if it accepts one of the value's documents.
     """
 
     __slots__ = (
+        "_after",
         "_bound",
         "_collection",
         "_descending",
+        "_guard",
         "_index",
         "_range_index",
         "_ranges",
@@ -38,13 +42,20 @@ class DistinctKeys(Stage):
     )
 
     def __init__(
-        self, collection: State, index: Index, ranges: KeyRanges, descending: tuple[bool, ...]
+        self,
+        collection: State,
+        index: Index,
+        ranges: KeyRanges,
+        descending: tuple[bool, ...],
+        guard: GuardRule | None,
     ) -> None:
         super().__init__()
         self._collection = collection
         self._index = index
         self._ranges = ranges.ranges
         self._descending = descending
+        self._guard = guard
+        self._after: tuple[bytes, int] | None = None
         self._range_index = 0
         self._bound = b""
         self.seeks = 0
@@ -59,15 +70,20 @@ class DistinctKeys(Stage):
             low, high = self._ranges[self._range_index]
             entry = self._first(max(low, self._bound), high)
             if entry is None:
+                self._after = None
                 self._range_index += 1
                 self.done = self._range_index >= len(self._ranges)
                 continue
             key, rid = entry
-            ends = component_ends(key, self._descending)
-            self._bound = key[: ends[-1]] + PREFIX_END
             record = self._collection.get(rid)
-            if record is not None:
-                found.append(record)
+            if record is None or not (
+                self._guard is None or self._guard.matches(record.document())
+            ):
+                self._after = entry
+                continue
+            ends = component_ends(key, self._descending)
+            self._bound, self._after = key[: ends[-1]] + PREFIX_END, None
+            found.append(record)
         self.advanced += len(found)
         return found
 
@@ -77,7 +93,7 @@ class DistinctKeys(Stage):
         if low >= high:
             return None
         pairs = self._collection.index_scan(
-            self._index, low, high, high_inclusive=False, after=None, limit=1
+            self._index, low, high, high_inclusive=False, after=self._after, limit=1
         )
         self.keys_examined += len(pairs)
         return pairs[0] if pairs else None
