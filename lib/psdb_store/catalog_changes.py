@@ -53,14 +53,17 @@ class _WriterBlock:
     def __init__(self, collections: list[Collection]) -> None:
         self._latch = Latch()
         self._collections: list[Collection] = []
+        self._is_released = False
         for c in collections:
             self.add(c)
 
     def add(self, c: Collection) -> None:
-        c.busy = self._latch
-        self._collections.append(c)
+        if not self._is_released:
+            c.busy = self._latch
+            self._collections.append(c)
 
     def release(self) -> None:
+        self._is_released = True
         for c in self._collections:
             c.busy = None
         self._latch.open()

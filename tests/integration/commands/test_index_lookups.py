@@ -129,6 +129,16 @@ def test_aggregate(things, stages):
     [
         ({"$concat": ["n", {"$toString": "$n"}]}, True),
         ({"$type": "$$NOW"}, False),
+        ({"$toHashedIndexKey": "$n"}, True),
+        ({"$type": {"$ifNull": ["$$NOW", 0]}}, False),
+        ({"$type": {"$convert": {"input": "$$NOW", "to": "long", "onError": "x"}}}, False),
+        ({"$type": "$$CLUSTER_TIME"}, False),
+        ({"$size": "$$USER_ROLES"}, False),
+        ({"$type": {"$rand": {}}}, False),
+        ({"$type": {"$createUUID": {}}}, False),
+        ({"$type": {"$createObjectId": {}}}, False),
+        ({"$type": {"$currentDate": {}}}, False),
+        ({"$function": {"body": "function() { return 1; }", "args": [], "lang": "js"}}, False),
         ({"$meta": "recordId"}, False),
         ({"$size": {"$range": [0, "$n"]}}, False),
         ({"$divide": [1, {"$subtract": ["$n", "$n"]}]}, False),
@@ -147,6 +157,29 @@ def test_a_pipeline_of_a_new_shape(things, value, is_fast):
     before = fast_requests(things)
     assert [run(n, {}) for n in range(3)] == [run(n, GENERAL) for n in range(3)]
     assert fast_requests(things) - before == 3 * is_fast
+
+
+@pytest.mark.parametrize(
+    "condition",
+    [
+        {"$sampleRate": 1},
+        {"$sampleRate": 0},
+        {"$comment": "x"},
+        {"$where": "this.n > 5"},
+        {"$jsonSchema": {"required": ["nothing"]}},
+        {"$text": {"$search": "a"}},
+        {"$or": []},
+    ],
+    ids=str,
+)
+def test_unusual_conditions_beside_an_id(things, condition):
+    def run(spec, more):
+        reply = things.database.command({"find": "c", "filter": spec} | more, check=False)
+        return bson.encode({"cursor": reply.get("cursor"), "code": reply.get("code")})
+
+    for _ in range(8):  # the connection learns the template
+        run({"_id": 0}, {})
+    assert run({"_id": 1} | condition, {}) == run({"_id": 1} | condition, GENERAL)
 
 
 def test_a_lookup_follows_changes_to_the_indexes(things):
