@@ -10,6 +10,7 @@ from stall_cases.model import (
     BATCH_MAX,
     EMPTY,
     IN_TRANSACTION,
+    MEDIUM,
     NESTED,
     ROWS,
     SUBDOCUMENTS_MAX,
@@ -69,6 +70,7 @@ def _replicated() -> Iterator[Case]:
         ("insert", NESTED.name, EMPTY, NESTED.limit, lambda n: [insert(NESTED.documents(n))]),
         ("insert", "indexed array", _MULTIKEY, ARRAY.limit, lambda n: [insert(ARRAY.documents(n))]),
         ("update", NESTED.name, NESTED, None, lambda _: [update({"$set": {"a.0.n": -1}})]),
+        ("update", MEDIUM.name, MEDIUM, None, lambda _: [update({"$inc": {"n": 1}}, multi=True)]),
         *(
             ("commitTransaction", variant, _INDEXED, limit, lambda n, w=w: _in_transaction(w(n)))
             for variant, w, limit in _TRANSACTIONS

@@ -20,6 +20,7 @@ from stall_cases.model import (
     EMPTY,
     IN_TRANSACTION,
     INDEXED,
+    MEDIUM,
     NESTED,
     POLYGON,
     ROWS,
@@ -253,11 +254,12 @@ def _large_documents() -> Iterator[Case]:
 
     for name in _ON_LARGE_DOCUMENTS:
         command = (_READS | _WRITES)[name]
-        yield case(name, NESTED.name, NESTED, lambda _, c=command: c, None)._replace(
-            modifies=name in _WRITES
-        )
+        for data in (NESTED, MEDIUM):
+            found = case(name, data.name, data, lambda _, c=command: c, None)
+            yield found._replace(modifies=name in _WRITES)
     for data, key in (
         (NESTED, None),
+        (MEDIUM, None),
         (ARRAY, {"a": 1}),
         (TEXT, {"s": "text"}),
         (POLYGON, {"at": "2dsphere"}),

@@ -132,6 +132,13 @@ SEARCHED = Data(
 )
 ARRAY = Data("array", lambda n: [{"_id": 0, "a": numbers(n)}], ELEMENTS_MAX)
 NESTED = Data("subdocuments", lambda n: [{"_id": 0, "a": items(n)}], SUBDOCUMENTS_MAX)
+MEDIUM = Data(
+    "medium documents",
+    lambda n: [{"_id": at, "n": at, "a": items(min(n, 4000))} for at in range(max(1, n // 4000))],
+    400_000,
+    ({"n": 1},),
+)
+"""Documents of 170 KB: each is too small to be sliced, but a batch of them is not."""
 WIDE = Data("fields", lambda n: [{"_id": 0, "o": fields(n)}], FIELDS_MAX)
 TEXT = Data(
     "string", lambda n: [{"_id": 0, "s": "lorem ipsum dolor s " * (n // 20)}], CHARACTERS_MAX

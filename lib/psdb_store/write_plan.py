@@ -7,17 +7,20 @@ reports any error.
 
 from __future__ import annotations
 
+from itertools import chain
 from typing import TYPE_CHECKING, Final
 
 from psdb_base.bson_codec import is_plain
 from psdb_base.diff import WrittenPathsGetter
 from psdb_base.extjson import document_line
+from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.pausing import pausable
 from psdb_base.shard_keys import KeyPattern
 from psdb_base.values import Document
 from psdb_store.log import effects
 from psdb_store.records.change_set import ChangeSet, NotPlannableError, Version
 from psdb_store.records.collection import Collection
+from psdb_store.records.record import Record
 
 if TYPE_CHECKING:
     from psdb_store.log.log_writer import LogWriter
@@ -39,16 +42,35 @@ class WritePlan:
         self.effects: list[bytes] = []
         self._writer = writer
         self._settings: dict[Collection, tuple[KeyPattern | None, Document, bytes]] = {}
+        self._capped: dict[Collection, tuple[int, int, int]] = {}
+        self._evicted: list[tuple[Collection, Record]] = []
 
     @pausable
     def insert(self, c: Collection, raw: bytes, doc: Document, *, upsert: bool = False) -> int:
         """Plan an insert, and return the record id that is now reserved for it."""
         pattern, rid = self._shard_key(c), c.next_rid
         c.next_rid += 1
+        if c.is_capped:
+            assert c not in self._capped, "a plan inserts one document into a capped collection"
+            self._capped[c] = _extent(c)
         line = document_line(raw, doc)
         self.changes.add(c, rid, None, Version(raw, doc, not line.startswith(EXACT_PREFIX), line))
         self.effects.append(effects.inserted(c, rid, line, pattern, doc, upsert=upsert))
+        if c.is_capped:
+            self._evict(c, c.data_size_bytes + len(raw), c.count + 1)
         return rid
+
+    @pausable
+    def _evict(self, c: Collection, size_bytes: int, count: int) -> None:
+        """Plan the deletion of the oldest documents, given the totals after an insert."""
+        for record in chain.from_iterable(c.batches(YIELD_DOCUMENTS)):
+            if not c.exceeds_cap(size_bytes, count):
+                return
+            size_bytes, count = size_bytes - len(record.raw), count - 1
+            self._evicted.append((c, record))
+            self.delete(
+                c, record.rid, Version(record.raw, record.peek(), record.is_plain), "capped"
+            )
 
     @pausable
     def update(
@@ -68,10 +90,10 @@ class WritePlan:
         self._log(c, effect, old)
 
     @pausable
-    def delete(self, c: Collection, rid: int, old: Version) -> None:
+    def delete(self, c: Collection, rid: int, old: Version, by: str = "") -> None:
         key = effects.key_line(self._shard_key(c), old.document)
         self.changes.add(c, rid, old.document, None)
-        self._log(c, effects.deleted(c, rid, key), old)
+        self._log(c, effects.deleted(c, rid, key, by), old)
 
     @pausable
     def _log(self, c: Collection, effect: bytes, old: Version) -> None:
@@ -85,9 +107,15 @@ class WritePlan:
 
     @property
     def is_current(self) -> bool:
-        """Whether the collections' names, options, shard keys and indexes are unchanged."""
-        return self.changes.is_current and all(
-            self._settings_of(c) == known for c, known in self._settings.items()
+        """Whether the collections' names, options, shard keys and indexes are unchanged.
+
+        A capped collection must also be unchanged in the order of its inserts and its evictions.
+        """
+        return (
+            self.changes.is_current
+            and all(self._settings_of(c) == known for c, known in self._settings.items())
+            and all(_extent(c) == known for c, known in self._capped.items())
+            and all(c.get(record.rid) is record for c, record in self._evicted)
         )
 
     def _shard_key(self, c: Collection) -> KeyPattern | None:
@@ -99,3 +127,7 @@ class WritePlan:
 
     def _settings_of(self, c: Collection) -> tuple[KeyPattern | None, Document, bytes]:
         return self._writer.shard_key(c), c.options, c.log_insert
+
+
+def _extent(c: Collection) -> tuple[int, int, int]:
+    return c.next_rid, c.count, c.data_size_bytes

@@ -305,7 +305,7 @@ class WriteUnit:
         """
         for c in plan.collections:
             self._check(c)
-        if not plan.is_current or (not holds_intents and plan.changes.may_conflict):
+        if not plan.is_current or (not holds_intents and plan.changes.may_conflict()):
             return False
         self._applied += plan.changes.publish(self._at)
         self._effects += plan.effects
@@ -328,9 +328,7 @@ class WriteUnit:
 
     def _evict(self, c: Collection, newest: int) -> None:
         """Delete the oldest documents of a capped collection that exceeds its limits."""
-        size_max = int(c.options.get("size", 0) or 0)
-        count_max = int(c.options.get("max", 0) or 0)
-        while (size_max and c.data_size_bytes > size_max) or (count_max and c.count > count_max):
+        while c.exceeds_cap(c.data_size_bytes, c.count):
             oldest = c.scan(None, 1)[0]
             if oldest.rid == newest:
                 break

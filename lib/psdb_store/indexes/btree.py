@@ -166,6 +166,20 @@ class BTree:
             if not leaf and fences:
                 del leaves[number], sizes[number], fences[max(0, number - 1)]
 
+    def pop_last(self, count: int) -> list[bytes]:
+        """Remove and return about `count` of the greatest entries, in order."""
+        first = max(0, len(self._leaves) - 1 - count // LEAF_ENTRIES)
+        leaves = list(map(self._read, range(first, len(self._leaves))))
+        entries = list(chain.from_iterable(leaves))
+        for leaf in leaves:
+            leaf.clear()  # `_opened` may still refer to it
+        del self._leaves[first:], self._sizes[first:], self._fences[max(0, first - 1) :]
+        if not first:
+            self._leaves, self._sizes = [_packed([])], bytearray(1)
+        self.count -= len(entries)
+        self.size_bytes -= sum(map(len, entries))
+        return entries
+
     def _open(self, number: int) -> list[bytes]:
         """Unpack a leaf for writing. At the limit, repack the leaf that was unpacked first."""
         if len(self._opened) >= OPEN_LEAVES and (oldest := self._opened.popleft()):

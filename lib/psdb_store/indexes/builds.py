@@ -74,6 +74,9 @@ async def build(
         await asyncio.sleep(0)
         check_not_aborted(c, index)
     index.removed = None
+    while index.is_merging:
+        await asyncio.sleep(0)
+        check_not_aborted(c, index)
 
 
 def check_not_aborted(c: Collection, index: Index) -> None:
@@ -139,6 +142,13 @@ def _record_conflicts(index: Index, entries: list[bytes]) -> None:
     unchecked = [entry for entry in entries if entry[:-8] not in index.conflicts]
     if unchecked:
         index.conflicts.update(dict.fromkeys(index.duplicate_keys(unchecked[0], unchecked[-1])))
+
+
+def note_duplicates(index: Index, keys: list[bytes]) -> None:
+    """Record which of the keys that a write has added during a build now occur twice."""
+    if index.conflicts is not None:
+        duplicates = [key for key in keys if len(index.scan(key, key, limit=2)) > 1]
+        index.conflicts.update(dict.fromkeys(duplicates))
 
 
 @pausable

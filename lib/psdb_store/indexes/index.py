@@ -7,6 +7,7 @@ prefix that can be used as a scan bound.
 
 from __future__ import annotations
 
+import asyncio
 import struct
 from collections.abc import Iterable, Iterator
 from itertools import islice, pairwise
@@ -23,6 +24,7 @@ from psdb_query.describe import text_of
 from psdb_store.indexes.batch_keys import batch_entries
 from psdb_store.indexes.btree import BTree
 from psdb_store.indexes.keys import KeyMaker, MultikeyPaths, is_descending
+from psdb_store.indexes.merging_tree import MERGE_ENTRIES, MergingTree, Tree
 from psdb_store.latch import Latch
 
 _RID_BYTES: Final = 8
@@ -80,6 +82,7 @@ class Index:
         finished: Opens when the build ends, successfully or not.
         stopped: The error that aborts the build, if any.
         ref_count: Number of commands that created the index or found that it already exists.
+        additions: Increases whenever entries are added.
     """
 
     def __init__(
@@ -102,6 +105,7 @@ class Index:
         self.finished = Latch()
         self.stopped: MongoError | None = None
         self.ref_count = 1
+        self.additions = 0
         self.conflicts: dict[bytes, None] | None = None
         self.skipped: dict[int, None] | None = None
         self.removed: set[bytes] | None = None
@@ -109,7 +113,7 @@ class Index:
         self._make_keys = make_keys
         self.key_fields = _key_fields(spec, kind, partial)
         self.is_ordinary = kind in ("btree", "hashed") and self.key_fields is not None
-        self._tree: BTree | None = None
+        self._tree: Tree | None = None
         self.update_spec(spec)
 
     def update_spec(self, spec: Document) -> None:
@@ -317,11 +321,37 @@ class Index:
     def add(self, keys: Iterable[bytes], rid: int) -> None:
         """Add a record's entries, ignoring those already present."""
         suffix = rid.to_bytes(_RID_BYTES, "big")
+        self.additions += 1
         self._ordered().update([key + suffix for key in keys])
 
     def add_all(self, entries: list[bytes]) -> None:
         """Add encoded entries, given in any order."""
+        self.additions += 1
         self._ordered().merge(sorted(entries))
+
+    def change(self, removed: BTree, added: BTree) -> None:
+        """Remove and add entries at once. Many are merged later, in slices; see `MergingTree`."""
+        if removed.count + added.count <= MERGE_ENTRIES:
+            self.discard_all(list(removed))
+            self.add_all(list(added))
+            return
+        if self.removed is not None:
+            self.removed.update(removed)
+        if not self.is_merging:
+            asyncio.get_running_loop().call_soon(self._merge_slice)
+        self.additions += 1
+        self._tree = MergingTree(self._ordered(), removed, added)
+
+    @property
+    def is_merging(self) -> bool:
+        """Whether a large change is still being merged."""
+        return isinstance(self._tree, MergingTree)
+
+    def _merge_slice(self) -> None:
+        if isinstance(self._tree, MergingTree):
+            self._tree = self._tree.merge_slice()
+        if self.is_merging:
+            asyncio.get_running_loop().call_soon(self._merge_slice)
 
     def discard(self, keys: Iterable[bytes], rid: int) -> None:
         """Remove a record's entries, ignoring those not present."""
@@ -337,6 +367,7 @@ class Index:
     def fill(self, entries: list[bytes]) -> None:
         """Replace the contents with encoded entries, given in any order."""
         entries.sort()
+        self.additions += 1
         self._tree = BTree(entries) if entries else None
 
     def entries(self) -> Iterator[bytes]:
@@ -347,7 +378,7 @@ class Index:
         """Return whether the index has an entry for this key and record."""
         return key + rid.to_bytes(_RID_BYTES, "big") in self._ordered()
 
-    def _ordered(self) -> BTree:
+    def _ordered(self) -> Tree:
         if self._tree is None:
             self._tree = BTree([])
         return self._tree
@@ -396,7 +427,7 @@ class IdIndex(Index):
             return int(low in self._ids) if high[:-1] == low else len(self._ids)
         return super().count(low, high)
 
-    def _ordered(self) -> BTree:
+    def _ordered(self) -> Tree:
         if self._tree is None:
             self.fill([key + rid.to_bytes(_RID_BYTES, "big") for key, rid in self._ids.items()])
         return super()._ordered()

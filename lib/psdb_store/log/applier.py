@@ -30,6 +30,7 @@ from psdb_base.extjson import from_json
 from psdb_base.pausing import (
     BYTES_PER_STEP,
     LARGE_BYTES,
+    LONG_SCAN_BYTES,
     LargeDocuments,
     hosted_for_all,
     pace,
@@ -41,6 +42,7 @@ from psdb_store.indexes.btree import SortedRuns
 from psdb_store.indexes.builds import index_entries, record_entries
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.indexes.kinds import make_index
+from psdb_store.log.entry import parse_in_slices
 from psdb_store.log.lines import line_hash
 from psdb_store.log.record_effects import apply_effect, apply_inserts, plan_effects
 from psdb_store.log.segments import Position, entry_index, entry_previous, entry_term, is_catalog
@@ -58,7 +60,9 @@ The effects of a `prepare` wait for its `commit` or `abort`.
 """
 LARGE_ENTRY_BYTES: Final = 1024 * 1024
 """A follower plans an entry of this size in slices, and yields after this much of smaller ones."""
-_FIRST_CHANGE: Final = re.compile(rb'"effects":\[{"op":"[ud]","ns":".*?","ui":"(\w+)","rid":(\d+)')
+_CHANGE: Final = re.compile(
+    rb'{"op":"[ud]","ns":"(?:[^"\\]|\\.)*+","ui":"([0-9a-f]{32})","rid":(\d+)'
+)
 _parse: Final = msgspec.json.Decoder(dict[str, Any]).decode
 _OP_AND_UUID: Final = itemgetter("op", "ui")
 
@@ -86,7 +90,7 @@ class Applier:
         self.last_time = Timestamp(0, 0)
         self._lines: deque[bytes] = deque()
         self._built: tuple[int, dict[bytes, Index]] = (0, {})
-        self._planned: tuple[bytes, dict[str, Any], ChangeSet] | None = None
+        self._planned: tuple[bytes, str, dict[str, Any], ChangeSet | None] | None = None
         self.effects: Counter[str] = Counter()
 
     def __len__(self) -> int:
@@ -112,19 +116,26 @@ class Applier:
         return None
 
     def _is_large(self, line: bytes) -> bool:
-        """Return whether an entry is long, or its first effect changes a large document."""
-        if len(line) >= LARGE_ENTRY_BYTES:
-            return True
-        found = _FIRST_CHANGE.search(line, 0, 1024) if LargeDocuments.seen else None
-        c = found and self._catalog.by_uuid.get(bytes.fromhex(found[1].decode()))
-        record = c.get(int(found[2])) if c and found else None
-        return record is not None and len(record.raw) >= LARGE_BYTES
+        """Return whether an entry is long, or changes documents of a large total size."""
+        return len(line) >= LARGE_ENTRY_BYTES or self._changed_bytes(line) >= LARGE_BYTES
+
+    def _changed_bytes(self, line: bytes) -> int:
+        """Return the size of the documents that an entry updates or deletes, if it may matter."""
+        if not LargeDocuments.seen or len(line) >= LARGE_ENTRY_BYTES:
+            return 0
+        size = 0
+        for uuid, rid in _CHANGE.findall(line):
+            c = self._catalog.by_uuid.get(bytes.fromhex(uuid.decode()))
+            record = None if c is None else c.get(int(rid))
+            if record is not None and len(record.raw) >= LONG_SCAN_BYTES:
+                size += len(record.raw)
+        return size
 
     def within_bytes(self, index: int) -> int:
         """Return the last position up to `index` that belongs in one batch of entries."""
         size = 0
         for position, line in enumerate(self._lines, self.applied.index + 1):
-            size += len(line)
+            size += len(line) + self._changed_bytes(line)
             if position >= index or size >= LARGE_ENTRY_BYTES:
                 return position
         return index
@@ -141,16 +152,17 @@ class Applier:
 
     @pausable
     async def _plan(self, line: bytes) -> None:
-        body = _parse(line)
-        pace(len(line) // BYTES_PER_STEP)
-
         def check() -> None:
             if not self._lines or self._lines[0] is not line:  # a new leader has applied it
                 raise NotPlannableError
 
-        if body["kind"] == "write":
+        body, changes = parse_in_slices(line), None
+        digest = line_hash(line)
+        pace(len(line) // BYTES_PER_STEP)
+        if body["kind"] in ("write", "prepare", "commit") and not self._prepared.has_planned(body):
             with suppress(NotPlannableError, MongoError):  # applying the entry reports the error
-                self._planned = line, body, plan_effects(self._catalog, body["effects"], check)
+                changes = plan_effects(self._catalog, body["effects"], check)
+        self._planned = line, digest, body, changes
 
     async def _build_indexes(self, slice_documents: int) -> None:
         body = _parse(self._lines[0])
@@ -190,14 +202,14 @@ class Applier:
             line = self._lines.popleft()
             planned, self._planned = self._planned, None
             if planned is not None and planned[0] is line:
-                _, body, changes = planned
+                _, digest, body, changes = planned
             else:
-                body, changes = _parse(line), None
+                digest, body, changes = "", _parse(line), None
             commit_to(min(body["commit"], self.applied.index))
             entry = self._apply(line, body, changes)
             # The journal verified the hash chain, so this line's hash can be read from the next
             # line.
-            link = entry_previous(self._lines[0]) if self._lines else line_hash(line)
+            link = entry_previous(self._lines[0]) if self._lines else digest or line_hash(line)
             self.applied = Position(body["index"], body["term"], link)
             yield entry
 
@@ -210,7 +222,7 @@ class Applier:
         at = timestamp_to_int(time)
         entry = TailEntry(body["index"], self.applied, line, body["wall"], at)
         if kind in KINDS:
-            self._prepared.note(entry, body)
+            self._prepared.note(entry, body, planned)
             return entry
         changes: list[dict[str, Any]] = []
         remaining = body["effects"]

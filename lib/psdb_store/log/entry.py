@@ -44,11 +44,11 @@ from typing import Any, Final
 
 import orjson
 from bson.timestamp import Timestamp
-from msgspec import Struct
+from msgspec import Raw, Struct, json
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.extjson import EXACT, from_json, raw_from_line
-from psdb_base.pausing import declare_pure, paced
+from psdb_base.pausing import BYTES_PER_STEP, LARGE_BYTES, declare_pure, pace, paced
 from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_store.records.sessions import Run, read_runs, runs_json, unpack_runs
@@ -135,7 +135,7 @@ class LogEntry(Struct, frozen=True):
     @classmethod
     def parse(cls, line: bytes) -> LogEntry:
         """Parse a line whose checksum has been verified."""
-        return cls(line, orjson.loads(line))
+        return cls(line, orjson.loads(line) if len(line) < LARGE_BYTES else parse_in_slices(line))
 
     @property
     def index(self) -> int:
@@ -211,6 +211,19 @@ class LogEntry(Struct, frozen=True):
     def statements(self) -> dict[int, Document]:
         """Results by statement id."""
         return unpack_runs(self.runs)
+
+
+def parse_in_slices(line: bytes) -> dict[str, Any]:
+    """Parse a long line one effect at a time, so that no library call exceeds one document."""
+    fields = json.decode(line, type=dict[str, Raw])
+    pace(len(line) // BYTES_PER_STEP)
+    parts = json.decode(fields.pop("effects"), type=list[Raw])
+    effects = []
+    for part in parts:
+        pace(2 + len(part) // BYTES_PER_STEP)
+        effects.append(json.decode(part))
+    pace(len(line) // BYTES_PER_STEP)
+    return {name: json.decode(part) for name, part in fields.items()} | {"effects": effects}
 
 
 def membership_in(line: bytes) -> tuple[int, Document]:

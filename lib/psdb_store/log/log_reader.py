@@ -6,6 +6,7 @@ import math
 from collections.abc import Callable
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import pausable
 from psdb_store.log.entry import LogEntry
 from psdb_store.log.journal import Journal
 from psdb_store.records.mvcc import MvccStore
@@ -21,6 +22,7 @@ class LogReader:
         self._pins: dict[int, int] = {}
         self._pin_number = 0
 
+    @pausable
     async def read(
         self, after_index: int, limit: int, bytes_max: float = math.inf
     ) -> list[LogEntry]:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TypeAlias
 
-import orjson
 from bson.timestamp import Timestamp
 
 from psdb_base.bson_codec import encode
@@ -19,7 +18,7 @@ from psdb_store.log.journal import Journal
 from psdb_store.records.collection import Collection
 from psdb_store.records.mvcc import Applied, TailEntry
 from psdb_store.state_machine import StateMachine
-from psdb_store.transactions.prepared import Effects, PreparedTransaction
+from psdb_store.transactions.prepared import PreparedTransaction, Writes
 from psdb_world.hybrid_clock import HybridClock, timestamp_to_int
 from psdb_world.ports import Clock, World
 
@@ -169,25 +168,21 @@ class LogWriter:
         self._state.catalog_index = entry.index
         return entry.index
 
-    def append_prepare(
-        self, session: SessionPart, effects: Effects, by: str
-    ) -> PreparedTransaction:
+    def append_prepare(self, session: SessionPart, writes: Writes, by: str) -> PreparedTransaction:
         """Append the `prepare` entry of a transaction. Its effects are not applied yet."""
         self.check_writable()
-        lines = [orjson.dumps(effect) for effect in effects]
-        entry = self._append("prepare", lines, session, self._wall.now_ms(), by=by)
-        return self._state.prepared.prepare(entry, session.lsid, session.txn_number, effects)
+        entry = self._append("prepare", writes.encoded(), session, self._wall.now_ms(), by=by)
+        return self._state.prepared.prepare(entry, session.lsid, session.txn_number, writes)
 
-    def append_decision(self, session: SessionPart, effects: Effects, by: str) -> int:
+    def append_decision(self, session: SessionPart, writes: Writes, by: str) -> int:
         """Append a transaction's `commit` or `abort` entry, which takes effect once committed."""
         self.check_writable()
         kind, at = "abort", None
         if session.commit_time is not None:
             kind, at = "commit", timestamp_to_int(session.commit_time)
             self._clock.restore(session.commit_time)  # the entry's own time must be later
-        lines = [orjson.dumps(effect) for effect in effects]
-        entry = self._append(kind, lines, session, self._wall.now_ms(), by=by)
-        self._state.prepared.decide(entry, session.lsid, session.txn_number, at, effects)
+        entry = self._append(kind, writes.encoded(), session, self._wall.now_ms(), by=by)
+        self._state.prepared.decide(entry, session.lsid, session.txn_number, at, writes)
         return entry.index
 
     def advance_to_next_second(self) -> None:

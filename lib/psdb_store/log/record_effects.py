@@ -14,8 +14,9 @@ from psdb_store.files.document_json import read_all_plain, read_document
 from psdb_store.indexes.builds import keys_during_build, keys_or_none
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import MultikeyPaths
+from psdb_store.indexes.kinds import make_index
 from psdb_store.records.bulk_insert import insert_batch, supports_batch_insert
-from psdb_store.records.catalog import Catalog
+from psdb_store.records.catalog import Catalog, attach_index, make_collection
 from psdb_store.records.change_set import ChangeSet, NotPlannableError, Version
 from psdb_store.records.collection import Collection
 from psdb_store.records.mvcc import Applied
@@ -52,11 +53,14 @@ def plan_effects(
     """Compute the changes of an entry's effects, with pause points. Raises like `ChangeSet.add`."""
     changes = ChangeSet()
     written: dict[tuple[str, int], Record] = {}
+    created: dict[str, Collection] = {}
     for effect in effects:
         check()
         if effect["op"] == "c":
-            raise NotPlannableError
-        c, rid = catalog.by_uuid[bytes.fromhex(effect["ui"])], effect["rid"]
+            _create_private(created, effect)
+            continue
+        c = created.get(effect["ui"]) or catalog.by_uuid[bytes.fromhex(effect["ui"])]
+        rid = effect["rid"]
         old = None if effect["op"] == "i" else written.get((effect["ui"], rid)) or c.records[rid]
         before, new = None if old is None else old.peek(), None
         if "diff" in effect:
@@ -72,6 +76,18 @@ def plan_effects(
         changes.add(c, rid, before, new)
     changes.finish()
     return changes
+
+
+def _create_private(created: dict[str, Collection], effect: dict[str, Any]) -> None:
+    """Make a stand-in for a collection or index that a transaction creates; see `adopt`."""
+    uuid, change = effect["ui"], from_json(effect["o"])
+    if "create" in change:
+        db, _, name = effect["ns"].partition(".")
+        created[uuid] = make_collection(db, name, bytes.fromhex(uuid), change["options"])
+    elif "createIndexes" in change and uuid in created:
+        attach_index(created[uuid], make_index(created[uuid], change["spec"], 0))
+    else:
+        raise NotPlannableError
 
 
 def _insert(c: Collection, effect: dict[str, Any], at: int) -> Applied:

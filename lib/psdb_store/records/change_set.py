@@ -2,18 +2,20 @@
 
 A write must become visible in one iteration of the event loop. Most of its cost, however, lies in
 pure computations such as generating and sorting index keys. A `ChangeSet` does those beforehand,
-with pause points, so that publishing only updates dictionaries and merges sorted entries.
+with pause points, so that publishing only updates dictionaries and hands trees to the indexes.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from itertools import repeat
 from typing import NamedTuple
 
 from psdb_base.paced_sort import paced_sorted
-from psdb_base.pausing import pace, paced, pausable
+from psdb_base.pausing import chunks, pace, paced, pausable
 from psdb_base.values import Document
-from psdb_store.indexes.builds import keys_or_none
+from psdb_store.indexes.btree import BTree
+from psdb_store.indexes.builds import keys_or_none, note_duplicates
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import MultikeyPaths
 from psdb_store.indexes.restrictions import restriction_error
@@ -40,14 +42,14 @@ class _IndexChanges:
 
     def __init__(self, index: Index) -> None:
         self.index = index
-        self.counts: dict[bytes, int] = {}
-        self.paths: dict[MultikeyPaths, None] = {}
-        self.removed: list[bytes] = []
-        self.added: list[bytes] = []
+        self._counts: dict[bytes, int] = {}
+        self._paths: dict[MultikeyPaths, None] = {}
+        self._removed, self._added = BTree([]), BTree([])
+        self._checked_at = -1
 
     @pausable
     def note(self, rid: int, old: Document | None, new: Document | None) -> None:
-        index, counts, suffix = self.index, self.counts, rid.to_bytes(8, "big")
+        index, counts, suffix = self.index, self._counts, rid.to_bytes(8, "big")
         if old is not None and new is not None and index.has_same_keys(old, new):
             return
         for key in paced(() if old is None else keys_or_none(index, old)):
@@ -57,15 +59,146 @@ class _IndexChanges:
             if restriction_error(index, new, paths) is not None:
                 raise NotPlannableError
             if paths is not None:
-                self.paths[paths] = None
+                self._paths[paths] = None
             for key in paced(keys):
                 counts[key + suffix] = counts.get(key + suffix, 0) + 1
 
     @pausable
     def finish(self) -> None:
-        counts, self.counts = self.counts, {}
-        self.removed = paced_sorted([entry for entry, count in paced(counts.items()) if count < 0])
-        self.added = paced_sorted([entry for entry, count in paced(counts.items()) if count > 0])
+        counts, self._counts = self._counts, {}
+        for tree, sign in ((self._removed, -1), (self._added, 1)):
+            entries = [entry for entry, count in paced(counts.items()) if count * sign > 0]
+            for chunk in chunks(paced_sorted(entries)):
+                tree.merge(chunk)
+
+    @property
+    def _is_unique(self) -> bool:
+        return self.index.unique or self.index.prepare_unique
+
+    def unique_keys(self) -> Iterator[bytes]:
+        """Iterate over the added keys if the index requires them to be unique."""
+        return (entry[:-8] for entry in (self._added if self._is_unique else ()))
+
+    @pausable
+    def has_duplicate(self) -> bool:
+        """Return whether a unique key is taken. The answer is cached until the index grows."""
+        additions = self.index.additions
+        if self._is_unique and additions != self._checked_at:
+            if any(self.index.conflict(keys, 0) for keys in chunks(self.unique_keys(), 4)):
+                return True
+            self._checked_at = additions
+        return False
+
+    def publish(self) -> None:
+        index = self.index
+        for paths in self._paths:
+            index.note_paths(paths)
+        keys = [] if index.ready else list(self.unique_keys())
+        index.change(self._removed, self._added)
+        note_duplicates(index, keys)
+
+
+class _Inserts:
+    """Consecutive inserts, which are published as a batch."""
+
+    def __init__(self) -> None:
+        self.ids: dict[bytes, int] = {}
+        self.records: list[Record] = []
+        self.unsaved: list[bytes | Record] = []
+        self.size = 0
+
+
+class CollectionChanges:
+    """The changes to one collection.
+
+    Attributes:
+        rids: The ids of the records that change.
+    """
+
+    def __init__(self, c: Collection) -> None:
+        self.collection = c
+        self.rids: list[int] = []
+        self._id_keys: list[bytes] = []
+        self._known = c.secondary
+        self._indexes = list(map(_IndexChanges, c.secondary))
+        self._steps: list[_Inserts | Record | tuple[int, bytes]] = []
+
+    @pausable
+    def add(self, rid: int, old: Document | None, new: Version | None) -> None:
+        c, steps = self.collection, self._steps
+        for changes in self._indexes:
+            changes.note(rid, old, None if new is None else new.document)
+        self.rids.append(rid)
+        if new is None:
+            assert old is not None
+            steps.append((rid, c.key_of(old, rid)))
+            return
+        record = Record(rid, new.raw, 0, doc=None if new.is_plain else NOT_PLAIN)
+        if old is not None:
+            steps.append(record)
+            return
+        inserts = steps[-1] if steps else None
+        if not isinstance(inserts, _Inserts) or rid < inserts.records[-1].rid:
+            steps.append(inserts := _Inserts())
+        self._id_keys.append(c.key_of(new.document, rid))
+        inserts.ids[self._id_keys[-1]] = rid
+        inserts.records.append(record)
+        inserts.unsaved.append(new.line or record)
+        inserts.size += len(new.raw)
+
+    @pausable
+    def finish(self) -> None:
+        for changes in self._indexes:
+            changes.finish()
+
+    @property
+    def is_current(self) -> bool:
+        return self.collection.secondary is self._known and not self.collection.dropped
+
+    def unique_keys(self) -> list[tuple[str, bytes]]:
+        """Return the unique keys that the changes take, in the form of write intents."""
+        keys = list(zip(repeat("_id_"), self._id_keys))
+        for changes in self._indexes:
+            keys += zip(repeat(changes.index.name), changes.unique_keys())
+        return keys
+
+    @pausable
+    def may_conflict(self) -> bool:
+        if any(changes.has_duplicate() for changes in self._indexes):
+            return True
+        c = self.collection
+        if not c.ids.keys().isdisjoint(self._id_keys):
+            return True
+        return c.intents is not None and not (
+            c.intents.records.keys().isdisjoint(self.rids)
+            and c.intents.keys.keys().isdisjoint(self.unique_keys())
+        )
+
+    def move_to(self, c: Collection) -> None:
+        """Direct the changes to another empty collection with the same options and indexes."""
+        self.collection, self._known = c, c.secondary
+        for changes in self._indexes:
+            changes.index = c.indexes[changes.index.name]
+
+    def publish(self, at: int, applied: list[Applied]) -> None:
+        c = self.collection
+        for step in self._steps:
+            if isinstance(step, Record):
+                old = c.records[step.rid]
+                step.at, step.prev = at, old
+                c.replace(step, old)
+                applied.append((c, step, old))
+            elif isinstance(step, tuple):
+                old = c.records[step[0]]
+                c.mark_deleted(old, step[1], at)
+                applied.append((c, None, old))
+            else:
+                for record in step.records:
+                    record.at = at
+                c.extend(step.ids, step.records, step.unsaved, step.size)
+                applied += zip(repeat(c), step.records, repeat(None))
+        for changes in self._indexes:
+            changes.publish()
 
 
 class ChangeSet:
@@ -75,85 +208,48 @@ class ChangeSet:
     """
 
     def __init__(self) -> None:
-        self._indexes: dict[Collection, tuple[list[Index], list[_IndexChanges]]] = {}
-        self._changes: list[tuple[Collection, int, bytes | None, bytes | None, object, object]] = []
+        self._parts: dict[Collection, CollectionChanges] = {}
+
+    def __iter__(self) -> Iterator[CollectionChanges]:
+        return iter(self._parts.values())
 
     @pausable
     def add(self, c: Collection, rid: int, old: Document | None, new: Version | None) -> None:
         """Add a change. `old` is None for an insert, and `new` is None for a delete."""
+        if c not in self._parts:
+            self._parts[c] = CollectionChanges(c)
+        self._parts[c].add(rid, old, new)
         pace(10)
-        if c not in self._indexes:
-            if c.building or c.is_capped:
-                raise NotPlannableError
-            self._indexes[c] = c.secondary, list(map(_IndexChanges, c.secondary))
-        document = None if new is None else new.document
-        for changes in self._indexes[c][1]:
-            changes.note(rid, old, document)
-        if new is None:
-            assert old is not None
-            self._changes.append((c, rid, c.key_of(old, rid), None, None, None))
-        else:
-            id_key = c.key_of(new.document, rid) if old is None else None
-            cached = None if new.is_plain else NOT_PLAIN
-            self._changes.append((c, rid, id_key, new.raw, cached, new.line))
 
     @pausable
     def finish(self) -> None:
         """Sort the index entries, after the last change has been added."""
-        for changes in list(self._all_indexes()):
-            changes.finish()
+        for part in self:
+            part.finish()
 
     @property
     def is_current(self) -> bool:
         """Whether the collections still have the indexes for which the changes were computed."""
-        return all(
-            c.secondary is known and not c.dropped for c, (known, _) in self._indexes.items()
-        )
+        return all(part.is_current for part in self)
 
-    @property
+    @pausable
     def may_conflict(self) -> bool:
-        """Whether a new `_id` or unique key is taken, or a transaction holds a write intent."""
-        for c, rid, id_key, raw, _, _ in self._changes:
-            if raw is not None and id_key in c.ids:
-                return True
-            held = c.intents
-            if held is not None and (rid in held.records or ("_id_", id_key) in held.keys):
-                return True
-        for c, (_, all_changes) in self._indexes.items():
-            for changes in all_changes:
-                index = changes.index
-                if index.unique or index.prepare_unique:
-                    keys = [entry[:-8] for entry in changes.added]
-                    if index.conflict(keys, 0) is not None:
-                        return True
-                    if c.intents and any((index.name, key) in c.intents.keys for key in keys):
-                        return True
-        return False
+        """Return whether a new `_id` or unique key is taken, or a transaction holds an intent.
+
+        Only a call without pauses is conclusive. An earlier call with pauses makes it cheap.
+        """
+        return any(part.may_conflict() for part in self)
+
+    def adopt(self, by_uuid: Mapping[bytes, Collection]) -> None:
+        """Replace the private collections of a transaction with those that its commit created."""
+        for part in self:
+            c = by_uuid[bytes(part.collection.uuid)]
+            if c is not part.collection:
+                part.move_to(c)
 
     def publish(self, at: int) -> list[Applied]:
-        """Apply the changes with timestamp `at`. The set must be finished and current."""
+        """Apply the changes, once, with timestamp `at`. The set must be finished and current."""
         applied: list[Applied] = []
-        for c, rid, id_key, raw, cached, line in self._changes:
-            if id_key is None:
-                assert raw is not None
-                old = c.records[rid]
-                new = Record(rid, raw, at, old, cached)
-                c.replace(new, old)
-                applied.append((c, new, old))
-            elif raw is None:
-                old = c.records[rid]
-                c.mark_deleted(old, id_key, at)
-                applied.append((c, None, old))
-            else:
-                new = Record(rid, raw, at, None, cached)
-                c.put(new, id_key, line or new)  # type: ignore[arg-type]
-                applied.append((c, new, None))
-        for changes in self._all_indexes():
-            for paths in changes.paths:
-                changes.index.note_paths(paths)
-            changes.index.discard_all(changes.removed)
-            changes.index.add_all(changes.added)
+        for part in self:
+            part.publish(at, applied)
         return applied
-
-    def _all_indexes(self) -> Iterator[_IndexChanges]:
-        return (changes for _, all_changes in self._indexes.values() for changes in all_changes)

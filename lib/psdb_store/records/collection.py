@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Awaitable, Callable, Iterator, MutableMapping
+from collections.abc import Awaitable, Callable, Iterator, MutableMapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import orjson
@@ -151,6 +151,11 @@ class Collection:
     def is_capped(self) -> bool:
         return bool(self.options.get("capped", False))
 
+    def exceeds_cap(self, size_bytes: int, count: int) -> bool:
+        """Return whether documents of this total size and number overfill a capped collection."""
+        size_max, count_max = int(self.options.get("size") or 0), int(self.options.get("max") or 0)
+        return 0 != size_max < size_bytes or 0 != count_max < count
+
     @property
     def storage_size_bytes(self) -> int:
         """Size of the data file at the last checkpoint."""
@@ -287,13 +292,26 @@ class Collection:
         self.data_size_bytes += len(record.raw)
 
     def extend(
-        self, ids: dict[bytes, int], records: list[Record], lines: list[bytes], size: int
+        self,
+        ids: dict[bytes, int],
+        records: list[Record],
+        unsaved: Sequence[Record | bytes],
+        size: int,
     ) -> None:
-        """Add records with the next consecutive ids; equivalent to `put` for each."""
-        rids = ids.values()
-        self._order.extend(rids)
+        """Add records with increasing ids; equivalent to `put` for each."""
+        if not records:
+            return
+        rids, first = ids.values(), records[0].rid
+        if first >= self.next_rid:
+            self._order.extend(rids)
+        else:  # the ids were reserved, and later ones may be in use
+            at = bisect_left(self._order, first)
+            self._order[at:] = array("q", sorted({*self._order[at:], *rids}))
+            if self.column_cache is not None:
+                for rid in rids:
+                    self.column_cache.changed(rid)
         self.records.update(zip(rids, records, strict=True))
-        self.dirty.update(zip(rids, lines, strict=True))
+        self.dirty.update(zip(rids, unsaved, strict=True))
         self.ids.update(ids)
         for observer in self.observers:
             for record in records:
@@ -301,8 +319,8 @@ class Collection:
         index = self.id_index
         if index is not None and index.is_built:
             index.add_all([id_key + rid.to_bytes(8, "big") for id_key, rid in ids.items()])
-        self._first_rid = min(self._first_rid, self.next_rid)
-        self.next_rid += len(records)
+        self._first_rid = min(self._first_rid, first)
+        self.next_rid = max(self.next_rid, records[-1].rid + 1)
         self.count += len(records)
         self.data_size_bytes += size
 

@@ -5,14 +5,17 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
+import orjson
+
 from psdb_base.bson_codec import encode
 from psdb_base.diff import WrittenPathsGetter
 from psdb_base.extjson import document_line
-from psdb_base.pausing import pausable
+from psdb_base.pausing import BYTES_PER_STEP, pace, pausable
 from psdb_base.values import Document
 from psdb_store.records.change_set import Version
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
+from psdb_store.transactions.prepared import Writes
 
 if TYPE_CHECKING:
     from psdb_store.engine import Engine
@@ -75,23 +78,31 @@ def plan_steps(plan: WritePlan, steps: Iterable[Step], check: Callable[[], None]
     plan.changes.finish()
 
 
-def effects_of(
-    engine: Engine, by: str, created: Iterable[Collection], steps: Iterable[Step]
-) -> list[bytes]:
+def effects_of(engine: Engine, by: str, steps: Iterable[Step]) -> list[bytes]:
     """Return the log effects of staged writes, leaving the state unchanged.
 
     The writes are applied and undone within one event loop iteration, so each effect is exactly
     what an ordinary write would have logged.
     """
-    effects = [
+    with engine.unit(by) as unit:
+        apply_steps(unit, steps, {})
+        return list(unit.effects)
+
+
+@pausable
+def writes_of(created: Iterable[Collection], steps: list[Step], effects: list[bytes]) -> Writes:
+    """Return the writes to log for a prepared transaction, given the effects of its steps."""
+    lines = [
         b"%b%b}" % (c.log_catalog, document_line(encode(change), change))
         for c in created
         for change in _creation(c)
     ]
-    with engine.unit(by) as unit:
-        apply_steps(unit, steps, {})
-        effects += unit.effects
-    return effects
+    parsed = list(map(orjson.loads, lines))
+    for effect, step in zip(effects, steps, strict=True):
+        lines.append(b'%b,"operation":%d}' % (memoryview(effect)[:-1], step.at))
+        parsed.append(orjson.loads(lines[-1]))
+        pace(2 + len(effect) // BYTES_PER_STEP)
+    return Writes(parsed, lines=lines)
 
 
 def _creation(c: Collection) -> list[Document]:

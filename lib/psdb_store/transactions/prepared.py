@@ -17,10 +17,13 @@ manifest stores it for restarts. Invariants:
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import filterfalse, repeat, takewhile
+from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import orjson
 from bson.timestamp import Timestamp
+from msgspec import Struct
 
 from psdb_base import diff as differences
 from psdb_base.extjson import from_json
@@ -35,6 +38,7 @@ from psdb_world.hybrid_clock import int_to_timestamp, timestamp_to_int
 
 if TYPE_CHECKING:
     from psdb_store.records.catalog import Catalog
+    from psdb_store.records.change_set import ChangeSet
     from psdb_store.records.collection import Collection
     from psdb_store.records.sessions import SessionTable
 
@@ -49,30 +53,48 @@ Effects: TypeAlias = list[dict[str, Any]]
 """Log effects as parsed JSON."""
 
 
+class Writes(Struct):
+    """The writes of a prepared transaction.
+
+    Attributes:
+        changes: The effects as changes that are ready to publish; only for a large transaction.
+        lines: The encoded effects, if this member has encoded them.
+    """
+
+    effects: Effects
+    changes: ChangeSet | None = None
+    lines: list[bytes] | None = None
+
+    def encoded(self) -> list[bytes]:
+        return self.lines or list(map(orjson.dumps, self.effects))
+
+
 class PreparedTransaction:
     """A transaction that is waiting for its decision, or for that decision to be committed.
 
     Attributes:
         lsid, number: Its session id and `txnNumber`.
         at: The prepare timestamp as an integer. The commit timestamp is never earlier.
-        effects: Its writes, in order.
+        writes: Its writes.
+        effects: Their log effects, in order.
         index: Log index of its latest entry: the `prepare` or the decision.
         decided: 0 while undecided, the commit timestamp if committed, None if aborted.
         ended: Opens when the decision has taken effect.
         is_committed: Whether it ended by committing.
     """
 
-    def __init__(self, lsid: SessionId, number: int, at: int, effects: Effects, index: int) -> None:
+    def __init__(self, lsid: SessionId, number: int, at: int, writes: Writes, index: int) -> None:
         self.lsid = lsid
         self.number = number
         self.at = at
-        self.effects = effects
+        self.writes = writes
+        self.effects = writes.effects
         self.index = index
         self.decided: int | None = 0
         self.ended = Latch()
         self.is_committed = False
-        self._records: list[tuple[Collection, int]] = []
-        self._keys: list[tuple[Collection, tuple[str, bytes]]] = []
+        self._namespaces = set(map(itemgetter("ns"), writes.effects))
+        self._held: list[tuple[Collection, list[int], list[tuple[str, bytes]]]] = []
 
     @property
     def is_prepared(self) -> bool:
@@ -81,7 +103,7 @@ class PreparedTransaction:
 
     def concerns(self, name: str) -> bool:
         """Return whether it writes to the named collection or database."""
-        return any(name in (e["ns"], e["ns"].partition(".")[0]) for e in self.effects)
+        return any(name in (ns, ns.partition(".")[0]) for ns in self._namespaces)
 
     def end(self) -> None:
         """Do nothing: only the coordinator can end a prepared transaction."""
@@ -90,6 +112,12 @@ class PreparedTransaction:
 
     def acquire_intents(self, catalog: Catalog) -> None:
         """Acquire write intents on the records and unique keys that the effects touch."""
+        changes = self.writes.changes
+        if changes is not None and changes.is_current:
+            for part in changes:
+                if bytes(part.collection.uuid) in catalog.by_uuid:
+                    self._acquire(part.collection, part.rids, part.unique_keys())
+            return
         latest: dict[tuple[str, int], Document | None] = {}
         for effect in self.effects:
             c = catalog.by_uuid.get(bytes.fromhex(effect["ui"]))
@@ -108,39 +136,37 @@ class PreparedTransaction:
                 else:
                     document = from_json(effect["o"])
             latest[record_key] = document
-            c.next_rid = max(c.next_rid, rid + 1)
-            if c.intents is None:
-                c.intents = WriteIntents()
-            if rid not in c.intents.records:
-                c.intents.records[rid] = self
-                self._records.append((c, rid))
-            if document is not None:
-                self._acquire_key_intents(c, c.intents, document, rid)
+            self._acquire(c, [rid], [] if document is None else _unique_keys(c, document, rid))
 
-    def _acquire_key_intents(
-        self, c: Collection, intents: WriteIntents, document: Document, rid: int
-    ) -> None:
-        keys = [("_id_", c.key_of(document, rid))]
-        for index in c.secondary:
-            if index.ready and (index.unique or index.prepare_unique):
-                keys += [(index.name, key) for key in index.keys_of(document)]
-        for key in keys:
-            if key not in intents.keys:
-                intents.keys[key] = self
-                self._keys.append((c, key))
+    def _acquire(self, c: Collection, rids: list[int], keys: list[tuple[str, bytes]]) -> None:
+        c.next_rid = max(c.next_rid, max(rids) + 1)
+        intents = c.intents = c.intents or WriteIntents()
+        rids = list(filterfalse(intents.records.__contains__, rids))
+        keys = list(filterfalse(intents.keys.__contains__, keys))
+        intents.records.update(zip(rids, repeat(self)))
+        intents.keys.update(zip(keys, repeat(self)))
+        self._held.append((c, rids, keys))
 
     def release(self) -> None:
         """Release all write intents."""
-        for c, rid in self._records:
-            if c.intents is not None:
-                c.intents.records.pop(rid, None)
-        for c, key in self._keys:
-            if c.intents is not None:
-                c.intents.keys.pop(key, None)
-        for c in dict.fromkeys(held[0] for held in self._records):
-            if c.intents is not None and not c.intents.records and not c.intents.keys:
+        held, self._held = self._held, []
+        for c, rids, keys in held:
+            if (intents := c.intents) is None:
+                continue
+            for rid in rids:
+                intents.records.pop(rid, None)
+            for key in keys:
+                intents.keys.pop(key, None)
+            if not intents.records and not intents.keys:
                 c.intents = None
-        self._records, self._keys = [], []
+
+
+def _unique_keys(c: Collection, document: Document, rid: int) -> list[tuple[str, bytes]]:
+    keys = [("_id_", c.key_of(document, rid))]
+    for index in c.secondary:
+        if index.ready and (index.unique or index.prepare_unique):
+            keys += [(index.name, key) for key in index.keys_of(document)]
+    return keys
 
 
 class PreparedTransactions:
@@ -167,23 +193,31 @@ class PreparedTransactions:
 
     # -- log entries -----------------------------------------------------------------------------
 
-    def note(self, entry: TailEntry, body: dict[str, Any]) -> None:
+    def has_planned(self, body: dict[str, Any]) -> bool:
+        """Return whether an entry commits a transaction whose changes are ready to publish."""
+        if body["kind"] != "commit":
+            return False
+        prepared = self.get(SessionId.from_json(body["lsid"]), int(body["txnNumber"]))
+        return prepared is not None and prepared.writes.changes is not None
+
+    def note(self, entry: TailEntry, body: dict[str, Any], changes: ChangeSet | None) -> None:
         """Apply a `prepare`, `commit` or `abort` entry, and set its undo and commit callbacks."""
         lsid, number = SessionId.from_json(body["lsid"]), int(body["txnNumber"])
+        writes = Writes(body["effects"], changes)
         if body["kind"] == "prepare":
-            self.prepare(entry, lsid, number, body["effects"])
+            self.prepare(entry, lsid, number, writes)
             return
         at = None
         if body["kind"] == "commit":
             stamp = body["commitTime"]["$timestamp"]
             at = timestamp_to_int(Timestamp(stamp["t"], stamp["i"]))
-        self.decide(entry, lsid, number, at, body["effects"])
+        self.decide(entry, lsid, number, at, writes)
 
     def prepare(
-        self, entry: TailEntry, lsid: SessionId, number: int, effects: Effects
+        self, entry: TailEntry, lsid: SessionId, number: int, writes: Writes
     ) -> PreparedTransaction:
         """Register a transaction for its `prepare` entry."""
-        prepared = PreparedTransaction(lsid, number, entry.at, effects, entry.index)
+        prepared = PreparedTransaction(lsid, number, entry.at, writes, entry.index)
         self._register(prepared)
 
         def undo() -> None:
@@ -194,7 +228,7 @@ class PreparedTransactions:
         return prepared
 
     def decide(
-        self, entry: TailEntry, lsid: SessionId, number: int, at: int | None, effects: Effects
+        self, entry: TailEntry, lsid: SessionId, number: int, at: int | None, writes: Writes
     ) -> None:
         """Register a decision: commit at timestamp `at`, or abort if `at` is None.
 
@@ -203,9 +237,10 @@ class PreparedTransactions:
         prepared = self.known.get((lsid, number))
         before = 0 if prepared is None else prepared.index
         if prepared is None:
-            prepared = PreparedTransaction(lsid, number, entry.at, effects, entry.index)
+            prepared = PreparedTransaction(lsid, number, entry.at, writes, entry.index)
             self._register(prepared)
         prepared.decided, prepared.index = at, entry.index
+        prepared.writes.changes = writes.changes or prepared.writes.changes
 
         def undo() -> None:
             prepared.decided, prepared.index = 0, before
@@ -231,19 +266,27 @@ class PreparedTransactions:
         at = prepared.decided
         applied: list[Applied] = []
         if at is not None:
-            for effect in prepared.effects:
-                uuid = bytes.fromhex(effect["ui"])
-                if effect["op"] == "c":
-                    change = from_json(effect["o"])
-                    self._catalog.apply(effect["ns"], uuid, change, wall_ms, at)
-                else:
-                    applied.append(apply_effect(self._catalog.by_uuid[uuid], effect, at))
+            applied = self._apply(prepared.writes, at, wall_ms)
             record = self._sessions.get(prepared.lsid)
             if record is None or record.txn_number <= prepared.number:
                 self._sessions.note(prepared.lsid, prepared.number, COMMITTED, wall_ms)
         prepared.is_committed = at is not None
         self._unregister(prepared)
         return applied
+
+    def _apply(self, writes: Writes, at: int, wall_ms: int) -> list[Applied]:
+        catalog, changes = self._catalog, writes.changes
+        creations = list(takewhile(lambda effect: effect["op"] == "c", writes.effects))
+        for effect in creations:
+            uuid = bytes.fromhex(effect["ui"])
+            catalog.apply(effect["ns"], uuid, from_json(effect["o"]), wall_ms, at)
+        if changes is not None and changes.is_current:
+            changes.adopt(catalog.by_uuid)
+            return changes.publish(at)
+        return [
+            apply_effect(catalog.by_uuid[bytes.fromhex(effect["ui"])], effect, at)
+            for effect in writes.effects[len(creations) :]
+        ]
 
     # -- checkpoints -----------------------------------------------------------------------------
 
@@ -266,7 +309,9 @@ class PreparedTransactions:
         for row in rows:
             at = _number(row["time"])
             lsid = SessionId.from_json(row["lsid"])
-            prepared = PreparedTransaction(lsid, row["txnNumber"], at, row["effects"], index)
+            prepared = PreparedTransaction(
+                lsid, row["txnNumber"], at, Writes(row["effects"]), index
+            )
             self._register(prepared)
             if row["decided"]:
                 prepared.decided = _number(row["commitTime"]) if "commitTime" in row else None

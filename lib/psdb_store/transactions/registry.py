@@ -12,7 +12,7 @@ from bson.timestamp import Timestamp
 from psdb_base.errors import Code, MongoError
 from psdb_store.log.entry import SessionPart
 from psdb_store.records.collection import Collection
-from psdb_store.transactions.prepared import COMMITTED, PreparedTransaction
+from psdb_store.transactions.prepared import COMMITTED, PreparedTransaction, Writes
 from psdb_store.transactions.transaction import Transaction
 
 if TYPE_CHECKING:
@@ -58,14 +58,14 @@ class OpenTransactions:
         """
         if prepared.decided == 0:
             session = SessionPart(prepared.lsid, prepared.number, COMMITTED, time)
-            self._engine.writer.append_decision(session, prepared.effects, by)
+            self._engine.writer.append_decision(session, prepared.writes, by)
         return prepared.index
 
     def abort_prepared(self, prepared: PreparedTransaction, by: str) -> int:
         """Abort a prepared transaction unless it is decided; return the decision's log index."""
         if prepared.decided == 0:
             session = SessionPart(prepared.lsid, prepared.number, [])
-            self._engine.writer.append_decision(session, [], by)
+            self._engine.writer.append_decision(session, Writes([]), by)
         return prepared.index
 
     def abort_users_of(self, name: str) -> None:

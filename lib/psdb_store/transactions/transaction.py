@@ -13,13 +13,12 @@ from collections.abc import Callable, Mapping
 from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any, Final, Self
 
-import orjson
 from bson.timestamp import Timestamp
 
 from psdb_base.bson_codec import decode, is_plain
 from psdb_base.diff import WrittenPathsGetter
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import LARGE_BYTES, pausable
+from psdb_base.pausing import LARGE_BYTES, hosted, pausable
 from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_store.latch import Latch
@@ -29,8 +28,8 @@ from psdb_store.records.change_set import NotPlannableError
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import NOT_PLAIN, Record
 from psdb_store.transactions import created_collections
-from psdb_store.transactions.apply import Step, apply_steps, effects_of, plan_steps
-from psdb_store.transactions.prepared import COMMITTED, OUTCOME, Effects, PreparedTransaction
+from psdb_store.transactions.apply import Step, apply_steps, effects_of, plan_steps, writes_of
+from psdb_store.transactions.prepared import COMMITTED, OUTCOME, PreparedTransaction, Writes
 from psdb_store.transactions.staged import FIRST_TEMPORARY_RID, StagedCollection
 from psdb_store.write_plan import WritePlan
 from psdb_world.hybrid_clock import timestamp_to_int
@@ -76,6 +75,7 @@ class Transaction:
         self._states: dict[Collection, StagedCollection] = {}
         self._next_rid = FIRST_TEMPORARY_RID
         self._examined: tuple[bytes | None, bool] = None, False
+        self._planned: tuple[WritePlan, Writes] | None = None
 
     def check(self) -> None:
         """Raise NoSuchTransaction (251) if it has ended, which can happen at any `await`."""
@@ -223,12 +223,13 @@ class Transaction:
         if engine.writer.entry_format < WITH_PREPARED:
             await self._add_collections_to_catalog()
             return self.commit(by, lsid, txn_number)
+        await self._plan_writes()
         async with engine.catalog_lock:
             self.check()
             try:
                 self._check_names()
                 session = SessionPart(lsid, txn_number, COMMITTED, engine.clock.tick())
-                index = engine.writer.append_decision(session, self._effects(by), by)
+                index = engine.writer.append_decision(session, self._writes(by), by)
                 self.is_committed = True
                 return index
             finally:
@@ -290,6 +291,7 @@ class Transaction:
 
     async def prepare(self, by: str, lsid: SessionId, txn_number: int) -> PreparedTransaction:
         """Prepare the transaction, taking the catalog lock first if it created collections."""
+        await self._plan_writes()
         async with self._engine.catalog_lock if self.made else nullcontext():
             return self.prepare_now(by, lsid, txn_number)
 
@@ -313,9 +315,9 @@ class Transaction:
             )
         try:
             self._check_names()
-            effects = self._effects(by)
+            writes = self._writes(by)
             session = SessionPart(lsid, txn_number, [])
-            self.prepared = engine.writer.append_prepare(session, effects, by)
+            self.prepared = engine.writer.append_prepare(session, writes, by)
             return self.prepared
         finally:
             self.end()
@@ -327,13 +329,29 @@ class Transaction:
             if known or self._engine.state.prepared.undecided(c.ns) is not None:
                 raise created_collections.namespace_conflict(c)
 
-    def _effects(self, by: str) -> Effects:
+    async def _plan_writes(self) -> None:
+        """Do most of the work of `_writes` in slices, if the transaction is large."""
+
+        @pausable
+        async def plan_writes() -> None:
+            plan = await self.plan_commit()
+            if plan is not None:
+                self.check()
+                writes = writes_of(self.made.values(), self.steps, plan.effects)
+                self.check()
+                writes.changes, self._planned = plan.changes, (plan, writes)
+
+        if self.is_large:
+            await hosted(plan_writes())
+
+    def _writes(self, by: str) -> Writes:
         self._release()
-        lines = effects_of(self._engine, by, self.made.values(), self.steps)
-        effects: Effects = orjson.loads(b"[%b]" % b",".join(lines))
-        for effect, step in zip(effects[len(effects) - len(self.steps) :], self.steps, strict=True):
-            effect["operation"] = step.at
-        return effects
+        if self._planned is not None:
+            plan, writes = self._planned
+            is_complete = len(plan.effects) == len(self.steps)
+            if is_complete and plan.is_current and all(c.busy is None for c in plan.collections):
+                return writes
+        return writes_of(self.made.values(), self.steps, effects_of(self._engine, by, self.steps))
 
     def _release(self) -> None:
         for state in self._states.values():
@@ -347,7 +365,7 @@ class Transaction:
         self._release()
         # Free the staged data: the session refers to this object until its next transaction.
         self._states, self.steps, self.made, self._in_catalog = {}, [], {}, {}
-        self._examined = None, False
+        self._examined, self._planned = (None, False), None
         self.view.close()
         self._engine.transactions.forget(self)
         self.ended.open()

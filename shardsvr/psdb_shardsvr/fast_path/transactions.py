@@ -142,6 +142,8 @@ class Prepare(Ending):
         transaction = _open(self, lsid, number)
         if transaction is None or self.context.transactions.active(lsid) != number:
             return None
+        if transaction.work.is_large:
+            return None
         return document_elements(vote_of(transaction.work.prepare_now(_BY, lsid, number)))
 
 

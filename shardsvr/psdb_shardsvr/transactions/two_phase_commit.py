@@ -174,7 +174,7 @@ class TwoPhaseCommit(Coordinator[CommitCoordinators]):
     def _vote_here(self) -> Document | None:
         lsid, number = self._session
         part = self.context.transactions.latest.get(lsid)
-        if part is None or part.number != number or part.work.made:
+        if part is None or part.number != number or part.work.made or part.work.is_large:
             return None
         return vote_of(part.work.prepare_now("commitTransaction", lsid, number))
 

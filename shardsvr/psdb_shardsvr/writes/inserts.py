@@ -28,7 +28,6 @@ from psdb_shardsvr.writes.documents import DocumentPreparer
 from psdb_shardsvr.writes.large_documents import PreparedWrite
 from psdb_shardsvr.writes.validation import Validators
 from psdb_shardsvr.writes.writer import Unit, Writer
-from psdb_store.records.change_set import NotPlannableError
 from psdb_store.records.collection import Collection
 from psdb_store.transactions.write_intents import IntentConflictError
 from psdb_store.write_plan import WritePlan
@@ -125,13 +124,15 @@ class InsertRun:
             write.raw, write.document = executor.preparer.prepare_insert(raw, fills=self.fills)
 
         def plan(write: PreparedWrite, planned: WritePlan) -> None:
+            stored = write.raw, write.document
             if collection.is_timeseries:
-                raise NotPlannableError
-            planned.insert(collection, write.raw, write.document)
+                stored = prepare_measurement(collection, *stored)
+            planned.insert(collection, *stored)
             if self.validate and collection.options.get("validator"):
                 executor.validators.check(collection, write.document, executor.contexts.env())
 
-        return await large_documents.prepare(self.request.op, self.writer, raw, compute, plan)
+        with large_documents.sole_writer(collection):
+            return await large_documents.prepare(self.request.op, self.writer, raw, compute, plan)
 
     def _insert(
         self,

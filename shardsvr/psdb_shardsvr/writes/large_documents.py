@@ -6,7 +6,8 @@ A prepared write is only an offer. The caller rechecks the collection and the re
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Final
 
 from msgspec import Struct
@@ -103,11 +104,26 @@ async def _prepare(
         try:
             plan(write, planned)
             planned.changes.finish()
+            planned.changes.may_conflict()  # so that the unit need not look up each key
         except (MongoError, NotPlannableError):
             op.check()
         else:
             write.plan = planned
     return write
+
+
+@contextmanager
+def sole_writer(collection: Collection) -> Iterator[None]:
+    """Make other writers of a capped collection wait, because any write would void a plan."""
+    latch = Latch()
+    if collection.is_capped and collection.busy is None:
+        collection.busy = latch
+    try:
+        yield
+    finally:
+        if collection.busy is latch:
+            collection.busy = None
+        latch.open()
 
 
 async def prepare_update(

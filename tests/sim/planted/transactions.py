@@ -43,8 +43,8 @@ FAULTS: tuple[Fault, ...] = (
         "each shard commits at the time of its own log entry",
         "unit.store.test_prepared:test_a_commit_entry_is_later_than_its_commit_time",
         PREPARED,
-        "self._catalog.by_uuid[uuid], effect, at)",
-        "self._catalog.by_uuid[uuid], effect, prepared.at)",
+        "self._apply(prepared.writes, at, wall_ms)",
+        "self._apply(prepared.writes, prepared.at, wall_ms)",
     ),
     _left_out(
         "history is dropped while transactions need it",
@@ -56,7 +56,7 @@ FAULTS: tuple[Fault, ...] = (
         "the record ids of prepared transactions are reused",
         "unit.store.test_prepared:test_the_next_primary_reserves_prepared_record_ids",
         PREPARED,
-        "            c.next_rid = max(c.next_rid, rid + 1)\n",
+        "        c.next_rid = max(c.next_rid, max(rids) + 1)\n",
     ),
     _by_both(
         "a checkpoint omits prepared transactions",
