@@ -201,6 +201,7 @@ _ON_ROUTER: list[list[Document]] = [
 ]
 _ON_LARGE_DOCUMENTS = (
     "aggregate",
+    "convertToCapped",
     "dbHash",
     "find",
     "validate",

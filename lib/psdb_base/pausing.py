@@ -61,9 +61,15 @@ class LargeDocuments:
 
 
 class Pause:
-    """Whether the running request has missed a pause, so that its next checkpoint should yield."""
+    """The state of pausing.
+
+    Attributes:
+        is_overdue: The running request has missed a pause, so its next checkpoint should yield.
+        count: The pauses so far. If a call leaves it unchanged, no other request ran meanwhile.
+    """
 
     is_overdue = False
+    count = 0
 
 
 def pausable(function: F) -> F:
@@ -91,6 +97,7 @@ def pace(steps: int) -> None:
         if not may_pause(sys._getframe()):  # noqa: SLF001
             Pause.is_overdue, _pending[0] = True, PAUSE_STEPS * 7 // 8
             return
+        Pause.count += 1
         runner.switch_back(_PAUSED)
         check = CHECK.get()
         if check is not None:

@@ -10,13 +10,21 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from itertools import islice
 from typing import Final, TypeAlias
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
-from psdb_base.pausing import LONG_SCAN_BYTES, LargeDocuments, chunks, hosted_for_all, pausable
+from psdb_base.pausing import (
+    LONG_SCAN_BYTES,
+    LargeDocuments,
+    chunks,
+    hosted_for_all,
+    paced,
+    pausable,
+)
 from psdb_base.values import Document
-from psdb_store.indexes.btree import SortedRuns
+from psdb_store.indexes.btree import BTree, SortedRuns
 from psdb_store.indexes.index import Index, duplicate_key_error
 from psdb_store.indexes.keys import MultikeyPaths
 from psdb_store.indexes.restrictions import restriction_error
@@ -74,7 +82,12 @@ async def build(
         await asyncio.sleep(0)
         check_not_aborted(c, index)
     index.removed = None
-    while index.is_merging:
+    conflicts = index.conflicts
+    suspects = iter(list(conflicts))  # a large write records all of its keys unchecked
+    while (keys := list(islice(suspects, slice_documents))) or index.is_merging:
+        for key in keys:
+            if len(index.scan(key, key, limit=2)) < 2:
+                del conflicts[key]
         await asyncio.sleep(0)
         check_not_aborted(c, index)
 
@@ -108,8 +121,7 @@ async def _collect(runs: SortedRuns, index: Index, c: Collection, records: list[
 def _latest_entries(index: Index, c: Collection, records: list[Record]) -> list[bytes]:
     """Compute the index entries of the current versions of these records."""
     latest = list(filter(None, map(c.records.get, [record.rid for record in records])))
-    if LargeDocuments.seen and any(len(record.raw) >= LONG_SCAN_BYTES for record in latest):
-        # The batch path below has no pause points.
+    if _has_long_documents(latest):
         return [entry for one in latest for entry in _entries_of(index, one.peek(), one.rid)]
     rids = [record.rid for record in latest]
     docs = peek_all(latest, index.key_fields if index.is_ordinary else None)
@@ -122,6 +134,11 @@ def _latest_entries(index: Index, c: Collection, records: list[Record]) -> list[
     return batch[0]
 
 
+def _has_long_documents(records: list[Record]) -> bool:
+    """Return whether records must avoid the batch path, which has no pause points."""
+    return LargeDocuments.seen and any(len(record.raw) >= LONG_SCAN_BYTES for record in records)
+
+
 @pausable
 def _entries_of(index: Index, doc: Document, rid: int) -> list[bytes]:
     try:
@@ -132,7 +149,7 @@ def _entries_of(index: Index, doc: Document, rid: int) -> list[bytes]:
         return []
     index.note_paths(paths)
     suffix = rid.to_bytes(8, "big")
-    return [key + suffix for key in keys]
+    return [key + suffix for key in paced(keys)]
 
 
 def _record_conflicts(index: Index, entries: list[bytes]) -> None:
@@ -142,13 +159,6 @@ def _record_conflicts(index: Index, entries: list[bytes]) -> None:
     unchecked = [entry for entry in entries if entry[:-8] not in index.conflicts]
     if unchecked:
         index.conflicts.update(dict.fromkeys(index.duplicate_keys(unchecked[0], unchecked[-1])))
-
-
-def note_duplicates(index: Index, keys: list[bytes]) -> None:
-    """Record which of the keys that a write has added during a build now occur twice."""
-    if index.conflicts is not None:
-        duplicates = [key for key in keys if len(index.scan(key, key, limit=2)) > 1]
-        index.conflicts.update(dict.fromkeys(duplicates))
 
 
 @pausable
@@ -222,8 +232,35 @@ def index_entries(c: Collection, index: Index) -> list[bytes]:
     ]
 
 
+async def scanned_tree(c: Collection, index: Index, slice_documents: int) -> BTree:
+    """Compute an index's entries in slices. The collection must not change meanwhile."""
+
+    @pausable
+    async def collect(records: list[Record]) -> None:
+        for entries in chunks(record_entries(index, records)):
+            runs.extend(entries)
+
+    runs, tree = SortedRuns(), BTree([])
+    for records in c.batches(slice_documents):
+        await hosted_for_all(collect(records))
+        await asyncio.sleep(0)
+    for entries in runs.drain(slice_documents):
+        tree.merge(entries)
+        await asyncio.sleep(0)
+    return tree
+
+
+@pausable
 def record_entries(index: Index, records: list[Record]) -> list[bytes]:
     """Compute the entries of some records and update the index's multikey paths."""
+    if _has_long_documents(records):
+        found: list[bytes] = []
+        for record in records:
+            keys, paths = index.keys_and_paths(record.peek())
+            index.note_paths(paths)
+            suffix = record.rid.to_bytes(8, "big")
+            found += [key + suffix for key in paced(keys)]
+        return found
     rids = [record.rid for record in records]
     docs = peek_all(records, index.key_fields if index.is_ordinary else None)
     entries, arrays = index.entries_of(docs, rids)

@@ -367,8 +367,12 @@ class Index:
     def fill(self, entries: list[bytes]) -> None:
         """Replace the contents with encoded entries, given in any order."""
         entries.sort()
+        self.replace(BTree(entries))
+
+    def replace(self, tree: BTree) -> None:
+        """Replace the contents with those of a tree."""
         self.additions += 1
-        self._tree = BTree(entries) if entries else None
+        self._tree = tree if tree.count else None
 
     def entries(self) -> Iterator[bytes]:
         """Yield all entries in order, for validation."""

@@ -13,7 +13,6 @@ the uncommitted end of its log. Invariants:
 
 from __future__ import annotations
 
-import asyncio
 import re
 from collections import Counter, deque
 from collections.abc import Callable, Iterator
@@ -38,8 +37,7 @@ from psdb_base.pausing import (
 )
 from psdb_base.session_id import SessionId
 from psdb_store.errors import unknown_kind
-from psdb_store.indexes.btree import SortedRuns
-from psdb_store.indexes.builds import index_entries, record_entries
+from psdb_store.indexes.builds import index_entries, scanned_tree
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.indexes.kinds import make_index
 from psdb_store.log.entry import parse_in_slices
@@ -172,13 +170,7 @@ class Applier:
             index = make_index(c, from_json(effect["o"])["spec"], body["wall"])
             if isinstance(index, IdIndex):
                 continue
-            runs = SortedRuns()
-            for records in c.batches(slice_documents):
-                runs.extend(record_entries(index, records))
-                await asyncio.sleep(0)
-            for entries in runs.drain(slice_documents):
-                index.add_all(entries)
-                await asyncio.sleep(0)
+            index.replace(await scanned_tree(c, index, slice_documents))
             built[bytes(c.uuid) + index.name.encode()] = index
         self._built = body["index"], built
 

@@ -15,7 +15,7 @@ from psdb_base.paced_sort import paced_sorted
 from psdb_base.pausing import chunks, pace, paced, pausable
 from psdb_base.values import Document
 from psdb_store.indexes.btree import BTree
-from psdb_store.indexes.builds import keys_or_none, note_duplicates
+from psdb_store.indexes.builds import keys_or_none
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import MultikeyPaths
 from psdb_store.indexes.restrictions import restriction_error
@@ -83,7 +83,7 @@ class _IndexChanges:
     def has_duplicate(self) -> bool:
         """Return whether a unique key is taken. The answer is cached until the index grows."""
         additions = self.index.additions
-        if self._is_unique and additions != self._checked_at:
+        if self._is_unique and self.index.ready and additions != self._checked_at:
             if any(self.index.conflict(keys, 0) for keys in chunks(self.unique_keys(), 4)):
                 return True
             self._checked_at = additions
@@ -93,9 +93,9 @@ class _IndexChanges:
         index = self.index
         for paths in self._paths:
             index.note_paths(paths)
-        keys = [] if index.ready else list(self.unique_keys())
+        if index.conflicts is not None:  # the build checks them
+            index.conflicts.update(dict.fromkeys(self.unique_keys()))
         index.change(self._removed, self._added)
-        note_duplicates(index, keys)
 
 
 class _Inserts:

@@ -12,6 +12,7 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Awaitable, Callable, Iterator, MutableMapping, Sequence
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import orjson
@@ -21,6 +22,7 @@ from psdb_base import order
 from psdb_base.values import MISSING, Document
 from psdb_store.files.data_file import DataFile
 from psdb_store.indexes.index import IdIndex, Index
+from psdb_store.latch import Latch
 from psdb_store.records.lazy_record_map import LazyRecordMap
 from psdb_store.records.record import DOCUMENT_CACHE, Record
 
@@ -49,7 +51,8 @@ class Collection:
         indexes: The ready indexes by name, `_id_` first.
         building: The indexes being built. Writes maintain them too.
         secondary: The ready and building indexes other than `_id_`.
-        busy: Set during a catalog change. Writers await it, then look the collection up again.
+        busy: Set during a catalog change and by `blocking_writes`. Writers await it, then look the
+            collection up again.
         virtual: Whether it only presents data stored elsewhere, and so is never logged or saved.
         dropped: Whether it has been removed from the catalog.
         named_at, changed_at: Cluster times, as integers, of its creation or last rename, and of its
@@ -165,6 +168,17 @@ class Collection:
     def index_size_bytes(self) -> int:
         """Estimated memory use of the indexes."""
         return sum(index.size_bytes for index in self.indexes.values())
+
+    @contextmanager
+    def blocking_writes(self) -> Iterator[None]:
+        """Make writers wait until the block ends. The collection must not be busy."""
+        self.busy = latch = Latch()
+        try:
+            yield
+        finally:
+            if self.busy is latch:
+                self.busy = None
+            latch.open()
 
     # -- reading -------------------------------------------------------------------------------
 

@@ -12,8 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 from psdb_base import bson_codec
 from psdb_base.batching import cache_sized
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import LARGE_BYTES, pausable
-from psdb_base.values import Document
+from psdb_base.pausing import LARGE_BYTES, Pause, pausable, raise_if_interrupted
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import compile_filter
 from psdb_query.stages.output import (
@@ -45,6 +44,7 @@ from psdb_shardsvr.writes.large_documents import PreparedWrite
 from psdb_shardsvr.writes.update_outcomes import Outcomes
 from psdb_shardsvr.writes.validation import Validators
 from psdb_shardsvr.writes.writer import Writer
+from psdb_store.records.change_set import Version
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
 from psdb_store.transactions.write_intents import IntentConflictError
@@ -179,6 +179,7 @@ class OutputStages:
                 return MergeKey(on, index.sparse)
         raise MongoError(51183, "Cannot find index to verify that join fields will be unique")
 
+    @pausable
     async def merge(
         self,
         op: Operation,
@@ -199,6 +200,7 @@ class OutputStages:
                 while not await merging.attempt(op, collection):
                     collection = await self._merged_into(op, target, statement)
             except MongoError as error:
+                op.check()
                 failed = failed or error
             await op.checkpoint(1)
         return failed
@@ -238,7 +240,7 @@ def _encoded_units(batch: Batch) -> Iterator[tuple[list[bytes], Batch]]:
 
 
 class _Merge:
-    """The write for one document of a `$merge`, which matches and modifies without awaiting."""
+    """The write for one document of a `$merge`, which is computed first and may pause then."""
 
     def __init__(
         self,
@@ -251,56 +253,123 @@ class _Merge:
     ) -> None:
         self._stages = stages
         self.writer = Writer(stages.storage.engine, _BY)
-        self.collection: Collection | None = None
         self.statement = statement
         self.env = env
         self.collation = target.collation
         self.validates = validates
         self._outcomes: Outcomes | None = None
-        self._found: list[Record] = []
+        self._write: PreparedWrite | None = None
 
+    @pausable
     async def attempt(self, op: Operation, collection: Collection | None) -> bool:
-        """Try the write. Return False if it had to wait and must be retried.
+        """Try the write. Return False if it had to wait or pause and must be retried.
 
         It waits for a conflicting transaction, or for an update that runs on the script thread.
         """
-        try:
-            if self.run(collection):
-                return True
-        except IntentConflictError as conflict:
-            await ended(op, conflict)
-            return False
-        assert self._outcomes is not None
-        await self._outcomes.prepare(op, self._found)
-        return False
-
-    def run(self, collection: Collection | None) -> bool:
-        """Execute the write. Return False if the updated document must be computed first."""
-        self.collection = collection
-        statement = self.statement
-        if statement.kind == "insert":
-            self._insert(
-                *self._stages.preparer.prepare_insert(bson_codec.encode(statement.document))
-            )
-            return True
-        record = None if self.collection is None else self._find(self.collection)
-        if record is not None:
-            return self._update(record)
-        if statement.must_match:
+        statement, write = self.statement, self._write
+        record = (
+            None if collection is None or statement.kind == "insert" else self._find(collection)
+        )
+        if record is None and statement.must_match:
             raise MongoError(
                 Code.MERGE_STAGE_NO_MATCHING_DOCUMENT,
                 "$merge could not find a matching document in the target collection for at least "
                 "one document in the source collection",
             )
-        if statement.upsert and statement.has_operators:
-            raw = bson_codec.encode(statement.document)
-            self._insert(*self._stages.preparer.prepare_insert(raw), upsert=True)
-        elif statement.upsert:
-            made = self._compiled(self._context()).upsert(
-                statement.filter, self.env, self._stages.random.object_id
-            )
-            self._insert(*documents.prepare_update(made), upsert=True)
+        if collection is None or (
+            record is None and statement.kind != "insert" and not statement.upsert
+        ):
+            return True
+        if write is None or write.source is not (record or collection):
+            if record is not None and self._update().lacks(record):
+                await self._update().prepare(op, [record])
+                return False
+            pauses = Pause.count
+            write = self._write = self._new(collection) if record is None else self._updated(record)
+            if len(write.raw) >= LARGE_BYTES:
+                self._write = await self._planned(op, collection, write)
+                return False
+            if Pause.count != pauses:
+                return False
+        try:
+            self._store(collection, write)
+        except IntentConflictError as conflict:
+            await ended(op, conflict)
+            return False
         return True
+
+    @pausable
+    def _new(self, collection: Collection) -> PreparedWrite:
+        statement = self.statement
+        if statement.kind == "insert" or statement.has_operators:
+            raw = bson_codec.encode(statement.document)
+            return PreparedWrite(collection, *self._stages.preparer.prepare_insert(raw))
+        made = self._compiled(self._context()).upsert(
+            statement.filter, self.env, self._stages.random.object_id
+        )
+        return PreparedWrite(collection, *documents.prepare_update(made))
+
+    @pausable
+    def _update(self) -> Outcomes:
+        if self._outcomes is None:
+            try:
+                context = self._context()
+                self._outcomes = Outcomes(self._compiled(context), context, self.env)
+            except MongoError as error:
+                raise_if_interrupted()
+                raise merge_update_error(error) from error
+        return self._outcomes
+
+    @pausable
+    def _updated(self, record: Record) -> PreparedWrite:
+        """Compute a record's new version. Its `raw` is empty if nothing changes."""
+        outcomes, before = self._update(), record.raw
+        try:
+            old, new = outcomes.take(record)
+            raw, new = (before, old) if new is old else documents.prepare_update(new, outcomes.kind)
+        except MongoError as error:
+            raise_if_interrupted()
+            raise merge_update_error(error) from error
+        return PreparedWrite(record) if raw == before else PreparedWrite(record, raw, new, old)
+
+    @pausable
+    async def _planned(self, op: Operation, c: Collection, made: PreparedWrite) -> PreparedWrite:
+        record = made.source
+
+        def compute(write: PreparedWrite) -> None:
+            write.raw, write.document, write.old = made.raw, made.document, made.old
+
+        def plan(write: PreparedWrite, planned: WritePlan) -> None:
+            if isinstance(record, Record):
+                old = Version(record.raw, write.old, record.is_plain)
+                planned.update(
+                    c, record.rid, (write.raw, write.document), old, self._update().kind, None
+                )
+            else:
+                planned.insert(c, write.raw, write.document, upsert=self.statement.kind != "insert")
+            self._validate(c, write)
+
+        return await large_documents.prepare(op, self.writer, record, compute, plan)
+
+    @pausable
+    def _validate(self, collection: Collection, write: PreparedWrite) -> None:
+        if self.validates:
+            self._stages.validators.check(collection, write.document, self.env, write.old or None)
+
+    def _store(self, collection: Collection, write: PreparedWrite) -> None:
+        if not write.raw:
+            return
+        with self.writer.unit() as unit:
+            if not write.apply(unit, collection):
+                self._validate(collection, write)
+                raw, new = write.raw, write.document
+                if isinstance(write.source, Record):
+                    unit.update(
+                        collection, write.source, raw, new, write.old, kind=self._update().kind
+                    )
+                else:
+                    unit.insert(collection, raw, new, upsert=self.statement.kind != "insert")
+            self.writer.commit(unit)
 
     def _context(self) -> CompileContext:
         collation = self.collation
@@ -308,6 +377,7 @@ class _Merge:
             None if collation is None else collation.document(), scripts=True
         )
 
+    @pausable
     def _compiled(self, context: CompileContext) -> Update:
         statement = self.statement
         spec = update_with_current_time(
@@ -331,35 +401,3 @@ class _Merge:
             for record in execution.next_batch(1):
                 return record
         return None
-
-    def _insert(self, raw: bytes, document: Document, *, upsert: bool = False) -> None:
-        assert self.collection is not None
-        if self.validates:
-            self._stages.validators.check(self.collection, document, self.env)
-        with self.writer.unit() as unit:
-            unit.insert(self.collection, raw, document, upsert=upsert)
-            self.writer.commit(unit)
-
-    def _update(self, record: Record) -> bool:
-        assert self.collection is not None
-        try:
-            if self._outcomes is None:
-                context = self._context()
-                self._outcomes = Outcomes(self._compiled(context), context, self.env)
-            if self._outcomes.lacks(record):
-                self._found = [record]
-                return False
-            old, new = self._outcomes.take(record)
-            if new is old:
-                return True
-            raw, new = documents.prepare_update(new, self._outcomes.kind)
-        except MongoError as error:
-            raise merge_update_error(error) from error
-        if raw == record.raw:
-            return True
-        if self.validates:
-            self._stages.validators.check(self.collection, new, self.env, old)
-        with self.writer.unit() as unit:
-            unit.update(self.collection, record, raw, new, old, kind=self._outcomes.kind)
-            self.writer.commit(unit)
-        return True

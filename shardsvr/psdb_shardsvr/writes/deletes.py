@@ -2,27 +2,63 @@
 
 from __future__ import annotations
 
+from psdb_base.pausing import LARGE_BYTES, pausable
 from psdb_base.values import Document
 from psdb_server.dispatch.command import Request
 from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.sharding.critical_sections import CriticalSections
 from psdb_shardsvr.transactions.waiting import ended
-from psdb_shardsvr.writes import units
-from psdb_shardsvr.writes.selections import DocumentSelector, Selection, planned, still_matching
+from psdb_shardsvr.writes import large_documents, units
+from psdb_shardsvr.writes.large_documents import PreparedWrite
+from psdb_shardsvr.writes.selections import (
+    DocumentSelector,
+    Matches,
+    Selection,
+    planned,
+    still_matching,
+)
 from psdb_shardsvr.writes.writer import Writer
+from psdb_store.records.change_set import Version
 from psdb_store.records.collection import Collection, Record
 from psdb_store.records.record import pieces_of
 from psdb_store.transactions.write_intents import IntentConflictError
+from psdb_store.write_plan import WritePlan
 from psdb_store.write_unit import WriteUnit
 
 
+def _is_large(request: Request, collection: Collection, record: Record) -> bool:
+    """Return whether deleting a record takes more than decoding it, and can be planned."""
+    return (
+        len(record.raw) >= LARGE_BYTES
+        and bool(collection.secondary or collection.keeps_pre_images)
+        and request.op.snapshot is None
+    )
+
+
+@pausable
+async def _prepare(
+    request: Request, collection: Collection, record: Record, writer: Writer
+) -> PreparedWrite:
+    raw = record.raw
+
+    def compute(write: PreparedWrite) -> None:
+        write.raw, write.document = raw, record.peek()
+
+    def plan(write: PreparedWrite, planned: WritePlan) -> None:
+        planned.delete(collection, record.rid, Version(raw, write.document, record.is_plain))
+
+    return await large_documents.prepare(request.op, writer, record, compute, plan)
+
+
 def _delete_some(
-    collection: Collection, records: list[Record], writer: Writer
+    collection: Collection, records: list[Record], writer: Writer, large: PreparedWrite | None
 ) -> tuple[int, IntentConflictError | None]:
     """Delete records in one unit. Return the count, and the intent conflict that stopped it."""
     with writer.unit() as unit:
         done, conflict = 0, None
-        if len(records) > 1 and type(unit) is WriteUnit:
+        if large is not None and large.apply(unit, collection):
+            done = 1
+        elif len(records) > 1 and type(unit) is WriteUnit:
             for piece in pieces_of(records):
                 if not unit.delete_all(collection, piece):
                     break
@@ -87,6 +123,7 @@ class DeleteExecutor:
         keep_image: bool,
     ) -> tuple[int, Document | None]:
         """Delete the first match, waiting for any transaction that has a write intent on it."""
+        large = None
         while True:
             collection = await self._selector.writable(request, name)
             if collection is None:
@@ -95,10 +132,16 @@ class DeleteExecutor:
             selection.scope.check()
             if record is None:
                 return 0, None
-            image = record.document() if keep_image else None
+            if large is None or large.source is not record:
+                large = None
+                if _is_large(request, collection, record):
+                    large = await _prepare(request, collection, record, writer)
+                    continue
+            image = None if not keep_image else large.document if large else record.document()
             try:
                 with writer.unit() as unit:
-                    unit.delete(collection, record)
+                    if large is None or not large.apply(unit, collection):
+                        unit.delete(collection, record)
                     if writer.retryable:
                         result: Document = {"n": 1, "before": image} if keep_image else {"n": 1}
                         writer.record(unit, index, result)
@@ -116,11 +159,19 @@ class DeleteExecutor:
             self._collections.state_of(request.op, collection), selection, limit=None
         )
         request.op.ran(execution)
-        deleted = 0
+        deleted, matches = 0, Matches(execution)
         while True:
-            batch = await self._selector.latest_matches(request, collection, selection, execution)
+            batch = await self._selector.latest_matches(request, collection, selection, matches)
             while batch:
-                done, conflict = _delete_some(collection, batch, writer)
+                large = None
+                if len(batch) == 1 and _is_large(request, collection, batch[0]):
+                    large = await _prepare(request, collection, batch[0], writer)
+                    if await self._selector.writable(request, collection.name) is not collection:
+                        return deleted
+                    if collection.get(batch[0].rid) is not batch[0]:
+                        batch = still_matching(collection, execution, batch)
+                        continue
+                done, conflict = _delete_some(collection, batch, writer, large)
                 deleted += done
                 if conflict is None:
                     break
@@ -128,7 +179,7 @@ class DeleteExecutor:
                 if await self._selector.writable(request, collection.name) is not collection:
                     return deleted
                 batch = still_matching(collection, execution, batch[done:])
-            if execution.done:
+            if matches.done:
                 return deleted
             await request.op.checkpoint(units.DOCUMENTS_MAX)
             if await self._selector.writable(request, collection.name) is not collection:

@@ -174,22 +174,20 @@ class InsertRun:
             if self.validate and collection.options.get("validator")
             else None
         )
-        stop, size = False, 0
-        end = min(position + units.DOCUMENTS_MAX, len(raws))
+        stop, sizes = False, list(map(len, raws[position : position + units.DOCUMENTS_MAX]))
+        del sizes[units.fitting(sizes) :]
+        end = position + len(sizes)
         scope = executor.versions.scope(self.request, self.name)
         scope.check()
         owned = scope.ownership
         with writer.unit() as unit:
-            if env is None and (total := sum(map(len, raws[position:end]))) <= units.BYTES_MAX:
-                for piece in cache_sized(raws[position:end], total):
+            if env is None:
+                for piece in cache_sized(raws[position:end], sum(sizes)):
                     if not self._bulk_insert(unit, collection, piece, position, owned):
                         break
                     position += len(piece)
-            while position < end and size < units.BYTES_MAX:
-                if self._needs_preparing(raws[position]):
-                    break
+            while position < end:
                 raw = raws[position]
-                size += len(raw)
                 try:
                     if writer.retryable and writer.result(self.first + position) is not None:
                         self.count += 1
@@ -223,7 +221,7 @@ class InsertRun:
         numbers = self.writer.fresh_numbers(self.first + at, len(raws))
         if type(unit) is not WriteUnit or numbers is None or collection.is_timeseries:
             return False
-        if len(raws) == 1 or max(map(len, raws)) >= LARGE_BYTES:
+        if len(raws) == 1:
             return False
         decoded = self._decoded and self._decoded[at : at + len(raws)]
         found = documents.try_plain_documents(raws, decoded)

@@ -6,12 +6,13 @@ A prepared write is only an offer. The caller rechecks the collection and the re
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from typing import Final
 
 from msgspec import Struct
 
+from psdb_base import bson_codec
 from psdb_base.errors import MongoError
 from psdb_base.pausing import LARGE_BYTES, hosted, pausable
 from psdb_base.values import Document
@@ -112,18 +113,26 @@ async def _prepare(
     return write
 
 
-@contextmanager
-def sole_writer(collection: Collection) -> Iterator[None]:
+def sole_writer(collection: Collection) -> AbstractContextManager[None]:
     """Make other writers of a capped collection wait, because any write would void a plan."""
-    latch = Latch()
-    if collection.is_capped and collection.busy is None:
-        collection.busy = latch
-    try:
-        yield
-    finally:
-        if collection.busy is latch:
-            collection.busy = None
-        latch.open()
+    return collection.blocking_writes() if collection.is_capped else nullcontext()
+
+
+@pausable
+async def insert_stored(op: Operation, writer: Writer, c: Collection, raw: bytes) -> bool:
+    """Insert a large document that needs no checks. Return False if it needs the ordinary path."""
+
+    def compute(write: PreparedWrite) -> None:
+        write.raw, write.document = raw, bson_codec.decode(raw)
+
+    def plan(write: PreparedWrite, planned: WritePlan) -> None:
+        planned.insert(c, write.raw, write.document)
+
+    prepared = await prepare(op, writer, raw, compute, plan)
+    with writer.unit() as unit:
+        is_applied = prepared.apply(unit, c)
+        writer.commit(unit)
+    return is_applied
 
 
 async def prepare_update(

@@ -17,6 +17,7 @@ from psdb_base.values import MISSING, Document, RawRegex
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import Filter, compile_filter
 from psdb_server.dispatch.command import Request
+from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.catalog.collections import check_writable_name, not_on_view
 from psdb_shardsvr.core.query_contexts import QueryContexts
@@ -78,6 +79,29 @@ def matching(state: State, selection: Selection, *, limit: int | None) -> AnyExe
         )
     )
     return plan.open()
+
+
+class Matches:
+    """The records that a multi-document write selects, which it takes one write unit at a time.
+
+    Attributes:
+        held: The records that the execution has returned, but that did not fit into a unit.
+    """
+
+    def __init__(self, execution: AnyExecution) -> None:
+        self.execution = execution
+        self.held: list[Record] = []
+
+    @property
+    def done(self) -> bool:
+        return self.execution.done and not self.held
+
+    async def take(self, op: Operation) -> list[Record]:
+        """Return the records of the next unit, whose versions may be out of date."""
+        records = self.held or await next_records(self.execution, op, units.DOCUMENTS_MAX)
+        count = units.fitting([len(record.raw) for record in records])
+        self.held = records[count:]
+        return records[:count]
 
 
 def still_matching(
@@ -180,15 +204,11 @@ class DocumentSelector:
         return collection
 
     async def latest_matches(
-        self,
-        request: Request,
-        collection: Collection,
-        selection: Selection,
-        execution: AnyExecution,
+        self, request: Request, collection: Collection, selection: Selection, matches: Matches
     ) -> list[Record]:
-        """Return the current versions of an execution's next records that still match."""
+        """Return the current versions of the next selected records that still match."""
         found: list[Record] = []
-        records = await next_records(execution, request.op, units.DOCUMENTS_MAX)
+        records, execution = await matches.take(request.op), matches.execution
         has_waited = selection.filter.is_scripted or request.op.has_paused
         if has_waited and not self.still_writable(request, collection):
             if await self.writable(request, collection.name) is not collection:

@@ -20,7 +20,13 @@ from psdb_shardsvr.sharding.critical_sections import CriticalSections
 from psdb_shardsvr.transactions.waiting import ended
 from psdb_shardsvr.writes import documents, large_documents, shard_key_change, units
 from psdb_shardsvr.writes.large_documents import PreparedWrite
-from psdb_shardsvr.writes.selections import DocumentSelector, Selection, planned, still_matching
+from psdb_shardsvr.writes.selections import (
+    DocumentSelector,
+    Matches,
+    Selection,
+    planned,
+    still_matching,
+)
 from psdb_shardsvr.writes.update_batches import update_batch
 from psdb_shardsvr.writes.update_outcomes import Outcomes
 from psdb_shardsvr.writes.upsert_retry import ATTEMPTS_MAX, should_retry
@@ -177,12 +183,13 @@ class _Updater:
         execution = await planned(state, self.selection, limit=None)
         request.op.ran(execution)
         seen: set[int] = set()
+        matches = Matches(execution)
         while True:
             found = await self._selector.latest_matches(
-                request, self.collection, self.selection, execution
+                request, self.collection, self.selection, matches
             )
             batch = [record for record in found if record.rid not in seen]
-            if not batch and execution.done:
+            if not batch and matches.done:
                 return
             seen.update(record.rid for record in batch)
             while batch:

@@ -6,10 +6,14 @@ import asyncio
 from collections.abc import Awaitable
 
 import pytest
+from bson import DatetimeMS
 
 from psdb_base import pausing
 from psdb_base.pausing import LARGE_BYTES
+from psdb_shardsvr.writes import units
+from psdb_store.indexes import index, merging_tree
 from support.stall_kit import IN_TRANSACTION, Deployment, Doc, on_deployment
+from support.work import LoopWork
 
 COUNT = 1500
 PADDING = "x" * LARGE_BYTES
@@ -22,6 +26,8 @@ COMMIT: Doc = {"commitTransaction": 1, **IN_TRANSACTION, "$db": "admin"}
 def _frequent_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pausing, "PAUSE_STEPS", 500)
     monkeypatch.setattr(pausing, "CHUNK", 128)
+    monkeypatch.setattr(index, "MERGE_ENTRIES", 128)
+    monkeypatch.setattr(merging_tree, "MERGE_ENTRIES", 128)
 
 
 def insert(*documents: Doc) -> Doc:
@@ -72,6 +78,138 @@ def test_most_of_the_work_is_sliced(command: Doc) -> None:
         work = await server.work_of(command)
         assert work.longest < work.total / 2
         assert (await server.run({"validate": "c"}))["valid"]
+
+    on_deployment(scenario)
+
+
+def merge(into: str, **options: object) -> Doc:
+    return {"aggregate": "c", "pipeline": [{"$merge": {"into": into, **options}}], "cursor": {}}
+
+
+MULTIKEY: Doc = {"indexes": [{"key": {"a": 1}, "name": "a"}]}
+NEGATED: Doc = {"$map": {"input": "$a", "in": {"$subtract": [-1, "$$this"]}}}
+OTHER_WORK: dict[str, tuple[Doc, int]] = {
+    "$merge that inserts": (merge("d"), 1),
+    "$merge that updates": (merge("c", whenMatched=[{"$set": {"a": NEGATED}}]), 1),
+    "validate": ({"validate": "c"}, 1),
+    "delete one": ({"delete": "c", "deletes": [{"q": {}, "limit": 1}]}, 0),
+    "delete many": ({"delete": "c", "deletes": [{"q": {}, "limit": 0}]}, 0),
+    "findAndModify": ({"findAndModify": "c", "remove": True}, 0),
+}
+
+
+@pytest.mark.parametrize("name", OTHER_WORK)
+def test_other_work_on_a_large_document_is_sliced(name: str) -> None:
+    command, count = OTHER_WORK[name]
+
+    async def scenario(server: Deployment) -> None:
+        for collection in "cd":
+            await server.run({"createIndexes": collection, **MULTIKEY})
+        await server.run(command)  # imports its modules
+        await server.run(insert(LARGE))
+        work = await server.work_of(command)
+        assert work.longest < work.total / 3
+        target = "d" if name == "$merge that inserts" else "c"
+        checked = await server.run({"validate": target})
+        assert (checked["valid"], checked["keysPerIndex"]["a"]) == (True, count * COUNT)
+
+    on_deployment(scenario)
+
+
+@pytest.mark.parametrize(
+    ("options", "kept"),
+    [({"capped": True, "size": 2**20, "max": 3}, 3), ({"timeseries": {"timeField": "d"}}, 4)],
+    ids=["capped", "time series"],
+)
+def test_an_insert_into_a_special_collection_is_sliced(options: Doc, kept: int) -> None:
+    def measurement(number: int, **more: object) -> Doc:
+        return {"_id": number, "d": DatetimeMS(number), **more}
+
+    async def scenario(server: Deployment) -> None:
+        await server.run({"create": "c", **options})
+        await server.run(insert(measurement(0), measurement(1)))
+        large = measurement(2, a=[{"b": [n]} for n in range(COUNT)], padding=PADDING + "\3" * 300)
+        with LoopWork() as work:
+            first = await started(server.run(insert(large)))
+            await server.run(insert(measurement(3)))
+            await first
+        assert work.longest < work.total / 3
+        found = [row["_id"] for row in await stored(server)]
+        assert (found if "capped" in options else sorted(found)) == list(range(4))[-kept:]
+
+    on_deployment(scenario)
+
+
+def test_a_large_insert_evicts_many_documents_in_slices() -> None:
+    async def scenario(server: Deployment) -> None:
+        await server.run({"create": "c", "capped": True, "size": len(PADDING) + 1024})
+        await server.run(insert(*({"_id": n} for n in range(1000))))
+        work = await server.work_of(insert({"_id": 1000, "padding": PADDING}))
+        assert work.longest < work.total / 3
+        assert [row["_id"] for row in await stored(server)] == list(range(929, 1001))
+
+    on_deployment(scenario)
+
+
+@pytest.mark.parametrize("is_duplicate", [False, True])
+def test_a_large_insert_during_a_unique_index_build(is_duplicate: bool) -> None:
+    async def scenario(server: Deployment) -> None:
+        await server.run(insert(*({"_id": -n, "a": -n} for n in range(1, 3000))))
+        c = server.cluster.members[-1].engine.collection("d", "c")
+        build = await started(server.send(INDEX))
+        while not c.building:
+            await asyncio.sleep(0)
+        work = await server.work_of(insert({**LARGE, "a": [*range(COUNT), -2999 * is_duplicate]}))
+        assert c.building
+        assert work.longest < work.total / 3
+        assert (await build).get("code") == (11000 if is_duplicate else None)
+        assert (await server.run({"validate": "c"}))["valid"]
+
+    on_deployment(scenario)
+
+
+def test_a_merge_loses_no_concurrent_update() -> None:
+    async def scenario(server: Deployment) -> None:
+        await server.run(insert(LARGE))
+        change = {"$set": {"a": NEGATED, "n": {"$add": ["$n", 1]}}}
+        merging, count = await started(server.run(merge("c", whenMatched=[change]))), 1
+        while count < 4:
+            count += (await server.run(update({"$inc": {"n": 1}})))["n"]
+        await merging
+        assert await stored(server) == [{"_id": 1, "n": 4, "a": [-1 - n for n in range(COUNT)]}]
+
+    on_deployment(scenario)
+
+
+def test_validate_during_writes_computes_the_keys_of_a_document_once() -> None:
+    async def scenario(server: Deployment) -> None:
+        await server.run({"createIndexes": "c", **MULTIKEY})
+        await server.run(insert(LARGE))
+        with LoopWork() as work:
+            validation = await started(server.run({"validate": "c"}))
+            await server.run(insert({"_id": 2}))
+            assert (await validation)["valid"]
+        assert work.total < 100 * COUNT
+
+    on_deployment(scenario)
+
+
+@pytest.mark.parametrize("name", ["insert", "update", "delete"])
+def test_a_write_unit_is_limited_in_bytes(name: str) -> None:
+    documents = [{"_id": n, "s": "x" * (units.BYTES_MAX // 5 - 100)} for n in range(12)]
+    commands = {
+        "insert": insert(*documents),
+        "update": {"update": "c", "updates": [{"q": {}, "u": {"$set": {"n": 1}}, "multi": True}]},
+        "delete": {"delete": "c", "deletes": [{"q": {}, "limit": 0}]},
+    }
+
+    async def scenario(server: Deployment) -> None:
+        await server.run({"create": "c"} if name == "insert" else commands["insert"])
+        engine = server.cluster.members[-1].engine
+        before = engine.log_end
+        assert (await server.run(commands[name]))["n"] == 12
+        entries = await engine.log_reader.read(before, 10)
+        assert [len(entry.effects) for entry in entries] == [5, 5, 2]
 
     on_deployment(scenario)
 

@@ -18,8 +18,11 @@ from psdb_base.order import key
 from psdb_base.pausing import hosted
 from psdb_base.session_id import SessionId
 from psdb_store.engine import Engine
+from psdb_store.indexes import index
 from psdb_store.records.collection import Collection
+from psdb_store.transactions import transaction as transactions
 from psdb_store.transactions.transaction import Transaction
+from psdb_store.transactions.write_intents import IntentConflictError
 from psdb_store.write_plan import WritePlan
 from psdb_world.ports import World
 from support.simdisk import SimDisk
@@ -34,6 +37,7 @@ SESSION = SessionId(bytes(16), bytes(32))
 @pytest.fixture(autouse=True)
 def _frequent_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pausing, "PAUSE_STEPS", 50)
+    monkeypatch.setattr(index, "MERGE_ENTRIES", 4)
 
 
 async def indexed(world: World, **options: Any) -> tuple[Engine, Collection]:
@@ -119,6 +123,99 @@ async def check_follower(world: World, leader: Engine, lines: list[bytes]) -> No
     assert max(work.longest, rest.total) < work.total / 3
     assert state_of(follower) == state_of(leader)
     check_consistent(follower)
+
+
+@pytest.mark.parametrize("seed", sample(range(10), 1))
+@pytest.mark.parametrize("kind", ["prepared", "prepared, creating", "creating"])
+def test_a_planned_two_phase_commit_equals_an_ordinary_one(
+    kind: str, seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def commit(engine: Engine, transaction: Transaction) -> None:
+        if kind == "creating":
+            await transaction.commit_with_collections("commitTransaction", SESSION, 1)
+        else:
+            prepared = await transaction.prepare("commitTransaction", SESSION, 1)
+            await engine.committed(engine.log_end)
+            engine.transactions.commit_prepared(prepared, engine.clock.tick(), "commitTransaction")
+        await engine.committed(engine.log_end)
+
+    async def main(world: World) -> tuple[Any, LoopWork]:
+        engine, c = await indexed(world)
+        transaction = stage(engine, c, random.Random(seed), 60)
+        if "creating" in kind:
+            made = transaction.make("d", "new", {})
+            transaction.add_index(made, {"v": 2, "key": {"n": 1}, "name": "n"})
+            for number in range(20):
+                transaction.insert(made, encode({"_id": number, "n": [number, -1]}))
+        first = engine.log_end + 1
+        with LoopWork() as work:
+            await commit(engine, transaction)
+        check_consistent(engine)
+        assert c.intents is None
+        lines = await log_of(engine)
+        follower = await open_engine(msgspec.structs.replace(world, disk=SimDisk()), alone=False)
+        follower.raft_log.receive(lines)
+        follower.raft_log.advance_commit(first - 1)
+        with LoopWork() as replay:
+            for position in range(first, engine.log_end + 1):
+                await follower.state.applier.prepare(3)
+                follower.raft_log.advance_commit(position)
+        assert replay.longest < replay.total / 3
+        assert state_of(follower) == state_of(engine)
+        check_consistent(follower)
+        return (state_of(engine), orjson.loads(lines[-1])["effects"]), work
+
+    ordinary, whole = run(main, SimDisk())
+    monkeypatch.setattr(transactions, "_SMALL_STEPS", 10)
+    planned, sliced = run(main, SimDisk())
+    assert planned == ordinary
+    assert sliced.longest < whole.longest / 4
+
+
+def test_a_planned_prepare_holds_its_records_and_keys(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(transactions, "_SMALL_STEPS", 0)
+
+    async def main(world: World) -> None:
+        engine, c = await indexed(world)
+        transaction = engine.transactions.begin()
+        transaction.insert(c, encode({"_id": 50, "u": 50}))
+        transaction.delete(c, c.by_id(key(1)))
+        prepared = await transaction.prepare("commitTransaction", SESSION, 1)
+        assert prepared.writes.changes is not None
+        for doc in ({"_id": 50, "u": 51}, {"_id": 51, "u": 50}, {"_id": 1, "u": 1, "z": 1}):
+            with engine.unit("update") as unit, pytest.raises(IntentConflictError):
+                unit.put(c, doc)
+        await put(engine, c, {"_id": 52, "u": 52})  # its record id follows the reserved one
+        engine.transactions.commit_prepared(prepared, engine.clock.tick(), "commitTransaction")
+        await engine.committed(engine.log_end)
+        assert [record.document()["_id"] for record in c.scan(None, 99)] == [
+            0,
+            *range(2, 10),
+            50,
+            52,
+        ]
+        check_consistent(engine)
+
+    run(main, SimDisk())
+
+
+def test_a_follower_plans_a_short_entry_that_changes_much(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pausing.LargeDocuments, "seen", True)
+
+    async def main(world: World) -> None:
+        leader, c = await indexed(world)
+        docs = [{"_id": n, "u": n, "s": "x" * 100_000} for n in range(20, 23)]
+        await put(leader, c, *docs)
+        with leader.unit() as unit:
+            for doc in docs:
+                unit.update(c, c.by_id(key(doc["_id"])), encode({**doc, "n": 1}), kind="operators")
+            unit.commit()
+        follower = await open_engine(msgspec.structs.replace(world, disk=SimDisk()), alone=False)
+        follower.raft_log.receive(await log_of(leader))
+        follower.raft_log.advance_commit(leader.log_end - 1)
+        assert follower.state.applier.next_to_prepare(leader.log_end) == leader.log_end
+
+    run(main, SimDisk())
 
 
 def test_a_follower_that_is_elected_abandons_its_plan() -> None:

@@ -12,6 +12,8 @@ from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_BYTES, YIELD_DOCUMENTS
+from psdb_base.paced_sort import paced_sorted
+from psdb_base.pausing import pausable
 from psdb_base.values import Document
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
@@ -29,6 +31,7 @@ def _new_digest() -> Any:
     return hashlib.md5(usedforsecurity=False)
 
 
+@pausable
 async def _digest_of(op: Operation, view: ReadView, c: Collection) -> str:
     """Hash a collection's documents as of a read view."""
     found: list[tuple[bytes, bytes]] = []
@@ -38,10 +41,10 @@ async def _digest_of(op: Operation, view: ReadView, c: Collection) -> str:
         if c.is_capped:
             found += [(b"", record.raw) for record in records]
         else:
-            found += [(c.id_key_of(record), record.raw) for record in records]
+            found += [(c.key_of(record.peek(), record.rid), record.raw) for record in records]
         await op.checkpoint(len(records))
     if not c.is_capped:
-        found.sort(key=_first)
+        found = paced_sorted(found, _first)
     digest, size = _new_digest(), 0
     for _key, raw in found:
         digest.update(raw)

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
+from psdb_base.pausing import LARGE_BYTES
 from psdb_base.values import Document
 from psdb_query.numeric import clamp_to_long
 from psdb_server.arguments.collection_options import CAPPED_BYTES_MAX
@@ -21,8 +22,10 @@ from psdb_shardsvr.commands.ddl.indexes import describe_index
 from psdb_shardsvr.commands.diagnostics.stats import free_bytes
 from psdb_shardsvr.commands.targets import existing_collection
 from psdb_shardsvr.member import Member
-from psdb_store.indexes.builds import index_entries
-from psdb_store.latch import Latch
+from psdb_shardsvr.writes import units
+from psdb_shardsvr.writes.large_documents import insert_stored
+from psdb_shardsvr.writes.writer import Writer
+from psdb_store.indexes.builds import index_entries, scanned_tree
 from psdb_store.maintenance import compact as rewrite
 from psdb_store.records.collection import Collection
 
@@ -50,7 +53,14 @@ async def re_index(request: Request[Member]) -> Reply:
             Code.ILLEGAL_OPERATION, "reIndex is only allowed on a standalone mongod instance."
         )
     collection = existing_collection(request)
-    rebuild_indexes(collection)
+    while collection.busy is not None:
+        await collection.busy
+        collection = existing_collection(request)
+    with collection.blocking_writes():
+        for index in list(collection.secondary):
+            if index.ready:
+                index.replace(await scanned_tree(collection, index, YIELD_DOCUMENTS))
+    _rebuild_id_index(collection)
     count = len(collection.indexes)
     return {
         "nIndexesWas": count,
@@ -60,20 +70,21 @@ async def re_index(request: Request[Member]) -> Reply:
 
 
 def rebuild_indexes(collection: Collection) -> None:
-    """Refill every ready index from the documents, without yielding to writes.
-
-    The `_id_` index is rebuilt from the collection's id table.
-    """
+    """Refill every ready index from the documents, without yielding."""
     for index in collection.secondary:
         if index.ready:
             index.fill(index_entries(collection, index))
+    _rebuild_id_index(collection)
+
+
+def _rebuild_id_index(collection: Collection) -> None:
     id_index = collection.id_index
     if id_index is not None and id_index.is_built:
         id_index.fill([key + rid.to_bytes(8, "big") for key, rid in collection.ids.items()])
 
 
-async def _block_writes(request: Request[Member], name: str) -> tuple[Collection, Latch]:
-    """Block writes to a collection, and return it with the latch that releases them."""
+async def _source(request: Request[Member], name: str) -> Collection:
+    """Return the collection to copy, once it is not busy."""
     db = request.db
     collection = await request.node.collections.ready(request.op, db, name, Access.METADATA)
     if collection is None:
@@ -82,29 +93,27 @@ async def _block_writes(request: Request[Member], name: str) -> tuple[Collection
         raise not_on_view(collection)
     if collection.is_timeseries:
         raise not_on_view(collection)
-    latch = Latch()
-    collection.busy = latch
-    return collection, latch
-
-
-def _unblock_writes(collection: Collection, latch: Latch) -> None:
-    if collection.busy is latch:
-        collection.busy = None
-    latch.open()
+    return collection
 
 
 async def _copy(request: Request[Member], source: Collection, target: Collection) -> None:
     """Copy a collection's documents into a capped collection, which may evict the oldest."""
     engine = request.node.engine
     after: int | None = None
-    while records := source.scan(after, YIELD_DOCUMENTS):
-        after = records[-1].rid
+    writer = Writer(engine, request.command.name)
+    while records := source.scan(after, units.DOCUMENTS_MAX):
+        raws = [record.raw for record in records]
+        del raws[units.fitting(list(map(len, raws))) :]
+        after = records[len(raws) - 1].rid
         await engine.throttle()
-        with engine.unit(request.command.name) as unit:
-            for record in records:
-                unit.insert(target, record.raw)
-            unit.commit()
-        await request.op.checkpoint(len(records))
+        if len(raws[0]) < LARGE_BYTES or not await insert_stored(
+            request.op, writer, target, raws[0]
+        ):
+            with writer.unit() as unit:
+                for raw in raws:
+                    unit.insert(target, raw)
+                writer.commit(unit)
+        await request.op.checkpoint(YIELD_DOCUMENTS)
 
 
 def _capped(request: Request[Member]) -> Document:
@@ -148,16 +157,14 @@ async def convert_to_capped(request: Request[Member]) -> Reply:
     ):
         # MongoDB copies into a temporary collection with this name, which may be invalid.
         check_new_collection_name(request.db, f"tmpXXXXX.convertToCapped.{name}")
-    source, latch = await _block_writes(request, name)
-    try:
+    source = await _source(request, name)
+    with source.blocking_writes():
         made = await _fill_capped(
             request, source, f"tmp.convertToCapped.{member.world.random.uuid().hex()}", options
         )
         await member.catalog.change(
             member.engine.rename_collection(made, request.db, name, drop_target=True)
         )
-    finally:
-        _unblock_writes(source, latch)
     await member.cursors.fail(source.ns, dropped(source))
     return {}
 
@@ -180,11 +187,9 @@ async def clone_as_capped(request: Request[Member]) -> Reply:
             f"cloneCollectionAsCapped failed - destination collection {request.db}.{target} "
             f"already exists. source collection: {request.db}.{name}",
         )
-    source, latch = await _block_writes(request, name)
-    try:
+    source = await _source(request, name)
+    with source.blocking_writes():
         await _fill_capped(request, source, target, options)
-    finally:
-        _unblock_writes(source, latch)
     reply: Document = {}
     return reply
 

@@ -1,7 +1,7 @@
 """`validate`, which checks a collection's records against its indexes and its validator.
 
-Writes are not blocked. Each record and each index entry is checked against the current state
-without yielding, so concurrent changes cause no false errors.
+Writes are not blocked. A mismatch is reported only if its record is still the latest version, so
+concurrent changes cause no false errors.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from bson.int64 import Int64
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
+from psdb_base.pausing import BYTES_PER_STEP, pace, paced, pausable, raise_if_interrupted
 from psdb_base.values import Document
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.commands.diagnostics.stats import as_number
@@ -25,7 +26,7 @@ from psdb_store.records.record import Record
 
 _ERRORS_MAX: Final = 20
 """The maximum number of errors of one kind that are reported individually."""
-
+_CACHED_KEYS_MIN: Final = 32
 
 _INCOMPATIBLE: Final = (
     ("background", "full"),
@@ -55,13 +56,15 @@ def _check_options(request: Request[Member]) -> None:
             )
 
 
+@pausable
 def conforms(raw: bytes) -> bool:
     """Return whether a document has unique field names and array keys numbered from 0."""
     pending = [(raw, False)]
     while pending:
         document, is_array = pending.pop()
+        pace(4)
         seen: dict[str, None] = {}
-        for at, (name, kind, start, end) in enumerate(bson_codec.iterate(document)):
+        for at, (name, kind, start, end) in enumerate(paced(bson_codec.iterate(document))):
             if name in seen or (is_array and name != str(at)):
                 return False
             seen[name] = None
@@ -85,6 +88,7 @@ class Validation:
         self.indexes = dict(collection.indexes)
         self.problems: dict[str, list[str]] = {name: [] for name in self.indexes}
         self._keys = dict.fromkeys(self.indexes, 0)
+        self._many_keys: dict[tuple[Index, Record], set[bytes]] = {}
         self.extra: list[Document] = []
         self.missing: list[Document] = []
         self.records = self.unreadable = self.noncompliant = self.nonconformant = 0
@@ -92,6 +96,7 @@ class Validation:
         self.scanned = self.repaired = False
         self._conformance = bool(request.args.get("checkBSONConformance"))
 
+    @pausable
     async def run(self) -> None:
         """Check every record against the indexes, then every index entry against the records."""
         self.scanned = True
@@ -142,14 +147,18 @@ class Validation:
     def _live(self, name: str) -> bool:
         return self.collection.indexes.get(name) is self.indexes[name]
 
+    @pausable
     def _record(self, record: Record) -> None:
         self.records += 1
+        raw = record.raw
+        pace(len(raw) // BYTES_PER_STEP)
         try:
-            document = bson_codec.decode(record.raw)
+            document = bson_codec.decode(raw)
         except MongoError:
+            raise_if_interrupted()
             self.unreadable += 1
             return
-        if self._conformance and not conforms(record.raw):
+        if self._conformance and not conforms(raw):
             self.nonconformant += 1
         validator = self._member.validators.filter_of(self.collection)
         if validator is not None and not validator.matches(document, self._env):
@@ -157,17 +166,33 @@ class Validation:
         for name, index in self.indexes.items():
             if not self._live(name):
                 continue
-            for key in index.keys_of(document):
+            for key in paced(index.keys_of(document), 2):
                 self._keys[name] += 1
-                if not index.holds(key, record.rid):
+                if not index.holds(key, record.rid) and self._is_current(index, record):
                     self.problems[name].append("a document's key is missing")
                     self.missing.append({"indexName": name, "recordId": Int64(record.rid)})
 
+    def _is_current(self, index: Index, record: Record) -> bool:
+        return self._live(index.name) and self.collection.get(record.rid) is record
+
+    @pausable
+    def _keys_of(self, index: Index, record: Record) -> set[bytes]:
+        """Return a record's keys. Many are cached, because each of their entries needs them."""
+        keys = self._many_keys.get((index, record))
+        if keys is None:
+            keys = set(paced(index.keys_of(record.document())))
+            if len(keys) >= _CACHED_KEYS_MIN:
+                self._many_keys[index, record] = keys
+        return keys
+
+    @pausable
     def _entry(self, index: Index, key: bytes, rid: int) -> None:
         if not self._live(index.name) or not index.holds(key, rid):
             return
         record = self.collection.get(rid)
-        if record is None or key not in index.keys_of(record.document()):
+        if record is None or (
+            key not in self._keys_of(index, record) and self._is_current(index, record)
+        ):
             self.problems[index.name].append("a key belongs to no document")
             self.extra.append({"indexName": index.name, "recordId": Int64(rid)})
 
