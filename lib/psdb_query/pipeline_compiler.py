@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from msgspec.structs import replace
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.large_requests import retain
 from psdb_base.limits import PIPELINE_STAGES_MAX
 from psdb_base.values import Document
 from psdb_query.context import CompileContext
@@ -99,7 +100,7 @@ def compile_pipeline(
         from psdb_query.stages import field_order
 
         field_order.emulate(stages)
-    return Pipeline(tuple(stages), tuple(elements), needed_paths(stages), context)
+    return retain(Pipeline(tuple(stages), tuple(elements), needed_paths(stages), context))
 
 
 def _scope_search_meta(ctx: CompileContext, elements: list[Document], place: str) -> CompileContext:

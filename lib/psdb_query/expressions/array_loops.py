@@ -7,6 +7,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from psdb_base.errors import MongoError
+from psdb_base.pausing import paced
 from psdb_base.values import MISSING
 from psdb_query.context import CompileContext, Env, Evaluate
 from psdb_query.describe import type_name, value_text
@@ -290,7 +291,7 @@ def _compile_zip(spec: Any, ctx: CompileContext) -> Expr:
                 )
             arrays.append(array)
         if not longest or len(set(map(len, arrays))) == 1:  # the defaults are not evaluated
-            return [list(row) for row in zip(*arrays, strict=False)]
+            return list(map(list, zip(paced(arrays[0], len(arrays)), *arrays[1:], strict=False)))
         padding = [fill(doc, env) for fill in fills]
         return [
             [
@@ -298,7 +299,7 @@ def _compile_zip(spec: Any, ctx: CompileContext) -> Expr:
                 for array, default in zip(arrays, padding, strict=True)
                 if index < len(array) or default is not MISSING
             ]
-            for index in range(max(map(len, arrays)))
+            for index in paced(range(max(map(len, arrays))), len(arrays))
         ]
 
     return derive(evaluate, (*inputs, *defaults))

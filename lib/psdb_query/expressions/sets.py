@@ -167,7 +167,7 @@ def _compile_equals(spec: Any, ctx: CompileContext) -> Expr:
             keys = _keyed(array, collation).keys()
             if first is None:
                 first = keys
-            elif keys != first:
+            elif len(keys) != len(first) or not all(map(first.__contains__, paced(keys))):
                 return False
         return True
 

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
 from psdb_base.errors import MongoError
-from psdb_base.pausing import paced
+from psdb_base.pausing import pace, paced
 from psdb_query import numeric
 from psdb_query.context import CompileContext, Env
 from psdb_query.describe import type_name
@@ -18,6 +18,7 @@ Vector: TypeAlias = list[float]
 
 
 def _dot_product(left: Vector, right: Vector) -> float:
+    pace(len(left) // 16)
     return float(sum(map(operator.mul, left, right)))
 
 

@@ -8,6 +8,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from psdb_base.errors import MongoError
+from psdb_base.large_requests import retain
 from psdb_base.pausing import paced
 from psdb_base.values import Document
 from psdb_query.context import SCRIPT, CompileContext, Env
@@ -208,7 +209,7 @@ def compile_filter(spec: Document, ctx: CompileContext) -> Filter:
     """
     if spec.__class__ is not dict:
         raise MongoError(14, "the filter must be an object")
-    return Filter(spec, parse_filter(spec, ctx), ctx)
+    return retain(Filter(spec, parse_filter(spec, ctx), ctx))
 
 
 def walk(node: tree.Node) -> Iterator[tree.Node]:

@@ -17,9 +17,11 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator
+from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 from psdb_base import order, paths
+from psdb_base.paced_sort import paced_sorted
 from psdb_base.pausing import paced
 from psdb_base.values import MISSING, Document
 from psdb_query.accumulators.keys import key_of, keys_of
@@ -35,6 +37,8 @@ from psdb_query.stages.ports import Batch, ForeignSource
 if TYPE_CHECKING:
     from psdb_query.stages.lookup import LookupStage
 
+LOOKUP_VALUES: Final = 8192
+"""The most values in one index lookup, which is planned without pause points."""
 _SCAN_BLOCK: Final = 8192
 """The number of local documents per scan of a foreign collection that does not fit in memory."""
 
@@ -158,7 +162,9 @@ class EqualityJoin(Join):
             if list not in set(map(type, column)):
                 return self._table.find_each(keys_of(column, self._collation))
         values = [local_values(doc, self._parts) for doc in batch]
-        wanted = [[key_of(value, self._collation) for value in doc_values] for doc_values in values]
+        wanted = [
+            [key_of(value, self._collation) for value in paced(doc_values)] for doc_values in values
+        ]
         if self._mode == "index":
             found = await self._by_index(values, wanted)
             if found is not None:
@@ -181,20 +187,21 @@ class EqualityJoin(Join):
         missing = {
             key: value
             for doc_values, keys in zip(values, wanted, strict=True)
-            for value, key in zip(doc_values, keys, strict=True)
+            for value, key in zip(paced(doc_values), keys, strict=True)
             if key not in self._cache
         }
-        if missing:
-            if self._cache_bytes > self._run.memory_bytes:
-                self._cache, self._cache_bytes = {}, 0
-                return await self._by_index(values, wanted)
-            found = await self._foreign.lookup(self._path, list(missing.values()), self._collation)
+        if missing and self._cache_bytes > self._run.memory_bytes:
+            self._cache, self._cache_bytes = {}, 0
+            return await self._by_index(values, wanted)
+        rest = iter(missing.items())
+        while part := dict(islice(rest, LOOKUP_VALUES)):
+            found = await self._foreign.lookup(self._path, list(part.values()), self._collation)
             if found is None:
                 return None
             table = HashTable(self._path, self._collation)
             table.add(found)
             self._cache_bytes += sizes_of(found)
-            for key in missing:
+            for key in paced(part, 2):
                 self._cache[key] = table.find([key])
         return [
             self._cached_matches(doc_values, keys)
@@ -205,9 +212,9 @@ class EqualityJoin(Join):
         """Return the cached matches of one document's values, in ascending order of value."""
         if len(keys) == 1:
             return list(self._cache[keys[0]])
-        ranks = [order.key(value, self._collation) for value in values]
+        ranks = [order.key(value, self._collation) for value in paced(values, 2)]
         found: Batch = []
-        for at in sorted(range(len(keys)), key=ranks.__getitem__):
+        for at in paced(paced_sorted(range(len(keys)), ranks.__getitem__)):
             found += self._cache[keys[at]]
         return _deduplicate(found)
 
@@ -247,7 +254,7 @@ def _deduplicate(documents: Batch) -> Batch:
     """Drop repeated `_id`s, which occur when a document matches several values."""
     seen: dict[Any, None] = {}
     result = []
-    for doc in documents:
+    for doc in paced(documents):
         key = key_of(doc["_id"]) if "_id" in doc else id(doc)
         if key not in seen:
             seen[key] = None

@@ -13,6 +13,7 @@ from itertools import repeat
 from typing import Any, Final
 
 from psdb_base.errors import MongoError
+from psdb_base.large_requests import paced_repr
 from psdb_base.pausing import paced
 from psdb_base.values import Document
 from psdb_query.context import Env
@@ -86,13 +87,13 @@ def with_scores(batch: list[Document]) -> list[Document]:
 
 def asks_for_score(spec: Any) -> bool:
     """Return whether a specification may read the text score, as `textScore` or `score`."""
-    text = repr(spec)
+    text = paced_repr(spec)
     return "textScore" in text or "'$meta': 'score'" in text
 
 
 def asks_for(spec: Any, keyword: str) -> bool:
     """Return whether a specification may read the metadata `keyword`."""
-    return repr({"$meta": keyword}) in repr(spec)
+    return repr({"$meta": keyword}) in paced_repr(spec)
 
 
 def check_score_details(wanted: frozenset[str], elements: Iterable[Document]) -> None:

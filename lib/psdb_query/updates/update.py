@@ -10,6 +10,7 @@ from bson.objectid import ObjectId
 from psdb_base import order
 from psdb_base.diff import WrittenPaths, WrittenPathsGetter
 from psdb_base.errors import Code, MongoError
+from psdb_base.large_requests import retain
 from psdb_base.pausing import paced
 from psdb_base.values import MISSING, Document
 from psdb_query.context import CompileContext, Env
@@ -258,7 +259,7 @@ def compile_update(
             raise MongoError(
                 Code.FAILED_TO_PARSE, "arrayFilters may not be specified for pipeline-syle updates"
             )
-        return PipelineUpdate(spec, ctx, constants or {}, supplied)
+        return retain(PipelineUpdate(spec, ctx, constants or {}, supplied))
     if spec.__class__ is not dict:
         raise MongoError(
             Code.FAILED_TO_PARSE, "Update argument must be either an object or an array"
@@ -266,7 +267,7 @@ def compile_update(
     if constants is not None:
         raise MongoError(51198, "Constant values may only be specified for pipeline updates")
     if next(iter(spec), "").startswith("$"):
-        return OperatorUpdate(parse_operators(spec, ctx, array_filters), ctx)
+        return retain(OperatorUpdate(parse_operators(spec, ctx, array_filters), ctx))
     for identifier in parse_array_filters(array_filters or [], ctx):
         raise MongoError(
             Code.FAILED_TO_PARSE,

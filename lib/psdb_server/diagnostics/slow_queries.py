@@ -12,6 +12,7 @@ from datetime import UTC, datetime
 from typing import Any, Final
 
 from psdb_base import bson_codec, extjson
+from psdb_base.pausing import LARGE_BYTES
 from psdb_base.values import Document
 
 ENTRIES_MAX: Final = 200
@@ -27,6 +28,7 @@ _QUERY_FIELDS: Final = {
 }
 """The fields that select documents. Inserted documents and passwords are never recorded."""
 _STATEMENTS: Final = {"delete": "deletes", "update": "updates"}
+_TRUNCATED: Final = bson_codec.encode({"truncated": True})
 
 
 class SlowQueries:
@@ -60,7 +62,23 @@ def _query_of(command: Document) -> bytes:
         statements = command.get(_STATEMENTS[name])
         source = statements[0] if isinstance(statements, list) and statements else None
     if isinstance(source, bytes):
+        if len(source) >= LARGE_BYTES:
+            return _TRUNCATED
         source = bson_codec.decode(source)
     fields = _QUERY_FIELDS.get(name, ()) if isinstance(source, dict) else ()
-    raw = bson_codec.encode({field: source[field] for field in fields if field in source})
-    return raw if len(raw) <= COMMAND_BYTES_MAX else bson_codec.encode({"truncated": True})
+    query = {field: source[field] for field in fields if field in source}
+    raw = _TRUNCATED if _has_too_many_values(query) else bson_codec.encode(query)
+    return raw if len(raw) <= COMMAND_BYTES_MAX else _TRUNCATED
+
+
+def _has_too_many_values(query: Document) -> bool:
+    """Return True if a query is certain to be too large, without visiting all of it."""
+    containers: list[Any] = [query]
+    count = 0
+    for container in containers:
+        count += len(container)
+        if count > COMMAND_BYTES_MAX:
+            return True
+        values = container.values() if isinstance(container, dict) else container
+        containers += [value for value in values if isinstance(value, dict | list)]
+    return False

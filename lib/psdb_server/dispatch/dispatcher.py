@@ -12,7 +12,8 @@ from collections.abc import AsyncIterator, Coroutine
 from typing import TYPE_CHECKING, Any, Final
 
 from psdb_base.errors import MongoError
-from psdb_base.pausing import LargeDocuments, hosted, pausable
+from psdb_base.large_requests import as_large_request, retain
+from psdb_base.pausing import LARGE_BYTES, LargeDocuments, hosted, pausable
 from psdb_base.values import Document
 from psdb_query import steps
 from psdb_server.diagnostics import slow_log
@@ -47,7 +48,7 @@ def handle(
     """
     work = _handle(node, connection, message)
     if len(message.raw) > _SMALL_BYTES or LargeDocuments.seen or message.body[4:13] == _GET_MORE:
-        return hosted(work)
+        return hosted(as_large_request(work) if len(message.raw) >= LARGE_BYTES else work)
     return work
 
 
@@ -82,6 +83,8 @@ async def answer(
     try:
         request = parse(node, connection, message, body)
         op = request.op
+        if len(message.raw) >= LARGE_BYTES:
+            retain(request)
         if not op.forwarded:
             steps.CHECK.set(op.spend)
         chains = node.chains if request.generic.autocommit is None else node.transaction_chains

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from psdb_base.large_requests import paced_repr
 from psdb_base.pausing import pausable
 from psdb_query.context import Env
 from psdb_query.filters import compile_filter, tree
@@ -136,9 +137,10 @@ def _is_collection_scan(node: Node) -> bool:
     )
 
 
+@pausable
 def _wanted_of_records(pipeline: Pipeline) -> frozenset[str]:
     """Return the kinds of record metadata that a pipeline reads."""
-    if "$meta" not in repr(pipeline.spec):
+    if "$meta" not in paced_repr(pipeline.spec):
         return frozenset()
     match = pipeline.leading().match
     is_text = match is not None and match.is_text

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.large_requests import paced_repr
 from psdb_base.pausing import pausable
 from psdb_base.values import Document
 from psdb_query.context import Collation, Env
@@ -154,7 +155,7 @@ def _check_local(
 @pausable
 def _check_score(pipeline: Pipeline) -> None:
     """Reject `$meta` scores, distances and sort keys that no earlier stage produces."""
-    if pipeline.source_stage is not None or "$meta" not in repr(pipeline.spec):
+    if pipeline.source_stage is not None or "$meta" not in paced_repr(pipeline.spec):
         return
     wanted, names = wanted_meta(pipeline.spec), {stage.name for stage in pipeline.stages}
     match = pipeline.leading().match

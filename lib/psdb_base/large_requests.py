@@ -1,0 +1,89 @@
+"""Slicing of two costs of a large request that no loop of ours contains: `repr` and deallocation.
+
+Dropping the last reference to a compiled filter with a million conditions frees ten million objects
+in one step. The dispatcher therefore takes over such objects, and dismantles them after the reply.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import sys
+from collections.abc import Coroutine
+from contextlib import suppress
+from contextvars import Context, ContextVar
+from itertools import compress
+from typing import Any, Final, TypeVar
+
+from psdb_base.pausing import CHUNK, chunks, pace
+
+T = TypeVar("T")
+
+RELEASE_OBJECTS: Final = 8192
+"""The number of references that are dropped in one slice."""
+_RETAINED_MAX: Final = 64
+_RETAINED: Final[ContextVar[list[Any] | None]] = ContextVar("RETAINED", default=None)
+
+
+async def as_large_request(work: Coroutine[Any, Any, T]) -> T:
+    """Await the handler of a large request, and then release what it has retained."""
+    outer, retained = _RETAINED.get(), list[Any]()
+    _RETAINED.set(retained)
+    try:
+        return await work
+    finally:
+        _RETAINED.set(outer)
+        with suppress(RuntimeError):  # an abandoned coroutine is closed without an event loop
+            release_later(retained)
+
+
+def retain(value: T) -> T:
+    """Return a value. In a large request, keep it until the end, to release it in slices."""
+    retained = _RETAINED.get()
+    # The command's own operands are compiled first. Later ones may be compiled for each document.
+    if retained is not None and len(retained) < _RETAINED_MAX:
+        retained.append(value)
+    return value
+
+
+def release_later(objects: list[Any]) -> None:
+    """Empty a list in the background, one slice per iteration of the event loop."""
+
+    def release_next() -> None:
+        _release_slice(objects)
+        release_later(objects)
+
+    if objects:
+        asyncio.get_running_loop().call_soon(release_next, context=Context())
+
+
+def _release_slice(objects: list[Any]) -> None:
+    """Drop some references, replacing each object that this frees with the objects it refers to.
+
+    No object is modified, so one that is still in use elsewhere is unaffected.
+    """
+    budget = RELEASE_OBJECTS
+    while objects and budget > 0:
+        batch = objects[-budget:]
+        del objects[-budget:]
+        budget -= len(batch)
+        batch = [object(), *dict(zip(map(id, batch), batch, strict=True)).values()]
+        counts = list(map(sys.getrefcount, batch))  # the first shows the count of an unused object
+        objects += gc.get_referents(*compress(batch, map(counts[0].__eq__, counts)))
+
+
+def paced_repr(value: Any) -> str:
+    """Return `repr(value)` for searching; in a large request, commas and brackets may differ."""
+    return repr(value) if _RETAINED.get() is None else _sliced_repr(value)
+
+
+def _sliced_repr(value: Any) -> str:
+    pace(1)
+    if isinstance(value, dict):
+        if len(value) > CHUNK:
+            return "".join([repr(dict(part)) for part in chunks(value.items())])
+        return "{" + ", ".join([f"{name!r}: {_sliced_repr(v)}" for name, v in value.items()]) + "}"
+    if isinstance(value, list | tuple):
+        parts = map(repr, chunks(value)) if len(value) > CHUNK else map(_sliced_repr, value)
+        return "".join(parts)
+    return repr(value)
