@@ -161,7 +161,7 @@ class Sorter:
             entries = [self._with_meta(metas, entry) for entry in key_values(doc, plain)]
         else:
             entries = key_values(doc, [part.parts for part in parts])
-        return entries[0] if len(entries) == 1 else min(entries, key=self.key_of_values)
+        return entries[0] if len(entries) == 1 else min(paced(entries), key=self.key_of_values)
 
     def _with_meta(self, metas: list[Any], entry: tuple[Any, ...]) -> tuple[Any, ...]:
         rest = iter(entry)

@@ -274,29 +274,26 @@ def entry_fields(
     session: SessionPart | None,
     by: str,
     format_: int,
-) -> bytes:
+) -> list[bytes]:
     """Encode all fields before `previous`, which the journal adds. `effects` is comma-separated.
 
-    Raises UnsupportedFormat (12) for a session id that format 1 cannot represent.
+    The result is in parts, so that long effects are not copied. Raises UnsupportedFormat (12) for a
+    session id that format 1 cannot represent.
     """
     head = (
         b'"index":%d,"term":%d,"time":{"$timestamp":{"t":%d,"i":%d}},"wall":%d,"commit":%d,'
-        b'%b,"effects":[%b]'
-        % (
-            index, term, at >> 32, at & 0xFFFFFFFF, wall_ms, commit,
-            _kind_fields(format_, kind, by), effects,
-        )
-    )  # fmt: skip
+        b'%b,"effects":['
+        % (index, term, at >> 32, at & 0xFFFFFFFF, wall_ms, commit, _kind_fields(format_, kind, by))
+    )
     if session is None:
-        return head
+        return [head, effects, b"]"]
     if format_ == 1 and not session.lsid.is_plain:
         raise MongoError(
             Code.UNSUPPORTED_FORMAT,
             "a replica set member runs an older version that does not support this kind of session",
         )
     commit_time = session.commit_time
-    return b'%b,"lsid":%b,"txnNumber":%d,"statements":%b%b' % (
-        head,
+    tail = b'],"lsid":%b,"txnNumber":%d,"statements":%b%b' % (
         _session_json(session.lsid),
         session.txn_number,
         runs_json(session.runs),
@@ -304,3 +301,4 @@ def entry_fields(
         if commit_time is None
         else b',"commitTime":{"$timestamp":{"t":%d,"i":%d}}' % (commit_time.time, commit_time.inc),
     )
+    return [head, effects, tail]

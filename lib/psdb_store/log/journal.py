@@ -28,7 +28,7 @@ from psdb_base.offset_index import OffsetIndex
 from psdb_store.errors import disk_failure, newer_format
 from psdb_store.files.durable import replace_file
 from psdb_store.latch import Latch
-from psdb_store.log.lines import has_valid_checksum, line_hash, seal
+from psdb_store.log.lines import has_valid_checksum, line_hash, seal, seal_parts
 from psdb_store.log.segment_reader import SegmentReader
 from psdb_store.log.segments import (
     FORMAT,
@@ -123,26 +123,25 @@ class Journal:
 
     # -- appending -----------------------------------------------------------------------------
 
-    def append(self, term: int, rest: bytes) -> bytes:
+    def append(self, term: int, fields: list[bytes]) -> bytes:
         """Append the entry with index `end.index + 1`; return its line without the newline.
 
-        `rest` is the encoded fields from `"index":` up to, but excluding, `previous`.
+        `fields` is the text from `"index":` up to, but excluding, `previous`, in parts.
         """
         if self.failure is not None:
             raise self.failure.copy()
         index = self.end.index + 1
-        line = seal(rest + _LINK % self.end.hash.encode())
-        bare = line[:-1]
-        self._enqueue(index, term, line, bare)
+        bare = seal_parts([*fields, _LINK % self.end.hash.encode()])
+        self._enqueue(index, term, bare)
         return bare
 
-    def write_through(self, rest: bytes) -> bytes | None:
+    def write_through(self, fields: list[bytes]) -> bytes | None:
         """Write and sync an entry on the event loop thread; then call `written_through`.
 
         Takes and returns the same as `append`. Returns None, without writing, if the entry exceeds
         `write_through_bytes` or the disk is slow. Raises the fatal error if the disk fails.
         """
-        line = seal(rest + self._link)
+        line = seal(b"".join(fields) + self._link)
         data = self._marker + line
         try:
             if len(data) <= self.write_through_bytes and self._disk.append_inline(
@@ -187,13 +186,13 @@ class Journal:
             raise MongoError(Code.OPERATION_FAILED, f"entry {index} breaks the hash chain")
         if entry_format(bare) > FORMAT:
             raise newer_format(f"log entry {index}", entry_format(bare), FORMAT)
-        self._enqueue(index, entry_term(bare), bare + b"\n", bare)
+        self._enqueue(index, entry_term(bare), bare)
 
-    def _enqueue(self, index: int, term: int, line: bytes, bare: bytes) -> None:
+    def _enqueue(self, index: int, term: int, bare: bytes) -> None:
         self.end = Position(index, term, line_hash(bare))
         if not self._pending:
             self._pending_first = index
-        self._pending.append(line)
+        self._pending.append(bare)
         self.write_through_bytes = 0
         self._cache_line(bare)
         if not self._is_held:
@@ -204,6 +203,8 @@ class Journal:
         self._recent.append(bare)
         self._recent_bytes += len(bare)
         while self._recent_bytes > self.options.recent_bytes:
+            if len(self._recent) == 1 and len(bare) > _INLINE_BYTES_MAX:
+                break  # followers are about to need it, and reading it back would copy it twice
             self._recent_bytes -= len(self._recent.popleft())
 
     def is_single_writer(self, writer: int) -> bool:
@@ -265,7 +266,7 @@ class Journal:
                 if entry_format(line) > known:
                     lines, self._pending = lines[:at], lines[at:]
                     self._pending_first = first + at
-                    last = lines[-1][:-1]
+                    last = lines[-1]
                     end = Position(entry_index(last), entry_term(last), line_hash(last))
                     break
         return lines, first, end
@@ -329,9 +330,9 @@ class Journal:
         offset = segment.size + len(marker)
         for index, line in enumerate(lines, first):
             segment.mark(index, offset)
-            offset += len(line)
+            offset += len(line) + 1
         segment.size = offset
-        return b"".join([marker, *lines])
+        return b"\n".join([marker[:-1], *lines, b""])
 
     def _prepare_segment(
         self, lines: list[bytes], first: int, format_: int, *, renewed: bool

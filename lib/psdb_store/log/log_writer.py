@@ -247,7 +247,9 @@ class LogWriter:
         )
         undecided = state.prepared.oldest_undecided() if state.prepared.known else 0
         if undecided:
-            fields += b',"undecided":{"$timestamp":{"t":%d,"i":%d}}' % divmod(undecided, 1 << 32)
+            fields.append(
+                b',"undecided":{"$timestamp":{"t":%d,"i":%d}}' % divmod(undecided, 1 << 32)
+            )
         line = journal.append(self.term, fields)
         state.last_at, state.last_wall = at, wall_ms
         state.applier.applied = journal.end

@@ -11,11 +11,12 @@ from __future__ import annotations
 
 import asyncio
 import struct
+from collections import deque
 from collections.abc import Callable
 from typing import Final
 
 from psdb_base.addresses import split_address
-from psdb_base.bson_codec import encode
+from psdb_base.bson_codec import decode, encode, iterate
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
 from psdb_wire.client_connection import ClientConnection, open_connection
@@ -42,12 +43,21 @@ _BACKLOG_BYTES_MAX: Final = 64 * 1024 * 1024
 """Messages to a peer are dropped while its send buffer is larger than this."""
 
 
-def with_binary(document: Document, name: str, data: bytes) -> bytes:
+def with_binary(document: Document, name: str, data: bytes | memoryview) -> bytes:
     """Encode a document with an additional large binary field, copying the data only once."""
     head = encode(document)
     mark = b"\x05%b\0%b\0" % (name.encode(), _INT32.pack(len(data)))
     size = len(head) + len(mark) + len(data)
     return b"".join((_INT32.pack(size), head[4:-1], mark, data, b"\0"))
+
+
+def decode_with_binary(raw: bytes, name: str) -> Document:
+    """Decode a result of `with_binary`, copying the data only once."""
+    for found, _kind, start, end in iterate(raw):
+        if found == name and end == len(raw) - 1:
+            head = raw[4 : start - len(name) - 2] + b"\0"
+            return {**decode(_INT32.pack(4 + len(head)) + head), name: raw[start + 5 : end]}
+    return decode(raw)
 
 
 class Link:
@@ -69,6 +79,7 @@ class Link:
         self._failures = 0
         self._last_part = 0
         self._early: list[bytes] = []
+        self._queued: deque[bytes] = deque()  # a fragmented message, and those that follow it
 
     @property
     def is_up(self) -> bool:
@@ -87,25 +98,34 @@ class Link:
                 return False
             self._early.append(body)
             return True
-        if connection.backlog_bytes() > _BACKLOG_BYTES_MAX:
+        queued = self._queued
+        if connection.backlog_bytes() + sum(map(len, queued)) > _BACKLOG_BYTES_MAX:
             return False
-        if len(body) <= FRAME_BYTES_MAX:
+        if not queued and len(body) <= FRAME_BYTES_MAX:
             connection.push(build_op_msg(0, 0, body, flags=MORE_TO_COME))
             return True
-        self._last_part += 1
-        for offset in range(0, len(body), _PART_BYTES):
-            part = with_binary(
-                {
-                    "_replSetPart": self._last_part,
-                    "offset": offset,
-                    "total": len(body),
-                    "$db": "admin",
-                },
-                "data",
-                body[offset : offset + _PART_BYTES],
-            )
-            connection.push(build_op_msg(0, 0, part, flags=MORE_TO_COME))
+        queued.append(body)
+        if len(queued) == 1:
+            asyncio.get_running_loop().call_soon(self._send_queued, connection, queued, 0)
         return True
+
+    def _send_queued(self, connection: ClientConnection, queued: deque[bytes], offset: int) -> None:
+        """Send one frame per iteration of the event loop, from `offset` in the first message."""
+        if connection.closed:
+            return
+        frame = body = queued[0]
+        end = len(body)
+        if len(body) > FRAME_BYTES_MAX:
+            self._last_part += not offset
+            head = {"_replSetPart": self._last_part, "offset": offset, "total": len(body)}
+            end = offset + _PART_BYTES
+            frame = with_binary({**head, "$db": "admin"}, "data", memoryview(body)[offset:end])
+        connection.push(build_op_msg(0, 0, frame, flags=MORE_TO_COME))
+        if end >= len(body):
+            queued.popleft()
+            end = 0
+        if queued:
+            asyncio.get_running_loop().call_soon(self._send_queued, connection, queued, end)
 
     async def _connect(self) -> None:
         """Connect, retrying with backoff until it succeeds."""
@@ -140,7 +160,7 @@ class Link:
 
     def _lost(self, connection: ClientConnection) -> None:
         if self._connection is connection:
-            self._connection = None
+            self._connection, self._queued = None, deque()
             self.open()
 
     def close(self) -> None:

@@ -286,9 +286,10 @@ def test_a_large_commit_is_sliced_and_atomic() -> None:
         documents = [{"_id": n, "a": n} for n in range(600)]
         await server.run({**insert(*documents), **IN_TRANSACTION, "startTransaction": True})
         commit, counts = await started(server.run(COMMIT)), []
-        while not commit.done():
+        while 600 not in counts:
             counts.append((await server.run({"count": "c", "query": {"a": {"$gte": 0}}}))["n"])
             await asyncio.sleep(0)
+        await commit
         assert counts.count(0) > 3
         assert set(counts) <= {0, 600}
         assert (await server.run({"count": "c", "hint": "a"}))["n"] == 600

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any, Final
 
-from psdb_base.bson_codec import decode
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_server.arguments.fields import CHECKS, Field, is_number
@@ -13,6 +13,7 @@ from psdb_shardsvr.member import Member
 from psdb_shardsvr.replication import identity, membership, status, stepdown
 from psdb_shardsvr.replication.consensus.raft_config import TICK_SECONDS
 from psdb_shardsvr.replication.heartbeats import describe
+from psdb_shardsvr.replication.links import decode_with_binary
 from psdb_shardsvr.replication.replica_set import ReplicaSet
 from psdb_shardsvr.replication.states import REMOVED
 from psdb_shardsvr.replication.transport import parts_of
@@ -60,7 +61,9 @@ async def part(request: Request[Member]) -> Reply:
         args["_replSetPart"], args["offset"], args["total"], bytes(args["data"])
     )
     if whole is not None:
-        _take(request, decode(whole))
+        body = decode_with_binary(whole, "e")
+        await asyncio.sleep(0)  # storing the entries takes as long again
+        _take(request, body)
     return {}
 
 
