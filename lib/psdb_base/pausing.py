@@ -16,9 +16,10 @@ end with a cancellation, or with the error of an operation that was killed or ra
 
 from __future__ import annotations
 
+import asyncio
 import sys
 import types
-from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable, Iterator
 from contextlib import suppress
 from contextvars import ContextVar
 from itertools import chain, islice
@@ -48,6 +49,7 @@ _STATEFUL_PACKAGES: Final = ("psdb_query.columnar.", "psdb_query.search.vector."
 _AWAITS: Final = 0x80 | 0x100 | 0x200
 """The code flags of coroutines, generator-based coroutines and asynchronous generators."""
 _CALLS_PER_COUNT: Final = 32
+_CHECK_SECONDS: Final = 0.05
 _PAUSED: Final = object()
 _pausable: Final[set[types.CodeType]] = set()
 _pure_modules: Final[set[str]] = set()
@@ -66,8 +68,10 @@ class Pause:
     Attributes:
         is_overdue: The running request has missed a pause, so its next checkpoint should yield.
         count: The pauses so far. If a call leaves it unchanged, no other request ran meanwhile.
+        submit: Runs a function on the thread of `off_loop`. Only a server process has one.
     """
 
+    submit: Callable[[Callable[[], Any]], Awaitable[Any]] | None = None
     is_overdue = False
     count = 0
 
@@ -102,6 +106,27 @@ def pace(steps: int) -> None:
         check = CHECK.get()
         if check is not None:
             check(0)
+
+
+def off_loop(work: Callable[[], T]) -> Callable[[], T] | None:
+    """Pause while a thread runs one long call that releases the interpreter lock.
+
+    Return a function that gives the call's result or raises its error, or None if the callers allow
+    no pause or there is no thread.
+    """
+    runner, submit = getcurrent(), Pause.submit
+    if submit is None or type(runner) is not _Runner or not may_pause(sys._getframe()):  # noqa: SLF001
+        return None
+    future = asyncio.ensure_future(submit(work))
+    try:
+        while not future.done():
+            Pause.count += 1
+            runner.switch_back(future)
+            if (check := CHECK.get()) is not None:
+                check(0)
+    finally:
+        future.cancel()
+    return future.result
 
 
 def raise_if_interrupted() -> None:
@@ -245,10 +270,13 @@ def _host(coroutine: Coroutine[Any, Any, T]) -> Generator[Any, Any, T]:
         _pending[0] = 0  # pauses must not depend on earlier requests, or a seed would not replay
         outcome = runner.switch((resume, argument))
         Pause.is_overdue = False
-        while outcome is _PAUSED:
+        while type(outcome) is not list:
             argument = None
             try:
-                yield  # what `asyncio.sleep(0)` does
+                if outcome is _PAUSED:
+                    yield  # what `asyncio.sleep(0)` does
+                else:
+                    yield from asyncio.wait([outcome], timeout=_CHECK_SECONDS).__await__()
             except BaseException as error:  # noqa: BLE001 -- raised at the pause point
                 argument = error
             runner.parent, _pending[0] = getcurrent(), 0

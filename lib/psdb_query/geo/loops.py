@@ -102,7 +102,7 @@ class Loop:
 
     def is_simple(self) -> bool:
         """Return whether the edges meet only at the vertices that join them."""
-        pairs = chain(pairwise(range(len(self.edges))), self.index.own_pairs())
+        pairs = chain(pairwise(paced(range(len(self.edges)), 8)), self.index.own_pairs())
         return not any(_edges_conflict(self.edges, first, second) for first, second in pairs)
 
     def _may_contain(self, p: Vector) -> bool:

@@ -14,6 +14,7 @@ from functools import lru_cache
 from typing import Any, Final, Protocol, TypeAlias, cast
 
 from psdb_base.errors import MongoError
+from psdb_base.pausing import off_loop
 from psdb_query.regex.syntax import expansion, literal_text, prefix_text, repetitions, translate
 from psdb_query.steps import spend
 
@@ -22,6 +23,9 @@ TIME_LIMIT_SECONDS: Final = 0.05
 TIME_LIMIT_MORE_SECONDS: Final = 1e-7
 """Added to the limit for each character of input, up to `TIME_LIMIT_LONGEST_SECONDS`."""
 TIME_LIMIT_LONGEST_SECONDS: Final = 0.2
+LONG_TEXT: Final = 500_000
+"""A longer string is searched on a thread if the request can pause, with a longer time limit."""
+_THREAD_SECONDS_PER_CHARACTER: Final = 1e-6
 _QUICK_SECONDS: Final = 0.002
 PATTERN_BYTES_MAX: Final = 32_764
 _LIMITED_STEPS: Final = 1000
@@ -240,6 +244,10 @@ def _compile_limited(pattern: str, options: str) -> Callable[[str, int], Match |
 def _limited(compiled: Any) -> Callable[[str, int], Match | None]:
     search = compiled.search
 
+    def on_thread(text: str, start: int) -> Callable[[], Match | None] | None:
+        limit = TIME_LIMIT_LONGEST_SECONDS + len(text) * _THREAD_SECONDS_PER_CHARACTER
+        return off_loop(lambda: search(text, start, timeout=limit, concurrent=True))
+
     def find(text: str, start: int) -> Match | None:
         limit = TIME_LIMIT_SECONDS + len(text) * TIME_LIMIT_MORE_SECONDS
         if limit > TIME_LIMIT_LONGEST_SECONDS:
@@ -247,11 +255,15 @@ def _limited(compiled: Any) -> Callable[[str, int], Match | None]:
         spend(_LIMITED_STEPS)
         found: Match | None
         try:
+            if not start and len(text) > LONG_TEXT and (result := on_thread(text, 0)) is not None:
+                return result()
             try:
                 # The timeout counts the CPU time of all threads. A quick match keeps the GIL, so
                 # that another thread's work cannot make it fail.
                 found = search(text, start, timeout=_QUICK_SECONDS, concurrent=False)
             except TimeoutError:
+                if len(text) > LONG_TEXT and (result := on_thread(text, start)) is not None:
+                    return result()
                 # Release the GIL, so that the event loop keeps running if this is a worker thread.
                 found = search(text, start, timeout=limit, concurrent=True)
         except TimeoutError:
