@@ -6,10 +6,12 @@ import pytest
 
 from psdb_base.limits import WRITE_BATCH_COUNT_MAX
 from psdb_server.arguments import writes
+from psdb_server.diagnostics.slow_queries import SlowQueries
 from psdb_server.dispatch import operations
 from psdb_shardsvr.writes import units
 from psdb_wire import frames
 from support.stall_kit import Deployment, Doc, message_of, on_deployment
+from support.work import calls_of
 
 BATCHES = {
     "update": {"updates": [{"q": {"_id": n}, "u": {"$inc": {"n": 1}}} for n in range(100)]},
@@ -46,6 +48,16 @@ def test_an_oversized_batch_is_neither_split_nor_decoded(monkeypatch: pytest.Mon
 
     on_deployment(scenario)
     assert len(frames.parse(message_of(deletes(50))).sequences[0][1]) == 50
+
+
+def test_a_large_slow_query_is_not_encoded() -> None:
+    def calls(count: int) -> int:
+        queries, command = SlowQueries(), {"aggregate": "c", "pipeline": [{"$skip": 1}] * count}
+        made = calls_of(lambda: queries.add(0, {}, command))
+        assert '"query":{"truncated":true}' in queries.lines()[0]
+        return made
+
+    assert calls(50_000) == calls(5000)
 
 
 @pytest.mark.parametrize(("parts", "code"), [(255, None), (256, 10396001), (100_000, 10396001)])

@@ -15,6 +15,7 @@ import pytest
 
 from psdb_base import paced_sort, pausing
 from psdb_base.pausing import LargeDocuments
+from psdb_query.stages import lookup_plans
 from support.slices import sample
 from support.stall_kit import IN_TRANSACTION, Deployment, Doc, on_deployment
 from support.work import LoopWork
@@ -27,6 +28,7 @@ def _frequent_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pausing, "PAUSE_STEPS", 200)
     monkeypatch.setattr(pausing, "CHUNK", 64)
     monkeypatch.setattr(paced_sort, "RUN", 256)
+    monkeypatch.setattr(lookup_plans, "LOOKUP_VALUES", 100)
     monkeypatch.setattr(LargeDocuments, "seen", True)
 
 
@@ -73,6 +75,11 @@ REQUESTS: dict[str, Callable[[int], Doc]] = {
     "$project": lambda n: aggregate({"$project": {f"f{v}": 1 for v in range(n // 2)}}),
     "$sort": lambda _: aggregate({"$sort": {"a": 1}}, {"$skip": 1}),
     "$group": lambda _: aggregate({"$group": {"_id": "$a"}}),
+    "$zip": lambda _: value({"$zip": {"inputs": ["$a"], "useLongestLength": True}}),
+    "$lookup": lambda _: aggregate(
+        {"$lookup": {"from": "c", "localField": "a", "foreignField": "_id", "as": "r"}},
+        {"$match": {"r": {"$size": 0}}},
+    ),
     "$redact": lambda _: aggregate({"$redact": "$$DESCEND"}),
 }
 

@@ -1,0 +1,99 @@
+"""A large request's objects are freed in slices, and a long library call runs on a thread."""
+
+from __future__ import annotations
+
+import asyncio
+import weakref
+from collections.abc import Callable
+from itertools import pairwise
+from typing import Any
+
+import pytest
+
+from psdb_base import large_requests, pausing
+from psdb_base.errors import MongoError
+from psdb_base.large_requests import as_large_request, paced_repr, retain
+from psdb_base.pausing import CHECK, Pause, hosted, pausable
+from psdb_query.regex import engine
+from psdb_query.regex.engine import compile_regex
+
+
+class Leaf:
+    pass
+
+
+def closure_over(value: object) -> Callable[[], object]:
+    return lambda: value
+
+
+async def test_retained_objects_are_freed_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(large_requests, "RELEASE_OBJECTS", 100)
+    leaves: weakref.WeakSet[Leaf] = weakref.WeakSet()
+    in_use = [Leaf()]
+
+    async def request() -> None:
+        made = [Leaf() for _ in range(1000)]
+        leaves.update(made)
+        conditions = [{"test": closure_over(leaf), "shared": in_use} for leaf in made]
+        retain((closure_over(conditions), closure_over(conditions)))
+
+    await as_large_request(request())
+    counts = [len(leaves)]
+    while counts[-1] and len(counts) < 1000:
+        await asyncio.sleep(0)
+        counts.append(len(leaves))
+    assert (counts[0], counts[-1]) == (1000, 0)
+    assert max(before - after for before, after in pairwise(counts)) <= 100
+    assert len(in_use) == 1
+
+
+def test_a_small_request_retains_nothing() -> None:
+    assert weakref.ref(retain(Leaf()))() is None
+
+
+async def test_the_text_of_a_large_specification(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pausing, "PAUSE_STEPS", 1000)
+    wanted = {"$meta": "score"}
+
+    @pausable
+    async def request(spec: Any) -> str:
+        return paced_repr(spec)
+
+    for spec in ([{"a": [*range(9000), wanted]}], {**dict.fromkeys(range(9000)), "z": wanted}):
+        before = Pause.count
+        assert repr(wanted) in await hosted(as_large_request(request(spec)))
+        assert Pause.count - before >= 8
+    assert repr(wanted) in await as_large_request(request([{"a": wanted}]))
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+async def test_a_long_string_is_searched_on_a_thread(
+    is_killed: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    submitted: list[tuple[Callable[[], Any], asyncio.Future[Any]]] = []
+
+    def submit(work: Callable[[], Any]) -> asyncio.Future[Any]:
+        submitted.append((work, asyncio.get_running_loop().create_future()))
+        return submitted[-1][1]
+
+    def check(steps: int) -> None:
+        if is_killed and not steps:
+            raise MongoError(11601, "killed")
+
+    @pausable
+    async def search() -> Any:
+        CHECK.set(check)
+        return compile_regex(r"\w+\d+x").search("ab " * 100 + "c1x")
+
+    monkeypatch.setattr(engine, "LONG_TEXT", 100)
+    monkeypatch.setattr(Pause, "submit", submit)
+    searching = asyncio.create_task(hosted(search()))
+    await asyncio.sleep(0)
+    ((work, result),) = submitted
+    assert not searching.done()
+    if is_killed:
+        with pytest.raises(MongoError, match="killed"):
+            await searching
+    else:
+        result.set_result(work())
+        assert (await searching).start() == 300
