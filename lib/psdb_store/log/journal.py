@@ -28,7 +28,7 @@ from psdb_base.offset_index import OffsetIndex
 from psdb_store.errors import disk_failure, newer_format
 from psdb_store.files.durable import replace_file
 from psdb_store.latch import Latch
-from psdb_store.log.lines import has_valid_checksum, line_hash, seal
+from psdb_store.log.lines import has_valid_checksum, line_hash, seal, seal_parts
 from psdb_store.log.segment_reader import SegmentReader
 from psdb_store.log.segments import (
     FORMAT,
@@ -40,7 +40,6 @@ from psdb_store.log.segments import (
     entry_term,
     header_line,
     marker_line,
-    seal_parts,
     segment_name,
 )
 from psdb_store.options import StoreOptions

@@ -31,6 +31,14 @@ def seal_all(rests: list[bytes]) -> list[bytes]:
     return list(map(b'{"c":"%08x",%b\n'.__mod__, zip(map(crc32, rests), rests, strict=True)))
 
 
+def seal_parts(parts: list[bytes]) -> bytes:
+    """Like `seal` for the concatenation of `parts`, but with one copy and without the newline."""
+    checksum = 0
+    for part in parts:
+        checksum = crc32(part, checksum)
+    return b"".join([b'{"c":"%08x",' % checksum, *parts])
+
+
 def has_valid_checksum(line: bytes) -> bool:
     """Return whether a line, given without its newline, has a valid checksum."""
     return line[:PREFIX_BYTES] == b'{"c":"%08x",' % crc32(memoryview(line)[PREFIX_BYTES:])

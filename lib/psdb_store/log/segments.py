@@ -19,7 +19,6 @@ from __future__ import annotations
 
 import re
 from typing import Any, Final
-from zlib import crc32
 
 import orjson
 from msgspec import Struct, field
@@ -112,14 +111,6 @@ def header_line(segment: Segment) -> bytes:
         "wall": segment.wall_ms,
     }
     return seal(orjson.dumps(header)[1:])
-
-
-def seal_parts(parts: list[bytes]) -> bytes:
-    """Like `seal` for the concatenation of `parts`, but with one copy and without the newline."""
-    checksum = 0
-    for part in parts:
-        checksum = crc32(part, checksum)
-    return b"".join([b'{"c":"%08x",' % checksum, *parts])
 
 
 def marker_line(durable: int, commit: int) -> bytes:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import weakref
 from collections.abc import Callable
+from functools import wraps
 from itertools import pairwise
 from typing import Any
 
@@ -18,6 +19,10 @@ from psdb_query.regex import engine
 from psdb_query.regex.engine import compile_regex
 
 
+def on_loop(test: Callable[..., Any]) -> Callable[..., None]:
+    return wraps(test)(lambda **arguments: asyncio.run(test(**arguments)))
+
+
 class Leaf:
     pass
 
@@ -26,6 +31,7 @@ def closure_over(value: object) -> Callable[[], object]:
     return lambda: value
 
 
+@on_loop
 async def test_retained_objects_are_freed_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(large_requests, "RELEASE_OBJECTS", 100)
     leaves: weakref.WeakSet[Leaf] = weakref.WeakSet()
@@ -48,9 +54,11 @@ async def test_retained_objects_are_freed_in_slices(monkeypatch: pytest.MonkeyPa
 
 
 def test_a_small_request_retains_nothing() -> None:
-    assert weakref.ref(retain(Leaf()))() is None
+    leaf = weakref.ref(retain(Leaf()))
+    assert leaf() is None
 
 
+@on_loop
 async def test_the_text_of_a_large_specification(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pausing, "PAUSE_STEPS", 1000)
     wanted = {"$meta": "score"}
@@ -67,6 +75,7 @@ async def test_the_text_of_a_large_specification(monkeypatch: pytest.MonkeyPatch
 
 
 @pytest.mark.parametrize("is_killed", [False, True])
+@on_loop
 async def test_a_long_string_is_searched_on_a_thread(
     is_killed: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
