@@ -13,7 +13,7 @@ from bson import Binary, Int64
 from pymongo import MongoClient, monitoring
 from pymongo.errors import AutoReconnect, CursorNotFound, OperationFailure
 
-from psdb_server.failpoints.fail_command import is_sent_again
+from psdb_server.failpoints.fail_command import is_retried_by_drivers
 from support.servers import RawClient, Server
 
 Client = MongoClient[dict[str, Any]]
@@ -218,7 +218,7 @@ def test_write_concern_errors_come_after_the_write(client: Client) -> None:
     ],
 )
 def test_drivers_retry_write_concern_errors(body: dict[str, Any], again: bool) -> None:
-    assert is_sent_again(body) == again
+    assert is_retried_by_drivers(body) == again
 
 
 def test_closing_the_connection(client: Client) -> None:
