@@ -88,7 +88,8 @@ class MongoDB(Server):
         return self._client.admin.command("buildInfo")["version"]
 
     def _start(self):
-        launcher = Launcher(self._mongod, mongod_flags=("--setParameter=ttlMonitorEnabled=false",))
+        flags = ("--setParameter=ttlMonitorEnabled=false", "--wiredTigerCacheSizeGB=0.5")
+        launcher = Launcher(self._mongod, mongod_flags=flags)
         self._launcher = self._resources.enter_context(launcher)
         if self.topology is Topology.STANDALONE:
             port = launcher.standalone()

@@ -52,11 +52,8 @@ class Launcher(ExitStack):
         return any(process.poll() is not None for process in self._processes)
 
     def standalone(self, *flags, port=0):
-        storage = (
-            f"--dbpath={tempfile.mkdtemp(dir=self._directory)}",
-            "--wiredTigerCacheSizeGB=0.5",
-        )
-        return self._launch(self._mongod, port, *storage, *self._mongod_flags, *flags)
+        dbpath = f"--dbpath={tempfile.mkdtemp(dir=self._directory)}"
+        return self._launch(self._mongod, port, dbpath, *self._mongod_flags, *flags)
 
     def replica_set(self, name, size, *flags, port=0):
         flags = (f"--replSet={name}", "--oplogSize=200", *flags)
@@ -71,9 +68,10 @@ class Launcher(ExitStack):
             def is_ready():
                 rows = client.admin.command("replSetGetStatus")["members"]
                 settled = all(row["stateStr"] in ("PRIMARY", "SECONDARY") for row in rows)
-                return settled and client.admin.command("hello")["isWritablePrimary"]
+                return settled and any(row["stateStr"] == "PRIMARY" for row in rows)
 
             wait_until(is_ready, f"{name} has a primary", seconds=START_SECONDS_MAX)
+            wait_until(lambda: size > 1 or client.admin.command("hello")["isWritablePrimary"])
         return ports[0]
 
     def cluster(self, replicas=1, routers=1, port=0):

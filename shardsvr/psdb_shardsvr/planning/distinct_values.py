@@ -21,14 +21,18 @@ def reads_index_keys(node: nodes.Node) -> bool:
 def values_at(document: Document, parts: tuple[str, ...], *, as_keys: bool) -> list[Any]:
     """Return the values at a path, with a final array replaced by its elements.
 
-    With `as_keys`, a missing field yields null and an empty array yields undefined. MongoDB returns
-    these values from a distinct scan, because it reads them from the index.
+    With `as_keys`, a missing field yields null, an empty array yields undefined, and a nested array
+    yields its elements. MongoDB returns these values from a distinct scan, which reads the index.
     """
     found = list(_follow(document, parts))
-    values = [item for value in found for item in (value if type(value) is list else (value,))]
-    if as_keys and not values:
-        return [UNDEFINED if found else None]
-    return values
+    values = _unwound(found)
+    if not as_keys:
+        return values
+    return _unwound(values) if values else [UNDEFINED if found else None]
+
+
+def _unwound(values: list[Any]) -> list[Any]:
+    return [item for value in values for item in (value if type(value) is list else (value,))]
 
 
 def _follow(value: Any, parts: tuple[str, ...]) -> Iterator[Any]:

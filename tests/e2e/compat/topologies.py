@@ -80,5 +80,6 @@ def start_mongodb(name: str, port: int, mongod: Path) -> Iterator[int]:
     """Run MongoDB, and provide the port for the suite."""
     topology = TOPOLOGIES[name]
     assert topology.mongodb is not None
-    with Launcher(mongod, *_TEST_COMMANDS) as launcher:
+    cache = ("--wiredTigerCacheSizeGB=3",)  # enough for the suite's largest transaction
+    with Launcher(mongod, *_TEST_COMMANDS, mongod_flags=cache) as launcher:
         yield topology.mongodb(launcher, port or topology.port)

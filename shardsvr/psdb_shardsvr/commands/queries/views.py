@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
+from psdb_query.filters import compile_filter
 from psdb_query.projections.parse import parse_projection
 from psdb_query.stages.ports import Batch
 from psdb_server.arguments.numbers import count_limit
@@ -47,10 +48,12 @@ def open_find(request: Request[Member], view: Collection) -> PipelineSource:
     """Open the source of a find on a view."""
     args = request.args
     _check_options(args)
-    if "collation" in args and args.get("projection"):
-        # A mistake in the projection is reported before a collation that the view rejects.
+    if "collation" in args:
+        # A mistake in the query is reported before a collation that the view rejects.
         context = request.node.contexts.context(None, args.get("let"), scripts=True)
-        parse_projection(args["projection"], context, find=True, has_filter=True)
+        compile_filter(args.get("filter", {}), context)
+        if args.get("projection"):
+            parse_projection(args["projection"], context, find=True, has_filter=True)
     spec: list[Any] = []
     if args.get("filter"):
         spec.append({"$match": args["filter"]})
