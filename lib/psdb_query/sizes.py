@@ -109,13 +109,15 @@ def check_expanded(value: Any, operator: str) -> int:
             continue
         children = list(part.values()) if type(part) is dict else part
         missing = [
-            child for child in children if type(child) in (dict, list) and id(child) not in sizes
+            child
+            for child in paced(children)
+            if type(child) in (dict, list) and id(child) not in sizes
         ]
         if missing:
             pending += missing
             continue
         pending.pop()
-        sizes[id(part)] = size = 1 + sum(sizes.get(id(child), 1) for child in children)
+        sizes[id(part)] = size = 1 + sum(sizes.get(id(child), 1) for child in paced(children))
         if size > NODES_MAX:
             raise MongoError(
                 Code.EXCEEDED_MEMORY_LIMIT, f"{operator} would make a value too large to write"

@@ -7,10 +7,12 @@ same bytes share the cached objects, so handlers must not modify a request's bod
 
 from __future__ import annotations
 
+from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from psdb_base import bson_codec
-from psdb_base.pausing import pausable
+from psdb_base.limits import PIPELINE_STAGES_MAX
+from psdb_base.pausing import LARGE_BYTES, pausable
 from psdb_base.values import Document
 
 if TYPE_CHECKING:
@@ -20,6 +22,9 @@ if TYPE_CHECKING:
     from psdb_wire.frames import Message
 
 _COMMANDS: Final = frozenset({"count", "distinct", "find", "ping"})
+_ARRAY: Final = 0x04
+_FIELDS_MAX: Final = 64
+"""No valid `aggregate` has more fields."""
 _ENTRIES_MAX: Final = 512
 _BODY_BYTES_MAX: Final = 512
 
@@ -56,6 +61,8 @@ class ParseCache:
     def decode(self, connection: Connection, message: Message) -> Document:
         """Return the decoded body of a message, as a `CachedBody` if it is eligible."""
         raw = message.body
+        if len(raw) >= LARGE_BYTES:
+            return bson_codec.decode(_without_excess_stages(raw))
         if len(raw) > _BODY_BYTES_MAX or message.sequences or message.flags:
             return bson_codec.decode(raw)
         account = connection.account
@@ -79,3 +86,20 @@ class ParseCache:
                 if bound is not body and type(bound) is CachedBody:
                     bound.parsed.clear()
         self._bodies.clear()
+
+
+def _without_excess_stages(raw: bytes) -> bytes:
+    """Cut off an `aggregate`'s pipeline just past its limit, so that it is rejected cheaply."""
+    if not raw.startswith(b"aggregate\0", 5):
+        return raw
+    for name, kind, start, end in islice(bson_codec.iterate(raw), _FIELDS_MAX):
+        if (name, kind) == ("pipeline", _ARRAY):
+            stages = list(islice(bson_codec.iterate(raw[start:end]), PIPELINE_STAGES_MAX + 1))
+            if len(stages) > PIPELINE_STAGES_MAX:
+                kept = _with_size(raw[start + 4 : start + stages[-1][3]] + b"\0")
+                return _with_size(raw[4:start] + kept + raw[end:])
+    return raw
+
+
+def _with_size(rest: bytes) -> bytes:
+    return (4 + len(rest)).to_bytes(4, "little") + rest

@@ -116,7 +116,7 @@ class OutputStages:
     async def _fill(
         self, op: Operation, collection: Collection, batch: Batch, env: Env, *, validates: bool
     ) -> None:
-        for raws, encoded_from in _encoded_units(batch):
+        for raws, encoded_from in await _encode(batch):
             await self.storage.engine.throttle()
             is_large = len(raws[0]) >= LARGE_BYTES and not collection.options
             if is_large and await self._insert_large(op, collection, raws[0]):
@@ -222,6 +222,12 @@ class OutputStages:
         if collection is not None and collection.is_view:
             raise not_on_view(collection)
         return collection
+
+
+@pausable
+async def _encode(batch: Batch) -> list[tuple[list[bytes], Batch]]:
+    """Call `_encoded_units` with pause points, which a caller with write units cannot allow."""
+    return list(_encoded_units(batch))
 
 
 @pausable

@@ -50,6 +50,20 @@ def test_an_oversized_batch_is_neither_split_nor_decoded(monkeypatch: pytest.Mon
     assert len(frames.parse(message_of(deletes(50))).sequences[0][1]) == 50
 
 
+def test_excess_stages_are_not_decoded() -> None:
+    def aggregate(count: int) -> Doc:
+        stage = {"$set": {"a": [{"b": "x" * 300}]}}
+        return {"aggregate": "c", "pipeline": [stage] * count, "cursor": {}}
+
+    async def scenario(server: Deployment) -> None:
+        await server.send(aggregate(1001))  # imports the modules
+        few, many = [await server.measure(aggregate(count)) for count in (1001, 5000)]
+        assert few[1]["code"] == many[1]["code"] == 7749501
+        assert many[0].total < few[0].total * 1.1
+
+    on_deployment(scenario)
+
+
 def test_a_large_slow_query_is_not_encoded() -> None:
     def calls(count: int) -> int:
         queries, command = SlowQueries(), {"aggregate": "c", "pipeline": [{"$skip": 1}] * count}
