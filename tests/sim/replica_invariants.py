@@ -120,7 +120,7 @@ class InvariantChecker:
             raise self.violation(f"log matching: two histories end at entry {index} of term {term}")
         self._log()[index] = (term, hash_)
 
-    def _took_in(self, journal: Journal, index: int, term: int, _line: bytes, bare: bytes) -> None:
+    def _took_in(self, journal: Journal, index: int, term: int, bare: bytes) -> None:
         self._enter(index, term, journal.end.hash)
         if b',"lsid":"' in bare:
             self._note_statements(bare, (index, (term, journal.end.hash)))

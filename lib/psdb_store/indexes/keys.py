@@ -109,9 +109,8 @@ def _single(name: str, direction: Any, collation: Collation | None, sparse: bool
         if type(value) is list:
             elements = paced(value) if len(value) > CHUNK else value or [UNDEFINED]
             encoded = [key(element, collation) for element in elements]
-            if is_reversed:
-                encoded = [descending(component_key) for component_key in encoded]
-            return list(dict.fromkeys(encoded)), (1,)
+            ordered = paced(encoded) if len(encoded) > CHUNK else encoded
+            return list(dict.fromkeys(map(descending, ordered) if is_reversed else ordered)), (1,)
         if value is MISSING:
             if sparse:
                 return [], None
