@@ -136,7 +136,9 @@ def encode(doc: Mapping[str, Any]) -> bytes:
     return raw
 
 
-def is_plain(raw: bytes, doc: Document | None = None, *, is_finite: bool = False) -> bool:
+def is_plain(
+    raw: bytes, doc: Document | None = None, *, is_finite: bool = False, round_trips: bool = False
+) -> bool:
     """Return whether a valid document is plain: lossless in the C codec and in Extended JSON.
 
     A plain document re-encodes to the same bytes and contains no NaN, infinity, `$ref` object or
@@ -146,6 +148,7 @@ def is_plain(raw: bytes, doc: Document | None = None, *, is_finite: bool = False
         raw: A valid BSON document.
         doc: The decoded document, if the caller already has it.
         is_finite: The caller knows that it contains no NaN or infinity.
+        round_trips: The caller knows that the C codec encodes `doc` as `raw`.
     """
     needs_scan = (0x24 in raw and _DOLLAR_NAME.search(raw) is not None) or (
         not is_finite and (0x7F in raw or 0xFF in raw) and _NOT_FINITE.search(raw) is not None
@@ -155,7 +158,7 @@ def is_plain(raw: bytes, doc: Document | None = None, *, is_finite: bool = False
     if len(raw) >= LARGE_BYTES:
         pace_bytes(len(raw))
     try:
-        if _c_encode(doc, False, OPTIONS, False) != raw:
+        if not round_trips and _c_encode(doc, False, OPTIONS, False) != raw:
             return False
     except (InvalidDocument, SystemError):
         return False

@@ -47,6 +47,7 @@ _REGEX: Final = 0x0B
 _DB_POINTER: Final = 0x0C
 _CODE_WITH_SCOPE: Final = 0x0F
 _NESTED: Final = frozenset((_OBJECT, _ARRAY, _CODE_WITH_SCOPE))
+_NOT_NESTED: Final = bytes(sorted(set(range(256)) - _NESTED))
 
 _OPTION_FLAGS: Final = {
     "i": re.IGNORECASE, "l": re.LOCALE, "m": re.MULTILINE,
@@ -344,9 +345,9 @@ _LEAVES: Final = re.compile(
 def _nested_type_bytes(raw: bytes, limit: int) -> int:
     """Count the bytes that could be the type of a nested value; stop at any count from `limit`."""
     if len(raw) < LARGE_BYTES:
-        return raw.count(_OBJECT) + raw.count(_ARRAY) + raw.count(_CODE_WITH_SCOPE)
+        return len(raw.translate(None, _NOT_NESTED))
     count = 0
-    for kind in _NESTED:  # `find` skips ten times as many bytes per second as `count`
+    for kind in _NESTED:  # `find` skips ten times as many bytes per second as `translate`
         at = 0
         while count < limit and (at := raw.find(kind, at) + 1):
             count += 1

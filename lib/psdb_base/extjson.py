@@ -185,12 +185,13 @@ _RENDERERS: Final[dict[type, Callable[[Any], Any]]] = {
 """Encoders for the human-readable rendering, including types that the plain form excludes."""
 
 
-def document_line(raw: bytes, doc: Document) -> bytes:
+def document_line(raw: bytes, doc: Document, *, is_source: bool = False) -> bytes:
     """Serialize a document as one JSON value from which its exact bytes can be restored.
 
     Args:
         raw: The document as valid BSON.
         doc: The decoded document.
+        is_source: `raw` was encoded from `doc`, so that decoding has lost nothing.
 
     Returns:
         The plain or the exact form (see the module docstring), without a newline.
@@ -201,7 +202,7 @@ def document_line(raw: bytes, doc: Document) -> bytes:
         pass  # a deprecated type or a non-canonical decimal
     else:
         # orjson writes NaN and infinity as null.
-        if bson_codec.is_plain(raw, doc, is_finite=b"null" not in line):
+        if bson_codec.is_plain(raw, doc, is_finite=b"null" not in line, round_trips=is_source):
             # orjson over-allocates by a few KiB. Lines stay in memory, so copy to the exact size.
             return b"%b" % line
     exact = {EXACT: _base64(raw)}

@@ -95,7 +95,10 @@ class CatalogChanges:
             extra: Called right after the changes are applied.
             by: The origin recorded in the log: `migration`, or "" for a user command.
         """
-        await self._engine.committed(self._append(changes, _WriterBlock(busy), extra, by))
+        await self._committed(self._append(changes, _WriterBlock(busy), extra, by))
+
+    async def _committed(self, index: int) -> None:
+        await self._engine.committed(index, lone=self._engine.journal.had_single_writer)
 
     def _append(
         self,
@@ -176,7 +179,7 @@ class CatalogChanges:
                 lambda: block.add(engine.catalog.by_name[db][name]),
             )
             indexes = [(c, {"createIndexes": name, "spec": spec}) for spec in specs]
-            await engine.committed(self._append(indexes, block))
+            await self._committed(self._append(indexes, block))
             return engine.catalog.by_name[db][name]
 
     async def _new_collection(

@@ -81,10 +81,15 @@ class WritePlan:
         old: Version,
         kind: str,
         along: WrittenPathsGetter | None,
+        *,
+        is_source: bool = False,
     ) -> None:
+        """Plan an update. `is_source` means that the new BSON was encoded from the new document."""
         raw, doc = new
         key = effects.key_line(self._shard_key(c), old.document)
-        line, effect = effects.updated(c, rid, key, raw, doc, old.document, kind, along)
+        line, effect = effects.updated(
+            c, rid, key, raw, doc, old.document, kind, along, is_source=is_source
+        )
         plain = not line.startswith(EXACT_PREFIX) and (old.is_plain or is_plain(raw, doc))
         self.changes.add(c, rid, old.document, Version(raw, doc, plain))
         self._log(c, effect, old)

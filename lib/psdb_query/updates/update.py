@@ -295,8 +295,9 @@ def apply_replacement(doc: Document, new: Document) -> Document:
                 "After applying the update, the (immutable) field '_id' was found to have been "
                 f"altered to {element_text('_id', new_id)}",
             )
-        new = {"_id": old_id, **new}
-        new["_id"] = old_id
+        if next(iter(new), None) != "_id" or not order.identical(old_id, new_id):
+            new = {"_id": old_id, **new}
+            new["_id"] = old_id
     return new
 
 

@@ -87,6 +87,8 @@ def updated(
     old_doc: Document,
     kind: str,
     along: WrittenPathsGetter | None = None,
+    *,
+    is_source: bool = False,
 ) -> tuple[bytes, bytes]:
     """Encode an update. Returns the JSON of the diff or document, and the effect.
 
@@ -96,13 +98,14 @@ def updated(
         kind: `operators` is always logged as a diff, `replacement` always as the whole document,
             and `pipeline` as whichever is smaller.
         along: The paths that the update operators wrote.
+        is_source: See `document_line`.
     """
     if kind != "replacement":
         delta = differences.diff(old_doc, doc, along)
         if kind == "operators" or differences.oplog_size(delta) + _DELTA_BYTES < len(raw):
             (line,) = document_lines([delta])
             return line, b'%b%d,"k":%b,"diff":%b}' % (c.log_update, rid, key, line)
-    line = document_line(raw, doc)
+    line = document_line(raw, doc, is_source=is_source)
     return line, b'%b%d,"k":%b,"o":%b}' % (c.log_update, rid, key, line)
 
 

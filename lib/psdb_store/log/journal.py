@@ -71,6 +71,7 @@ class Journal:
         on_failure: Called once, when a write fails.
         is_sole_copy: No other member could take over if this disk hangs, so a fast disk may be
             written from the event loop thread (decision 0008).
+        had_single_writer: The latest result of `is_single_writer`.
         has_single_writer: The result of `is_single_writer` for the writer that called `hold`.
         commit: Returns the commit index, for marker lines.
         write_through_bytes: Bytes that `write_through` may write before the segment needs a seek
@@ -101,7 +102,7 @@ class Journal:
         self.commit: Callable[[], int] = lambda: 0
         self._pending: list[bytes] = []
         self._pending_first = 0
-        self._is_held = self.has_single_writer = False
+        self._is_held = self.has_single_writer = self.had_single_writer = False
         self._last_writer = self._writes_without_wait = 0
         self._marker = self._link = b""  # the prefix and suffix for `write_through`
         self.is_sole_copy = options.alone
@@ -214,10 +215,11 @@ class Journal:
         no other writer joined.
         """
         before, self._last_writer = self._last_writer, writer
-        if before == writer or not self._disk.durable:
-            return True
-        self._writes_without_wait -= 1
-        return self._writes_without_wait >= 0
+        self.had_single_writer = before == writer or not self._disk.durable
+        if not self.had_single_writer:
+            self._writes_without_wait -= 1
+            self.had_single_writer = self._writes_without_wait >= 0
+        return self.had_single_writer
 
     def hold(self, writer: int) -> None:
         """Defer flushing until `release`, which must be called in the same loop iteration."""

@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING, Any, Final
 from msgspec import Struct
 
 from psdb_base.batching import cache_sized
-from psdb_base.bson_codec import decode, decode_all_plain, decode_plain
+from psdb_base.bson_codec import decode, decode_all_plain, decode_plain, encode
 from psdb_base.pausing import pausable
 from psdb_base.raw_fields import FieldSelector
-from psdb_base.values import Document
+from psdb_base.values import MISSING, Document
 
 if TYPE_CHECKING:
     from psdb_store.records.record_cache import CachedFile
@@ -28,6 +28,8 @@ NOT_PLAIN: Final[Any] = object()
 
 CACHE_BYTES: Final = 8 * 1024 * 1024
 """Process-wide limit, in BSON bytes, on cached decoded documents, which take 5 to 10 times that."""
+_INHERITED_BYTES_MIN: Final = 1024
+"""A smaller document is decoded again almost as fast as its changes are found."""
 
 
 class Record(Struct, eq=False, gc=False):
@@ -169,6 +171,20 @@ class DocumentCache:
             oldest = self._records.popleft()
             oldest.doc = None
             self._bytes -= len(oldest.raw)
+
+    def inherit(self, old: Record, new: Record, doc: Document) -> None:
+        """Cache a new version if it shares most of its top-level values with the cached old one.
+
+        `new` was encoded from `doc`, whose other values may not have their stored types yet.
+        """
+        shared = old.doc
+        if type(shared) is dict and new.doc is None and len(new.raw) >= _INHERITED_BYTES_MIN:
+            changed = {
+                name: value for name, value in doc.items() if value is not shared.get(name, MISSING)
+            }
+            if 4 * len(raw := encode(changed)) < len(new.raw):
+                new.doc = doc | decode_plain(raw)
+                self.add(new)
 
     def supersede(self, old: Record, new: Record, doc: Document) -> None:
         """Cache the document of a new version in place of the old one's.

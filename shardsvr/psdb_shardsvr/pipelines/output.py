@@ -46,7 +46,7 @@ from psdb_shardsvr.writes.validation import Validators
 from psdb_shardsvr.writes.writer import Writer
 from psdb_store.records.change_set import Version
 from psdb_store.records.collection import Collection
-from psdb_store.records.record import Record
+from psdb_store.records.record import DOCUMENT_CACHE, Record
 from psdb_store.transactions.write_intents import IntentConflictError
 from psdb_store.write_plan import WritePlan
 from psdb_world.hybrid_clock import HybridClock
@@ -370,9 +370,10 @@ class _Merge:
                 self._validate(collection, write)
                 raw, new = write.raw, write.document
                 if isinstance(write.source, Record):
-                    unit.update(
+                    written = unit.update(
                         collection, write.source, raw, new, write.old, kind=self._update().kind
                     )
+                    DOCUMENT_CACHE.inherit(write.source, written, new)
                 else:
                     unit.insert(collection, raw, new, upsert=self.statement.kind != "insert")
             self.writer.commit(unit)

@@ -174,8 +174,8 @@ class InsertRun:
             if self.validate and collection.options.get("validator")
             else None
         )
-        stop, sizes = False, list(map(len, raws[position : position + units.DOCUMENTS_MAX]))
-        del sizes[units.fitting(sizes) :]
+        is_cheap = not (collection.secondary or collection.options or self.request.op.snapshot)
+        stop, sizes = False, units.next_sizes(raws, position, is_cheap=is_cheap)
         end = position + len(sizes)
         scope = executor.versions.scope(self.request, self.name)
         scope.check()

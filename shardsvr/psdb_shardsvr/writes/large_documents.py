@@ -22,7 +22,7 @@ from psdb_shardsvr.writes.writer import Unit, Writer
 from psdb_store.latch import Latch
 from psdb_store.records.change_set import NotPlannableError
 from psdb_store.records.collection import Collection
-from psdb_store.records.record import Record
+from psdb_store.records.record import DOCUMENT_CACHE, Record
 from psdb_store.write_plan import WritePlan
 from psdb_store.write_unit import WriteUnit
 
@@ -61,7 +61,12 @@ class PreparedWrite(Struct):
         plan = self.plan
         if plan is None or plan.collections != [collection]:  # it may have been recreated
             return False
-        return type(unit) is WriteUnit and unit.apply(plan)
+        if type(unit) is not WriteUnit or not unit.apply(plan):
+            return False
+        old = self.source
+        if isinstance(old, Record) and (new := collection.get(old.rid)) is not None:
+            DOCUMENT_CACHE.supersede(old, new, self.document)
+        return True
 
 
 def has_large_statements(request: Request) -> bool:

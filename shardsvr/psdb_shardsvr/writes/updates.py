@@ -141,7 +141,7 @@ class _Updater:
 
         def plan(write: PreparedWrite, planned: WritePlan) -> None:
             old, new = Version(before, write.old, record.is_plain), (write.raw, write.document)
-            planned.update(c, record.rid, new, old, update.kind, update.along)
+            planned.update(c, record.rid, new, old, update.kind, update.along, is_source=True)
             if self.validate:
                 self._validators.check(c, write.document, self.selection.env, write.old)
 

@@ -159,8 +159,10 @@ def test_a_large_insert_during_a_unique_index_build(is_duplicate: bool) -> None:
         build = await started(server.send(INDEX))
         while not c.building:
             await asyncio.sleep(0)
+        during_build: list[bool] = []  # the reply may come later: it waits for the simulated disk
+        c.observers += (lambda _rid, _record: during_build.append(bool(c.building)),)
         work = await server.work_of(insert({**LARGE, "a": [*range(COUNT), -2999 * is_duplicate]}))
-        assert c.building
+        assert during_build == [True]
         assert work.longest < work.total / 3
         assert (await build).get("code") == (11000 if is_duplicate else None)
         assert (await server.run({"validate": "c"}))["valid"]

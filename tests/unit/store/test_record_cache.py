@@ -473,3 +473,15 @@ def test_a_new_version_takes_the_place_of_the_old_one() -> None:
     new = Record(2, old.raw, 1)
     cache.supersede(old, new, {"_id": 2})
     assert [record.doc for record in (other, old, new)] == [{"_id": 1}, None, {"_id": 2}]
+
+
+@pytest.mark.parametrize(("change", "is_cached"), [(2**40, True), ("y" * 2000, False)])
+def test_a_version_with_few_changes_inherits_the_other_values(change, is_cached) -> None:
+    cache, before = DocumentCache(CACHE_BYTES), {"_id": 1, "long": ["x" * 2000]}
+    old, after = Record(1, encode(before), 0, doc=before), before | {"n": change}
+    new = Record(1, encode(after), 1)
+    cache.inherit(old, new, after)
+    assert new.is_decoded == is_cached
+    assert (new.peek()["long"] is before["long"]) == is_cached
+    assert new.peek() == after
+    assert type(new.peek()["n"]) is not int  # an integer of this size is stored as a long
