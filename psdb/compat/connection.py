@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from threading import current_thread
 from typing import Any, Final
 
 from bson import Int64, Timestamp
@@ -78,8 +77,11 @@ class Connection:
         """Run a case that `is_read`. Several threads may call this method at once."""
         (step,) = case.steps
         # An implicit session could go to another thread between a command and its `getMore`.
-        step = replace(step, session=current_thread().name)
-        reply = self._run_step(step, step.command)
+        step = replace(step, session=case.name)
+        with self._client.start_session(causal_consistency=False) as session:
+            self._sessions[case.name] = session
+            reply = self._run_step(step, step.command)
+            del self._sessions[case.name]
         reply.pop("cursor", None)
         return [answer_of(step, reply, self.topology)]
 

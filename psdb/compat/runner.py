@@ -60,7 +60,7 @@ class Runner:
     def run_reads(self, collections: Sequence[Collection], cases: Sequence[Case]) -> list[Answers]:
         """Return the answers to cases of a single read each, which run concurrently."""
         self._loaded = self._load(collections)
-        with ThreadPoolExecutor(_CONCURRENT_READS, "reader") as pool:
+        with ThreadPoolExecutor(_CONCURRENT_READS) as pool:
             return list(pool.map(self._connection.read, cases))
 
     def adopt(self, collection: Collection) -> None:

@@ -58,8 +58,8 @@ def _section(name: str, results: Results) -> Iterator[str]:
     if theirs:
         only_theirs = Counter(ours[test] for test in ours if theirs.get(test) == "passed")
         summary += (
-            f" Of the tests that pass on MongoDB, {only_theirs['failed']} fail on PSDB and "
-            f"{only_theirs['skipped'] + only_theirs['not eligible']} do not run there."
+            f"\nOf the tests that pass on MongoDB, PSDB fails {only_theirs['failed']} and skips "
+            f"{only_theirs['skipped'] + only_theirs['not eligible']}."
         )
     yield summary + "\n"
     yield "| Server | Passed | Failed | Skipped | Not eligible |\n|---|--:|--:|--:|--:|"
@@ -68,7 +68,9 @@ def _section(name: str, results: Results) -> Iterator[str]:
         omits_passes = any(
             result == "passed" and test not in theirs for test, result in ours.items()
         )
-        yield _totals_row("MongoDB" + ", without PSDB's passes (`--brief`)" * omits_passes, theirs)
+        yield _totals_row(
+            "MongoDB" + ", only the tests that PSDB did not pass" * omits_passes, theirs
+        )
     reasons = Counter(
         (results.known.reason(test) or f"not listed: `{test}`", theirs.get(test, "not run"))
         for test, result in ours.items()
