@@ -55,6 +55,13 @@ class Counters:
     def finished(self, command: str, micros: int) -> None:
         self.micros[command] += micros
 
+    def served(self, command: str, micros: int, statements: int) -> None:
+        """Combine `started`, `finished` and `attempted`, for a request that ends as it starts."""
+        self.begun[command] += 1
+        self.micros[command] += micros
+        if statements:
+            self.statements[command] += statements
+
     def attempted(self, kind: str, count: int = 1) -> None:
         """Count `insert`, `update` or `delete` statements, whatever their outcome."""
         self.statements[kind] += count

@@ -256,11 +256,7 @@ class FastPathCommand:
         node, name = self.context.node, template.name
         micros = int((self._now() - started) * 1_000_000)
         for server in self._nodes:
-            counters = server.operations.counters
-            counters.started(name)
-            counters.finished(name, micros)
-            if self.is_statement:
-                counters.attempted(name, self.statements)
+            server.operations.counters.served(name, micros, self.is_statement * self.statements)
             if template.lsid is not None:
                 server.sessions.note(template.lsid)
         counters, (keys, docs) = node.operations.counters, self._examined
