@@ -6,27 +6,21 @@ in one step. The dispatcher therefore takes over such objects, and dismantles th
 
 from __future__ import annotations
 
-import asyncio
-import gc
-import sys
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from contextvars import Context, ContextVar
-from itertools import compress
+from contextvars import ContextVar
 from typing import Any, Final, TypeVar
 
 from psdb_base.pausing import CHUNK, chunks, pace
 
 T = TypeVar("T")
 
-RELEASE_OBJECTS: Final = 8192
-"""The number of references that are dropped in one slice."""
 _RETAINED_MAX: Final = 64
 _RETAINED: Final[ContextVar[list[Any] | None]] = ContextVar("RETAINED", default=None)
 
 
-async def as_large_request(work: Coroutine[Any, Any, T]) -> T:
-    """Await the handler of a large request, and then release what it has retained."""
+async def as_large_request(work: Coroutine[Any, Any, T], release: Callable[[list[Any]], None]) -> T:
+    """Await the handler of a large request, and then pass what it has retained to `release`."""
     outer, retained = _RETAINED.get(), list[Any]()
     _RETAINED.set(retained)
     try:
@@ -34,7 +28,7 @@ async def as_large_request(work: Coroutine[Any, Any, T]) -> T:
     finally:
         _RETAINED.set(outer)
         with suppress(RuntimeError):  # an abandoned coroutine is closed without an event loop
-            release_later(retained)
+            release(retained)
 
 
 def retain(value: T) -> T:
@@ -44,32 +38,6 @@ def retain(value: T) -> T:
     if retained is not None and len(retained) < _RETAINED_MAX:
         retained.append(value)
     return value
-
-
-def release_later(objects: list[Any]) -> None:
-    """Empty a list in the background, one slice per iteration of the event loop."""
-
-    def release_next() -> None:
-        _release_slice(objects)
-        release_later(objects)
-
-    if objects:
-        asyncio.get_running_loop().call_soon(release_next, context=Context())
-
-
-def _release_slice(objects: list[Any]) -> None:
-    """Drop some references, replacing each object that this frees with the objects it refers to.
-
-    No object is modified, so one that is still in use elsewhere is unaffected.
-    """
-    budget = RELEASE_OBJECTS
-    while objects and budget > 0:
-        batch = objects[-budget:]
-        del objects[-budget:]
-        budget -= len(batch)
-        batch = [object(), *dict(zip(map(id, batch), batch, strict=True)).values()]
-        counts = list(map(sys.getrefcount, batch))  # the first shows the count of an unused object
-        objects += gc.get_referents(*compress(batch, map(counts[0].__eq__, counts)))
 
 
 def paced_repr(value: Any) -> str:

@@ -276,7 +276,7 @@ def _host(coroutine: Coroutine[Any, Any, T]) -> Generator[Any, Any, T]:
                 if outcome is _PAUSED:
                     yield  # what `asyncio.sleep(0)` does
                 else:
-                    yield from asyncio.wait([outcome], timeout=_CHECK_SECONDS).__await__()
+                    yield from _briefly(outcome).__await__()
             except BaseException as error:  # noqa: BLE001 -- raised at the pause point
                 argument = error
             runner.parent, _pending[0] = getcurrent(), 0
@@ -296,6 +296,18 @@ def _host(coroutine: Coroutine[Any, Any, T]) -> Generator[Any, Any, T]:
             resume, argument = coroutine.send, (yield outcome.pop())
         except BaseException as error:  # noqa: BLE001 -- raised in the coroutine
             resume, argument = coroutine.throw, error
+
+
+async def _briefly(future: asyncio.Future[Any]) -> None:
+    """Wait for a future, but only until it is time to check for an interruption."""
+    woken = asyncio.Event()
+    future.add_done_callback(wake := lambda _: woken.set())
+    timer = future.get_loop().call_later(_CHECK_SECONDS, woken.set)
+    try:
+        await woken.wait()
+    finally:
+        timer.cancel()
+        future.remove_done_callback(wake)
 
 
 def _new_runner(host: Any) -> _Runner:

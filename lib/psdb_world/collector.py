@@ -11,16 +11,22 @@ A frozen object can be freed only by reference counting, so code must break the 
 
 from __future__ import annotations
 
+import asyncio
 import gc
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Final
+from contextvars import Context
+from itertools import compress
+from typing import Any, Final
 
 _THRESHOLDS: Final = (5000, 2, 2)
 """These allow at most one full collection per 45,000 or so new containers.
 
 The first exceeds the containers of a typical batch of documents, which are thus freed unvisited.
 """
+RELEASE_OBJECTS: Final = 8192
+"""The number of references that are dropped in one slice."""
 _SURVIVORS_MAX: Final = 20_000
 """The survivors of a full collection are frozen if there are more than this many."""
 
@@ -47,6 +53,32 @@ def _on_collection(phase: str, info: dict[str, int]) -> None:
     if phase == "stop" and info["generation"] == 2:
         if len(gc.get_objects(generation=2)) > _SURVIVORS_MAX:
             gc.freeze()
+
+
+def release_later(objects: list[Any]) -> None:
+    """Empty a list in the background, one slice per iteration of the event loop."""
+
+    def release_next() -> None:
+        _release_slice(objects)
+        release_later(objects)
+
+    if objects:
+        asyncio.get_running_loop().call_soon(release_next, context=Context())
+
+
+def _release_slice(objects: list[Any]) -> None:
+    """Drop some references, replacing each object that this frees with the objects it refers to.
+
+    No object is modified, so one that is still in use elsewhere is unaffected.
+    """
+    budget = RELEASE_OBJECTS
+    while objects and budget > 0:
+        batch = objects[-budget:]
+        del objects[-budget:]
+        budget -= len(batch)
+        batch = [object(), *dict(zip(map(id, batch), batch, strict=True)).values()]
+        counts = list(map(sys.getrefcount, batch))  # the first shows the count of an unused object
+        objects += gc.get_referents(*compress(batch, map(counts[0].__eq__, counts)))
 
 
 @contextmanager

@@ -29,6 +29,7 @@ from psdb_server.dispatch.parsing import parse
 from psdb_server.failpoints import fail_command
 from psdb_wire.connection import Connection, Stream
 from psdb_wire.frames import EXHAUST_ALLOWED, MORE_TO_COME, OP_QUERY, Message, build_op_msg
+from psdb_world.collector import release_later
 
 if TYPE_CHECKING:
     from psdb_server.node import Node
@@ -48,7 +49,9 @@ def handle(
     """
     work = _handle(node, connection, message)
     if len(message.raw) > _SMALL_BYTES or LargeDocuments.seen or message.body[4:13] == _GET_MORE:
-        return hosted(as_large_request(work) if len(message.raw) >= LARGE_BYTES else work)
+        return hosted(
+            as_large_request(work, release_later) if len(message.raw) >= LARGE_BYTES else work
+        )
     return work
 
 

@@ -99,7 +99,7 @@ def writes_of(created: Iterable[Collection], steps: list[Step], effects: list[by
     ]
     parsed = list(map(orjson.loads, lines))
     for effect, step in zip(effects, steps, strict=True):
-        lines.append(b'%b,"operation":%d}' % (memoryview(effect)[:-1], step.at))
+        lines.append(b'%b,"operation":%d}' % (effect[:-1], step.at))
         parsed.append(orjson.loads(lines[-1]))
         pace(2 + len(effect) // BYTES_PER_STEP)
     return Writes(parsed, lines=lines)

@@ -11,12 +11,13 @@ from typing import Any
 
 import pytest
 
-from psdb_base import large_requests, pausing
+from psdb_base import pausing
 from psdb_base.errors import MongoError
 from psdb_base.large_requests import as_large_request, paced_repr, retain
 from psdb_base.pausing import CHECK, Pause, hosted, pausable
 from psdb_query.regex import engine
 from psdb_query.regex.engine import compile_regex
+from psdb_world import collector
 
 
 def on_loop(test: Callable[..., Any]) -> Callable[..., None]:
@@ -33,7 +34,7 @@ def closure_over(value: object) -> Callable[[], object]:
 
 @on_loop
 async def test_retained_objects_are_freed_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(large_requests, "RELEASE_OBJECTS", 100)
+    monkeypatch.setattr(collector, "RELEASE_OBJECTS", 100)
     leaves: weakref.WeakSet[Leaf] = weakref.WeakSet()
     in_use = [Leaf()]
 
@@ -43,7 +44,7 @@ async def test_retained_objects_are_freed_in_slices(monkeypatch: pytest.MonkeyPa
         conditions = [{"test": closure_over(leaf), "shared": in_use} for leaf in made]
         retain((closure_over(conditions), closure_over(conditions)))
 
-    await as_large_request(request())
+    await as_large_request(request(), collector.release_later)
     counts = [len(leaves)]
     while counts[-1] and len(counts) < 1000:
         await asyncio.sleep(0)
@@ -69,9 +70,9 @@ async def test_the_text_of_a_large_specification(monkeypatch: pytest.MonkeyPatch
 
     for spec in ([{"a": [*range(9000), wanted]}], {**dict.fromkeys(range(9000)), "z": wanted}):
         before = Pause.count
-        assert repr(wanted) in await hosted(as_large_request(request(spec)))
+        assert repr(wanted) in await hosted(as_large_request(request(spec), list.clear))
         assert Pause.count - before >= 8
-    assert repr(wanted) in await as_large_request(request([{"a": wanted}]))
+    assert repr(wanted) in await as_large_request(request([{"a": wanted}]), list.clear)
 
 
 @pytest.mark.parametrize("is_killed", [False, True])
