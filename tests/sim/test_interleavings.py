@@ -191,8 +191,8 @@ def test_a_possibly_deposed_primary_does_not_report_absence() -> None:
 def test_an_unawaited_entry_does_not_prove_leadership(monkeypatch: pytest.MonkeyPatch) -> None:
     settle = replicated_writes.settle
 
-    async def overtaken(replica_set: Any, *arguments: Any) -> Document | None:
-        failure = await settle(replica_set, *arguments)
+    async def overtaken(replica_set: Any, *arguments: Any, **options: Any) -> Document | None:
+        failure = await settle(replica_set, *arguments, **options)
         replica_set.storage.engine.writer.append_noop()  # another client's write, during the wait
         return failure
 
