@@ -30,6 +30,7 @@ def test_the_loader_is_named() -> None:
 
 
 @needs_countries
+@pytest.mark.external
 def test_the_python_session(world: Server) -> None:
     with session() as names:
         for block in blocks(PAGE, "python", "Query with PyMongo"):
@@ -59,6 +60,7 @@ def test_the_mongosh_session(world: Server) -> None:
 
 @pytest.mark.skipif(shutil.which("jq") is None, reason="jq is not installed")
 @needs_countries
+@pytest.mark.external
 def test_the_files(world: Server) -> None:
     """Runs last: it stops the server, so that the data files are complete."""
     world.stop()

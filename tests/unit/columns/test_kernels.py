@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import math
+import operator
 import random
 from collections import Counter
 
@@ -90,7 +92,7 @@ def test_a_top_k_sort_buffers_few_rows():
 def test_sums_of_doubles_are_correctly_rounded():
     rng = random.Random(1)
     values = [rng.uniform(-1, 1) * 10.0 ** rng.randint(-6, 12) for _ in range(3000)]
-    assert sum(values) != math.fsum(values)
+    assert functools.reduce(operator.add, values) != math.fsum(values)
     documents = [{"x": value} for value in values]
     group = {"$group": {"_id": None, "sum": {"$sum": "$x"}}}
     (batch,) = vectorized([documents[:1000], documents[1000:]], [group])

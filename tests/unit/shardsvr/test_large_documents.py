@@ -288,7 +288,7 @@ def test_a_large_commit_is_sliced_and_atomic() -> None:
         documents = [{"_id": n, "a": n} for n in range(600)]
         await server.run({**insert(*documents), **IN_TRANSACTION, "startTransaction": True})
         commit, counts = await started(server.run(COMMIT)), []
-        while 600 not in counts:
+        while 600 not in counts and len(counts) < 1000:  # polling stops the virtual clock
             counts.append((await server.run({"count": "c", "query": {"a": {"$gte": 0}}}))["n"])
             await asyncio.sleep(0)
         await commit
