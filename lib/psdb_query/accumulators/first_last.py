@@ -104,12 +104,17 @@ class LastColumn(Column):
 class FirstN(State):
     """The first `n` values; missing ones count as null."""
 
-    __slots__ = ("_kept", "_n", "has_overflowed")
+    __slots__ = ("_has_overflowed", "_kept", "_n")
 
     def __init__(self, n: int) -> None:
         self._n = n
         self._kept: list[Any] = []
-        self.has_overflowed = False
+        self._has_overflowed = False
+
+    @property
+    def needs_input(self) -> bool:
+        """Whether MongoDB's classic engine evaluates the next document."""
+        return not (self.is_full if self._n == 1 else self._has_overflowed)
 
     @property
     def is_full(self) -> bool:
@@ -117,7 +122,7 @@ class FirstN(State):
 
     def add(self, value: Any) -> None:
         if self.is_full:
-            self.has_overflowed = True
+            self._has_overflowed = True
         else:
             self._kept.append(null_if_missing(value))
 
@@ -134,7 +139,7 @@ class FirstN(State):
 class FirstNColumn(StateColumn):
     """The states of `$firstN`. Documents of a group that is full are not evaluated.
 
-    MongoDB's classic engine evaluates one more, whose errors are therefore raised.
+    Unless `n` is 1, MongoDB's classic engine evaluates one more, whose errors are therefore raised.
     """
 
     __slots__ = ()
@@ -144,7 +149,7 @@ class FirstNColumn(StateColumn):
         is_slot_based = SLOT_BASED in env
         for slot, doc in zip(slots, batch, strict=True):
             state = states[slot]
-            if not (state.is_full if is_slot_based else state.has_overflowed):
+            if not state.is_full or (state.needs_input and not is_slot_based):
                 state.add(self._values([doc], env)[0])
 
 

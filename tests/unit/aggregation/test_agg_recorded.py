@@ -839,6 +839,12 @@ CASES = [
     ),
     case(
         "laziness",
+        numbered([{"v": "a"}, {"v": "a"}, {"v": 1}]),
+        [{"$group": {"_id": 0, "r": {"$firstN": {"n": 2, "input": {"$split": ["$v", "a"]}}}}}],
+        Fails(40085),
+    ),
+    case(
+        "laziness",
         numbered([{"v": "1"}, {"v": "x"}]),
         [{"$project": {"r": {"$let": {"vars": {"u": {"$toInt": "$v"}}, "in": 1}}}}],
         [{"_id": 0, "r": 1}, {"_id": 1, "r": 1}],

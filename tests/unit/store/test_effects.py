@@ -129,7 +129,7 @@ def test_format_1_matches_released_versions() -> None:
     ({"missing": 1}, {"_id": 1}, {"_id": 1}),
 ])  # fmt: skip
 def test_the_key_holds_the_shard_keys_fields(key: Any, old: Any, new: Any) -> None:
-    """The new values for an update and the old ones for a delete, in MongoDB's field order."""
+    """An update and a delete log the values before the change, in MongoDB's field order."""
 
     async def main(world: World) -> None:
         engine = await open_engine(world)
@@ -143,7 +143,7 @@ def test_the_key_holds_the_shard_keys_fields(key: Any, old: Any, new: Any) -> No
         await engine.committed(index)
         (entry,) = await engine.log_reader.read(index - 1, 1)
         keys = [effect.document_key for effect in entry.effects]
-        assert [list(one.items()) for one in keys] == [list(one.items()) for one in (old, new, new)]
+        assert [list(one.items()) for one in keys] == [list(one.items()) for one in (old, old, new)]
 
     run(main, SimDisk())
 
