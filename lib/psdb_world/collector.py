@@ -11,7 +11,6 @@ A frozen object can be freed only by reference counting, so code must break the 
 
 from __future__ import annotations
 
-import asyncio
 import gc
 import sys
 from collections.abc import Iterator
@@ -57,6 +56,7 @@ def _on_collection(phase: str, info: dict[str, int]) -> None:
 
 def release_later(objects: list[Any]) -> None:
     """Empty a list in the background, one slice per iteration of the event loop."""
+    import asyncio  # startup imports this module first, to pause the collector for the others
 
     def release_next() -> None:
         _release_slice(objects)

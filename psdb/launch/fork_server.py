@@ -45,7 +45,12 @@ _LINE_BYTES: Final = 65536
 _MODULES: Final = {
     "configsvr": ("psdb_configsvr.commands.table", "psdb_configsvr.server"),
     "router": ("psdb_router.commands.table", "psdb_router.servers.replica_set"),
-    "shardsvr": ("psdb_shardsvr.commands.table", "psdb_shardsvr.member"),
+    "shardsvr": (
+        "psdb_shardsvr.commands.table",
+        "psdb_shardsvr.fast_path.commands",
+        "psdb_shardsvr.member",
+        "psdb_shardsvr.replication.lifecycle",
+    ),
 }
 
 

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from importlib.machinery import BuiltinImporter, ModuleSpec, SourceFileLoader
 from typing import Final
 
 from psdb_world import collector
@@ -13,9 +15,32 @@ _UNUSED: Final = ("better_exceptions", "rich", "twisted")
 """structlog imports these if they are installed, for renderers that PSDB does not use."""
 
 
+class SourceFinder:
+    """Finds PSDB's own modules with one system call each, which saves a tenth of the import time.
+
+    They are always source files in their package's only directory. Anything else, such as a package
+    or an installation in a zip file, is left to Python's finders.
+    """
+
+    @staticmethod
+    def find_spec(
+        name: str, path: Sequence[str] | None, _target: object = None
+    ) -> ModuleSpec | None:
+        if not name.startswith("psdb") or not path:
+            return None
+        file = f"{path[0]}{os.sep}{name.rpartition('.')[2]}.py"
+        if not os.path.isfile(file):  # noqa: PTH113 -- a `Path` costs more than the call
+            return None
+        spec = ModuleSpec(name, SourceFileLoader(name, file), origin=file)
+        spec.has_location = True
+        return spec
+
+
 @contextmanager
 def importing_server() -> Iterator[None]:
     """Speed up the imports of a process that is about to become a server."""
+    if SourceFinder not in sys.meta_path:  # after any hooks, which must still see each import
+        sys.meta_path.insert(sys.meta_path.index(BuiltinImporter), SourceFinder)
     hidden = [name for name in _UNUSED if name not in sys.modules]
     sys.modules.update(dict.fromkeys(hidden))  # type: ignore[arg-type]
     try:

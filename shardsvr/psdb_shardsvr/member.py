@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from copy import copy
-from functools import partial
-from typing import TYPE_CHECKING, Any
+from functools import cached_property, partial
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
@@ -38,8 +38,6 @@ from psdb_shardsvr.core.role import ReplicationRole
 from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.core.tasks import BackgroundTasks
-from psdb_shardsvr.fast_path import commands as fast_path
-from psdb_shardsvr.fast_path.base import FastPathContext
 from psdb_shardsvr.maintenance import profiler, status, ttl
 from psdb_shardsvr.maintenance.accounting import account, account_plan
 from psdb_shardsvr.maintenance.backups import Backups
@@ -56,11 +54,6 @@ from psdb_shardsvr.migration import recovery
 from psdb_shardsvr.migration.context import Migrations
 from psdb_shardsvr.migration.range_deletion import RangeDeleter
 from psdb_shardsvr.pipelines import spill
-from psdb_shardsvr.pipelines.ports import PipelineRunner
-from psdb_shardsvr.replication import lifecycle, stepdown, transport
-from psdb_shardsvr.replication import status as replication_status
-from psdb_shardsvr.replication.oplog import periodic_noops
-from psdb_shardsvr.replication.replica_set import ReplicaSet
 from psdb_shardsvr.search.registry import SearchIndexes
 from psdb_shardsvr.sharding import config_servers
 from psdb_shardsvr.sharding.documents import Records
@@ -71,12 +64,8 @@ from psdb_shardsvr.transactions import reporting
 from psdb_shardsvr.transactions.sessions import Transactions
 from psdb_shardsvr.transactions.snapshot_reads import WINDOW, History, SnapshotReads
 from psdb_shardsvr.transactions.two_phase_commit import CommitCoordinators
-from psdb_shardsvr.writes.deletes import DeleteExecutor
 from psdb_shardsvr.writes.documents import DocumentPreparer
 from psdb_shardsvr.writes.inserts import InsertExecutor
-from psdb_shardsvr.writes.selections import DocumentSelector
-from psdb_shardsvr.writes.statement_batches import StatementBatches
-from psdb_shardsvr.writes.updates import UpdateExecutor
 from psdb_shardsvr.writes.validation import Validators
 from psdb_shardsvr.writes.writer import WriterFactory
 from psdb_store.engine import Engine
@@ -87,7 +76,17 @@ from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import World
 
 if TYPE_CHECKING:
+    from psdb_shardsvr.fast_path.base import FastPathContext
     from psdb_shardsvr.pipelines.output import OutputStages
+    from psdb_shardsvr.pipelines.ports import PipelineRunner
+    from psdb_shardsvr.replication.replica_set import ReplicaSet
+    from psdb_shardsvr.writes.deletes import DeleteExecutor
+    from psdb_shardsvr.writes.selections import DocumentSelector
+    from psdb_shardsvr.writes.statement_batches import StatementBatches
+    from psdb_shardsvr.writes.updates import UpdateExecutor
+
+_PLANNING_COMPONENTS: Final = ("deletes", "pipelines", "selector", "statement_batches", "updates")
+"""These are built on first use, so that a server can listen before it has imported the planner."""
 
 
 class Member(Node):
@@ -142,8 +141,10 @@ class Member(Node):
         )
         self.replica_set: ReplicaSet | None = None
         name = options.get("replication", {}).get("replSetName")
-        if name:
-            self.replica_set = ReplicaSet(
+        if name:  # a standalone never imports the code of replica sets
+            from psdb_shardsvr.replication import replica_set
+
+            self.replica_set = replica_set.ReplicaSet(
                 name, self, world, self.clock, self.storage, self.tasks, self.fail_points
             )
         self.replication: ReplicationRole = self.replica_set or ReplicationRole()
@@ -233,29 +234,61 @@ class Member(Node):
             SnapshotCatalog(self.storage, self.identity, self.sharding, self.versions),
             self.world.log,
         )
-        storage, collections, contexts = self.storage, self.collections, self.contexts
-        versions, sections = self.versions, self.sharding.sections
         self.preparer = DocumentPreparer(self.clock, self.world.random)
-        self.writers = WriterFactory(storage, self.transactions)
-        self.selector = DocumentSelector(collections, contexts, versions)
+        self.writers = WriterFactory(self.storage, self.transactions)
         self.inserts = InsertExecutor(
-            storage, collections, contexts, versions, self.validators, self.preparer
+            self.storage,
+            self.collections,
+            self.contexts,
+            self.versions,
+            self.validators,
+            self.preparer,
         )
-        self.updates = UpdateExecutor(
-            collections, self.selector, sections, self.validators, self.world.random
+        for name in _PLANNING_COMPONENTS:  # a copy of this member builds its own
+            vars(self).pop(name, None)
+
+    @cached_property
+    def selector(self) -> DocumentSelector:
+        from psdb_shardsvr.writes.selections import DocumentSelector
+
+        return DocumentSelector(self.collections, self.contexts, self.versions)
+
+    @cached_property
+    def updates(self) -> UpdateExecutor:
+        from psdb_shardsvr.writes.updates import UpdateExecutor
+
+        return UpdateExecutor(
+            self.collections,
+            self.selector,
+            self.sharding.sections,
+            self.validators,
+            self.world.random,
         )
-        self.statement_batches = StatementBatches(
-            collections, self.versions, self.clock, self.world.random
-        )
-        self.deletes = DeleteExecutor(collections, self.selector, sections)
-        self.pipelines = PipelineRunner(
+
+    @cached_property
+    def statement_batches(self) -> StatementBatches:
+        from psdb_shardsvr.writes.statement_batches import StatementBatches
+
+        return StatementBatches(self.collections, self.versions, self.clock, self.world.random)
+
+    @cached_property
+    def deletes(self) -> DeleteExecutor:
+        from psdb_shardsvr.writes.deletes import DeleteExecutor
+
+        return DeleteExecutor(self.collections, self.selector, self.sharding.sections)
+
+    @cached_property
+    def pipelines(self) -> PipelineRunner:
+        from psdb_shardsvr.pipelines.ports import PipelineRunner
+
+        return PipelineRunner(
             self.world,
             self.parameters,
-            storage,
+            self.storage,
             self.catalog,
-            collections,
-            contexts,
-            versions,
+            self.collections,
+            self.contexts,
+            self.versions,
             self._output_stages,
         )
 
@@ -321,12 +354,17 @@ class Member(Node):
         stack = command_stack(admissions, self.read_concern, self.write_layers, self.local_database)
         in_transactions = transaction_stack(admissions, statements, self.write_layers)
         self.compose(stack, in_transactions)
-        self._fast_path = FastPathContext(
+        self._stacks = stack, in_transactions
+
+    @cached_property
+    def _fast_path(self) -> FastPathContext:
+        from psdb_shardsvr.fast_path.base import FastPathContext
+
+        return FastPathContext(
             self,
-            stack,
-            in_transactions,
-            storage,
-            replica_set,
+            *self._stacks,
+            self.storage,
+            self.replica_set,
             self._epoch,
             self.sharding,
             self.transactions,
@@ -367,12 +405,16 @@ class Member(Node):
         """The message handler. In a replica set, Raft messages bypass command dispatch."""
         if self.replica_set is None:
             return super().handler
+        from psdb_shardsvr.replication import transport
+
         return partial(transport.dispatch, self, self.replica_set.transport)
 
     def open_fast_path(
         self, known: RequestTemplate, routed: RoutingMetadata | None
     ) -> FastPath | None:
         """Return the fast path for a request template; see `psdb_shardsvr.fast_path`."""
+        from psdb_shardsvr.fast_path import commands as fast_path
+
         return super().open_fast_path(known, routed) or fast_path.open_fast_path(
             self._fast_path, known, routed
         )
@@ -393,6 +435,8 @@ class Member(Node):
         await self.storage.open(self.world, self.clock)
         spill.sweep(self.world, self.storage.dbpath)
         if self.replica_set is not None:
+            from psdb_shardsvr.replication import lifecycle
+
             await self.local_database.start()
             await lifecycle.start(self.replica_set)
         else:
@@ -400,6 +444,8 @@ class Member(Node):
         await super().start()
         self.spawn(self.ttl.run())
         if self.replica_set is not None:
+            from psdb_shardsvr.replication.oplog import periodic_noops
+
             self.spawn(periodic_noops.write(self.storage, self.replica_set, self.parameters))
         self.spawn(self.range_deleter.run())
         self.spawn(
@@ -490,11 +536,15 @@ class Member(Node):
     async def before_shutdown(self, *, force: bool, timeout_seconds: int) -> None:
         """Transfer leadership. Raises ExceededTimeLimit (262) on failure, unless `force` is set."""
         if self.replica_set is not None:
+            from psdb_shardsvr.replication import stepdown
+
             await stepdown.before_shutdown(self.replica_set, timeout_seconds, force=force)
 
     async def stop(self) -> None:
         """Transfer leadership, stop serving, write a checkpoint and release the dbpath."""
         if self.replica_set is not None:
+            from psdb_shardsvr.replication import lifecycle
+
             await lifecycle.stop(self.replica_set)
         await super().stop()
         await self.tasks.stop()
@@ -540,6 +590,8 @@ class Member(Node):
         """Return the role fields of `hello`."""
         if self.replica_set is None:
             return {primary: True}
+        from psdb_shardsvr.replication import status as replication_status
+
         return replication_status.describe(self.replica_set, primary)
 
     def default_host(self) -> str:

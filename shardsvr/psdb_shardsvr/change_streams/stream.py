@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from psdb_base import bson_codec, order, paths, resume_tokens
 from psdb_base.errors import Code, MongoError
@@ -21,11 +21,13 @@ from psdb_shardsvr.change_streams import images
 from psdb_shardsvr.change_streams.events import Change
 from psdb_shardsvr.change_streams.feed import Feed, ParsedEntry
 from psdb_shardsvr.core.storage import Storage
-from psdb_shardsvr.pipelines.ports import Ports
 from psdb_store.engine import Engine
 from psdb_store.records.record import Record
 from psdb_store.records.states import Committed
 from psdb_world.ports import Clock
+
+if TYPE_CHECKING:
+    from psdb_shardsvr.pipelines.ports import Ports
 
 _PART_BYTES_MAX: Final = 47_000_000
 """The size limit of an event sent to a router, whose stages may shrink it: one wire message."""

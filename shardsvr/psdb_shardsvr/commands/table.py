@@ -29,17 +29,17 @@ def _connections() -> Iterable[Command]:
     return (*COMMON, *shard_identity.COMMANDS)
 
 
+def _inserts() -> Iterable[Command]:
+    from psdb_shardsvr.commands.writes import insert
+
+    return insert.COMMANDS
+
+
 def _writes() -> Iterable[Command]:
     from psdb_shardsvr.commands import transactions
-    from psdb_shardsvr.commands.writes import delete, find_and_modify, insert, update
+    from psdb_shardsvr.commands.writes import delete, find_and_modify, update
 
-    return (
-        *delete.COMMANDS,
-        *find_and_modify.COMMANDS,
-        *insert.COMMANDS,
-        *transactions.COMMANDS,
-        *update.COMMANDS,
-    )
+    return (*delete.COMMANDS, *find_and_modify.COMMANDS, *transactions.COMMANDS, *update.COMMANDS)
 
 
 def _queries() -> Iterable[Command]:
@@ -113,5 +113,5 @@ def _unsupported() -> Iterable[Command]:
 
 
 MEMBER_COMMANDS: Final = CommandTable(
-    _connections, _writes, _queries, _definitions, _others, _unsupported
+    _connections, _inserts, _writes, _queries, _definitions, _others, _unsupported
 )

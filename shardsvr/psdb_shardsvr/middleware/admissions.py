@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from bson.timestamp import Timestamp
 
@@ -18,11 +18,13 @@ from psdb_shardsvr.core.metadata_epoch import MetadataEpoch
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.maintenance.profiler import Profiler
 from psdb_shardsvr.middleware.local_database import LocalDatabase
-from psdb_shardsvr.replication.replica_set import ReplicaSet
 from psdb_shardsvr.sharding.critical_sections import CriticalSections
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
 from psdb_shardsvr.transactions.waiting import decided
 from psdb_world.hybrid_clock import HybridClock, timestamp_to_int
+
+if TYPE_CHECKING:
+    from psdb_shardsvr.replication.replica_set import ReplicaSet
 
 _ON_ADMIN: Final = ("bulkWrite", "renameCollection")
 """Commands that run on `admin` but write to user databases."""

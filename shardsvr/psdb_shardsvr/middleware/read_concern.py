@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Coroutine
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from psdb_server.dispatch.command import Reply, Request
 from psdb_server.dispatch.middleware import Run
 from psdb_shardsvr.core.storage import Storage
-from psdb_shardsvr.replication.replica_set import ReplicaSet
 from psdb_shardsvr.transactions.snapshot_reads import SnapshotReads
+
+if TYPE_CHECKING:
+    from psdb_shardsvr.replication.replica_set import ReplicaSet
 
 
 class ReadConcernLayer:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
@@ -19,9 +19,11 @@ from psdb_shardsvr.core.metadata_epoch import MetadataEpoch
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.middleware.admissions import check_write_block
 from psdb_shardsvr.replication import replicated_writes
-from psdb_shardsvr.replication.replica_set import ReplicaSet
 from psdb_shardsvr.replication.write_replies import answer, on_one_member, with_failure
 from psdb_shardsvr.transactions.waiting import check_out_session
+
+if TYPE_CHECKING:
+    from psdb_shardsvr.replication.replica_set import ReplicaSet
 
 
 class WriteLayers:

@@ -123,7 +123,7 @@ BANNED_IMPORTS = {
     | SYNC
     | TESTS
     | EMBEDDED
-    | {"lib/psdb_base/numpy_import.py"}
+    | {"lib/psdb_base/numpy_import.py", "psdb/launch/imports.py"}
     | {"psdb/launch/first_user.py", "psdb/cli/options.py", "psdb/cli/argument_types.py"},
     "pickle": set(),
     "random": {"lib/psdb_world/ports.py"},

@@ -26,6 +26,7 @@ PUBLIC = {
 }
 """The API for applications and their tests."""
 KEPT = {
+    "has_location",  # importlib reads it
     # asyncio and ctypes call these.
     "_asyncio_future_blocking",
     "connection_lost",

@@ -56,7 +56,7 @@ def test_a_part_that_failed_to_load_is_tried_again() -> None:
 
 
 @pytest.mark.slow
-def test_a_cluster_that_only_inserts_imports_no_administrative_commands(tmp_path) -> None:
+def test_a_cluster_that_only_inserts_imports_no_other_commands_and_no_planner(tmp_path) -> None:
     program = f"""
 import asyncio, sys
 from psdb.launch.cluster import LocalCluster
@@ -77,5 +77,6 @@ asyncio.run(main())
     modules = subprocess.check_output([sys.executable, "-c", program], text=True).split()
     assert "psdb_shardsvr.commands.writes.insert" in modules
     assert "psdb_shardsvr.commands.accounts.users" not in modules
+    assert "psdb_shardsvr.planning" not in modules
     assert "psdb_configsvr.commands.balancer" not in modules
     assert "psdb_router.commands.admin.backup" not in modules

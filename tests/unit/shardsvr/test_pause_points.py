@@ -75,7 +75,7 @@ REQUESTS: dict[str, Callable[[int], Doc]] = {
     "$project": lambda n: aggregate({"$project": {f"f{v}": 1 for v in range(n // 2)}}),
     "$sort": lambda _: aggregate({"$sort": {"a": 1}}, {"$skip": 1}),
     "$group": lambda _: aggregate({"$group": {"_id": "$a"}}),
-    "$zip": lambda _: value({"$zip": {"inputs": ["$a"], "useLongestLength": True}}),
+    "$zip": lambda _: value({"$zip": {"inputs": ["$a", [1]], "useLongestLength": True}}),
     "$lookup": lambda _: aggregate(
         {"$lookup": {"from": "c", "localField": "a", "foreignField": "_id", "as": "r"}},
         {"$match": {"r": {"$size": 0}}},
