@@ -198,12 +198,12 @@ async def aggregate_on_shards(request: Request[Router]) -> Reply:
         raise MongoError(
             6789102, "The $shardedDataDistribution stage must be run on the admin database"
         )
-    compile_pipeline(
+    source: Any = compile_pipeline(
         pipeline[:1],
         CompileContext(),
         database=db,
         collection=target if type(target) is str else None,
-    )
+    ).stages
     check_read_concern(pipeline, request.generic.read_concern.get("level"))
     if name == "$shardedDataDistribution":
         from psdb_router.commands.admin.sharding import data_distribution
@@ -222,7 +222,7 @@ async def aggregate_on_shards(request: Request[Router]) -> Reply:
     elif name == "$currentOp":
         rows = await _operations(router, pipeline[0][name])
     else:  # $listLocalSessions
-        rows = session_rows(router, pipeline[0][name])
+        rows = session_rows(router, source[0].spec)
     if name in ("$currentOp", "$listLocalSessions"):
         spec = pipeline[0][name]
         all_users = spec.get("allUsers") or spec.get("users")
