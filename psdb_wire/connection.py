@@ -45,7 +45,7 @@ class Connection:
         own_address: The local address that the client connected to.
         account: The authenticated user and their privileges, if any.
         login: The authentication conversation in progress, if any.
-        templates: The request templates cached for this connection.
+        templates: The request templates cached for this connection, by command and collection.
         template_misses: The number of requests that matched no template.
         shortcut: The fast path, which is offered each raw message before it is parsed. It may
             answer an OP_MSG without flags, either like a handler or by calling the `Send` function
@@ -63,7 +63,6 @@ class Connection:
     own_address = ""
     account: Any = None
     login: Any = None
-    templates: tuple[Any, ...] = ()
     template_misses = 0
     shortcut: Callable[[Connection, bytes, Send], Result | Awaitable[Result]] | None = None
 
@@ -73,6 +72,7 @@ class Connection:
         self.client: Document | None = None
         self.compressors: list[str] = []
         self.state: dict[str, Any] = {}
+        self.templates: dict[bytes, tuple[Any, ...]] = {}
         self.closed = False
         self.kind = PeerKind.UNKNOWN
 

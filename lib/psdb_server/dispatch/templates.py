@@ -78,7 +78,9 @@ _SIZE: Final = struct.Struct("<i")
 _FILTER_AT: Final = len(b"\x03filter\0")
 _LONG: Final = 0x12
 _MESSAGE_BYTES_MAX: Final = 16 * 1024
-_TEMPLATES_MAX: Final = 16
+_TEMPLATES_MAX: Final = 64
+_TEMPLATES_PER_TARGET: Final = 16
+"""The templates for one command on one collection are tried in turn."""
 LEARN_EVERY: Final = 7
 """One in this many unmatched requests creates a template, which costs about what a hit saves."""
 
@@ -282,7 +284,7 @@ def try_fast_path(connection: Connection, raw: bytes, send: Send) -> Answer:
         return None
     account = connection.account
     template: RequestTemplate
-    for template in connection.templates:
+    for template in connection.templates.get(_target_of(raw), ()):
         if (
             raw.startswith(template.head, _FIELDS_AT)
             and template.account is account
@@ -343,9 +345,24 @@ async def _learn(node: Node, connection: Connection, message: Message) -> Result
         template = RequestTemplate(node, connection, message, body)
     except ValueError:
         return reply
-    connection.templates = (template, *connection.templates[: _TEMPLATES_MAX - 1])
+    _keep(connection.templates, _target_of(message.raw), template)
     connection.shortcut = try_fast_path
     return reply
+
+
+def _target_of(raw: bytes) -> bytes:
+    """Return the start of a message's body, which names the command and its collection."""
+    value_at = raw.find(0, _FIELDS_AT) + 1
+    return raw[_FIELDS_AT : raw.find(0, value_at + _SIZE.size)]
+
+
+def _keep(
+    templates: dict[bytes, tuple[RequestTemplate, ...]], target: bytes, template: RequestTemplate
+) -> None:
+    """Add a template, and evict the oldest ones beyond the limits."""
+    templates[target] = (template, *templates.pop(target, ())[: _TEMPLATES_PER_TARGET - 1])
+    if sum(map(len, templates.values())) > _TEMPLATES_MAX:
+        del templates[next(iter(templates))]
 
 
 def _reads_collection(body: Document) -> bool:

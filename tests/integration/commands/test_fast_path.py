@@ -15,6 +15,7 @@ from pymongo import InsertOne, MongoClient
 from pymongo.errors import BulkWriteError
 
 from psdb.testing import ReplicaSet, ShardedCluster
+from psdb_server.dispatch.templates import LEARN_EVERY
 from psdb_wire.frames import build_op_msg
 from support.errors import code_of
 from support.servers import RawClient, Server
@@ -412,3 +413,24 @@ def test_the_fast_path_respects_chunk_ownership():
                     things.insert_one({"_id": n}, session=session)
                 assert things.find_one(n) == {"_id": n}
             assert things.distinct("_id") == list(range(40))
+
+
+def test_a_connection_keeps_templates_for_many_collections(client):
+    names = [f"c{number}" for number in range(30)]
+    for name in names:
+        client.many[name].insert_one({"_id": name})
+    raw = RawClient(client.address)
+
+    def read(name):
+        reply = raw.command({"find": name, "filter": {"_id": name}, "$db": "many"})
+        assert reply["cursor"]["firstBatch"] == [{"_id": name}]
+
+    for name in names:
+        for _ in range(LEARN_EVERY):
+            read(name)
+    before = express_count(client)
+    for name in names:
+        read(name)
+    assert express_count(client) == before + len(names)
+    raw.close()
+    client.drop_database("many")
