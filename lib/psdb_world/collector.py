@@ -26,6 +26,8 @@ The first exceeds the containers of a typical batch of documents, which are thus
 """
 RELEASE_OBJECTS: Final = 8192
 """The number of references that are dropped in one slice."""
+_LEAVES: Final = frozenset({bool, bytes, float, int, str, type(None)})
+"""Common types whose objects refer to no others."""
 _SURVIVORS_MAX: Final = 20_000
 """The survivors of a full collection are frozen if there are more than this many."""
 
@@ -76,6 +78,8 @@ def _release_slice(objects: list[Any]) -> None:
         batch = objects[-budget:]
         del objects[-budget:]
         budget -= len(batch)
+        if _LEAVES.issuperset(map(type, batch)):
+            continue
         batch = [object(), *dict(zip(map(id, batch), batch, strict=True)).values()]
         counts = list(map(sys.getrefcount, batch))  # the first shows the count of an unused object
         objects += gc.get_referents(*compress(batch, map(counts[0].__eq__, counts)))
