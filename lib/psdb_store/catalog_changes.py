@@ -275,48 +275,89 @@ class CatalogChanges:
     # -- indexes ---------------------------------------------------------------------------------
 
     async def create_index(
+        self, c: Collection, ns: str, spec: Document, progress: builds.Progress = None
+    ) -> Index:
+        """Build one index, like `create_indexes`."""
+        return (await self.create_indexes(c, ns, [spec], progress))[0]
+
+    async def create_indexes(
         self,
         c: Collection,
         ns: str,
-        spec: Document,
+        specs: list[Document],
         progress: builds.Progress = None,
         waiting: WaitContext = nullcontext,
-    ) -> Index:
-        """Build an index without blocking writes, then commit it.
+    ) -> list[Index]:
+        """Build indexes in one scan, without blocking writes, then commit them together.
 
-        An identical existing index is returned as is. If an identical or conflicting index is being
-        built, this build waits for it, since it may still fail. Waits, mainly for commits, happen
-        inside `waiting()`.
+        Indexes that exist already are returned as they are. If an identical or conflicting index is
+        being built, this build waits for it, since it may still fail. Waits, mainly for commits,
+        happen inside `waiting()`.
 
-        `spec` is in stored form: without a collation the index uses binary order, whatever the
+        `specs` are in stored form: without a collation an index uses binary order, whatever the
         collection's default is. (`specifications.check` adds the default to a client's request.)
 
         Raises DuplicateKey (11000) and other errors; a failed build leaves nothing behind.
         """
-        engine = self._engine
         self._check(c, ns)
-        spec = specifications.check(spec)
-        while (blocker := _blocker(c, spec)) is not None:
+        specs = [specifications.check(spec) for spec in specs]
+        while (blocker := _blocker(c, specs)) is not None:
             with waiting():
                 await blocker
             self._check(c, ns)
-        existing = self._existing(c, spec)
-        if existing is not None:
-            existing.ref_count += 1
-            return existing
-        index = make_index(c, spec, engine.world.clock.now_ms())
+        existing, new = self._existing_and_new(c, specs)
+        for index in existing:
+            index.ref_count += 1
+        try:
+            if new:
+                await self._build(c, ns, new, progress, waiting)
+        except MongoError:
+            for index in existing:
+                with waiting():
+                    await self.rollback_index(c, index)
+            raise
+        return existing + new
+
+    def _existing_and_new(
+        self, c: Collection, specs: list[Document]
+    ) -> tuple[list[Index], list[Index]]:
+        """Return the requested indexes that exist, and empty ones for the others.
+
+        Raises on a conflict.
+        """
+        known = [index.spec for index in (*c.indexes.values(), *c.building.values())]
+        existing: dict[str, Index] = {}
+        new: list[Index] = []
+        for spec in specs:
+            name = same_or_conflict(known, spec)
+            if name is None:
+                new.append(make_index(c, spec, self._engine.world.clock.now_ms()))
+                known.append(spec)
+            elif name in c.indexes:
+                existing[name] = c.indexes[name]
+        return list(existing.values()), new
+
+    async def _build(
+        self,
+        c: Collection,
+        ns: str,
+        indexes: list[Index],
+        progress: builds.Progress,
+        waiting: WaitContext,
+    ) -> None:
+        engine = self._engine
         try:
             with self._index_build_context(c):
                 await builds.build(
-                    c, index, engine.options.slice_documents, lambda: engine.log_end, progress
+                    c, indexes, engine.options.slice_documents, lambda: engine.log_end, progress
                 )
             with waiting():
                 async with self._exclusive(ns):
-                    builds.check_not_aborted(c, index)
-                    await self._finish_index(c, index)
+                    builds.check_not_aborted(c, indexes)
+                    await self._finish_indexes(c, indexes)
         finally:
-            builds.abandon(c, index)
-        return index
+            for index in indexes:
+                builds.abandon(c, index)
 
     @contextmanager
     def _index_build_context(self, c: Collection) -> Iterator[None]:
@@ -331,18 +372,19 @@ class CatalogChanges:
             context = f"Index build failed: {build}: Collection {c.ns} ( {collection_uuid} )"
             raise error.with_context(context) from error
 
-    def _existing(self, c: Collection, spec: Document) -> Index | None:
-        """Return the existing index identical to `spec`, if any. Raises on a conflict."""
-        known = [*c.indexes.values(), *c.building.values()]
-        name = same_or_conflict([index.spec for index in known], spec)
-        return None if name is None else c.indexes[name]
+    async def _finish_indexes(self, c: Collection, indexes: list[Index]) -> None:
+        """Verify the finished indexes and log them, with writers blocked until the last commits."""
+        known = [other.spec for other in c.indexes.values()]
+        for index in indexes:
+            same_or_conflict(known, index.spec)
+            known.append(index.spec)
+            with self._index_build_context(c):
+                builds.check_finished(c, index)
+        for index in indexes[:-1]:
+            self._append_index(c, index, _WriterBlock([]))
+        await self._committed(self._append_index(c, indexes[-1], _WriterBlock([c])))
 
-    async def _finish_index(self, c: Collection, index: Index) -> None:
-        """Verify the finished index and log it, with writers blocked."""
-        same_or_conflict([other.spec for other in c.indexes.values()], index.spec)
-        with self._index_build_context(c):
-            builds.check_finished(c, index)
-
+    def _append_index(self, c: Collection, index: Index, block: _WriterBlock) -> int:
         def attach() -> None:
             # Applying the change attached an empty index, as on a secondary. Replace it with the
             # built one.
@@ -354,7 +396,7 @@ class CatalogChanges:
         if c.count:
             change["built"] = True
             self._engine.clock.tick()  # the oplog shows the build's start just before its commit
-        await self._log([(c, change)], [c], attach)
+        return self._append([(c, change)], block, attach)
 
     async def drop_index(self, c: Collection, ns: str, name: str) -> None:
         """Drop an index, or abort its build.
@@ -442,7 +484,7 @@ def _drop(c: Collection) -> Document:
     return {"drop": c.name, "view": True} if c.is_view else {"drop": c.name, "count": c.count}
 
 
-def _blocker(c: Collection, spec: Document) -> Awaitable[None] | None:
+def _blocker(c: Collection, specs: list[Document]) -> Awaitable[None] | None:
     """Return what a new index build must wait for before it checks the existing indexes.
 
     That is a catalog change in progress, or the build of an identical or conflicting index.
@@ -451,7 +493,7 @@ def _blocker(c: Collection, spec: Document) -> Awaitable[None] | None:
         return c.busy
     for index in c.building.values():
         try:
-            if same_or_conflict([index.spec], spec) is not None:
+            if any(same_or_conflict([index.spec], spec) is not None for spec in specs):
                 return index.finished
         except MongoError:
             return index.finished

@@ -255,14 +255,20 @@ class Engine:
         return self.set_search_indexes(c, newer)
 
     def create_index(
+        self, c: Collection, spec: Document, progress: Progress = None
+    ) -> Coroutine[Any, Any, Index]:
+        """Build one index, like `create_indexes`."""
+        return self._changes.create_index(c, c.ns, spec, progress)
+
+    def create_indexes(
         self,
         c: Collection,
-        spec: Document,
+        specs: list[Document],
         progress: Progress = None,
         waiting: catalog_changes.WaitContext = nullcontext,
-    ) -> Coroutine[Any, Any, Index]:
-        """Build an index without blocking writes; see `CatalogChanges.create_index`."""
-        return self._changes.create_index(c, c.ns, spec, progress, waiting)
+    ) -> Coroutine[Any, Any, list[Index]]:
+        """Build indexes without blocking writes; see `CatalogChanges.create_indexes`."""
+        return self._changes.create_indexes(c, c.ns, specs, progress, waiting)
 
     def drop_index(self, c: Collection, name: str) -> Change:
         """Drop an index. A build in progress fails with IndexBuildAborted (276)."""

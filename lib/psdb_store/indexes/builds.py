@@ -9,7 +9,7 @@ recorded during the build and rechecked at the end, because later writes may res
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from itertools import islice
 from typing import Final, TypeAlias
 
@@ -45,59 +45,69 @@ Progress: TypeAlias = Callable[[int, int], None] | None
 
 async def build(
     c: Collection,
-    index: Index,
+    indexes: list[Index],
     slice_documents: int,
     log_end: Callable[[], int],
     progress: Progress = None,
 ) -> None:
-    """Fill an index from a collection's records, yielding regularly to concurrent writes.
+    """Fill indexes from one scan of a collection, yielding regularly to concurrent writes.
 
     `log_end` returns the index of the last log entry, which shows whether there are such writes.
     """
-    index.ready = False
-    index.conflicts, index.skipped = {}, {}
-    c.building[index.name] = index
+
+    async def end_step() -> None:
+        if progress is not None:
+            progress(done, max(done, c.count))
+        await asyncio.sleep(0)
+        check_not_aborted(c, indexes)
+
+    for index in indexes:
+        index.ready = False
+        index.conflicts, index.skipped, index.removed = {}, {}, set()
+        c.building[index.name] = index
     c.index_list_changed()
-    index.removed = removed = set[bytes]()
-    runs, done = SortedRuns(), 0
+    runs, done = [SortedRuns() for _ in indexes], 0
     quiet, last_write = 0, log_end()
+    are_ordinary = all(index.is_ordinary for index in indexes)
+    step = max(1, slice_documents // _YIELDS_PER_BATCH)
     for records in c.batches(slice_documents):
         quiet, last_write = quiet + 1 if log_end() == last_write else 0, log_end()
-        is_quiet = quiet > _QUIET_BATCHES and index.is_ordinary
-        step = max(1, slice_documents // _YIELDS_PER_BATCH)
         steps = (records[start : start + step] for start in range(0, len(records), step))
-        for batch in pieces_of(records) if is_quiet else steps:
-            await hosted_for_all(_collect(runs, index, c, batch))
+        for batch in pieces_of(records) if quiet > _QUIET_BATCHES and are_ordinary else steps:
+            await hosted_for_all(_collect(runs, indexes, c, batch))
             done += len(batch)
-            if progress is not None:
-                progress(done, max(done, c.count))
-            await asyncio.sleep(0)
-            check_not_aborted(c, index)
+            await end_step()
+    for index, collected in zip(indexes, runs, strict=True):
+        await _insert_collected(index, collected, slice_documents, end_step)
+
+
+async def _insert_collected(
+    index: Index, runs: SortedRuns, slice_documents: int, end_step: Callable[[], Awaitable[None]]
+) -> None:
+    """Insert the collected entries, and leave only real duplicates in `index.conflicts`."""
+    removed, conflicts = index.removed, index.conflicts
+    assert conflicts is not None
     for entries in runs.drain(slice_documents):
         index.add_all([entry for entry in entries if entry not in removed] if removed else entries)
         if index.unique:
             _record_conflicts(index, entries)
-        if progress is not None:
-            progress(done, max(done, c.count))
-        await asyncio.sleep(0)
-        check_not_aborted(c, index)
+        await end_step()
     index.removed = None
-    conflicts = index.conflicts
     suspects = iter(list(conflicts))  # a large write records all of its keys unchecked
     while (keys := list(islice(suspects, slice_documents))) or index.is_merging:
         for key in keys:
             if len(index.scan(key, key, limit=2)) < 2:
                 del conflicts[key]
-        await asyncio.sleep(0)
-        check_not_aborted(c, index)
+        await end_step()
 
 
-def check_not_aborted(c: Collection, index: Index) -> None:
-    """Raise IndexBuildAborted (276) if the index or its collection has been dropped."""
-    if c.dropped:
-        raise _aborted(index, "collection dropped")
-    if index.stopped is not None:
-        raise index.stopped.copy()
+def check_not_aborted(c: Collection, indexes: list[Index]) -> None:
+    """Raise IndexBuildAborted (276) if the collection or one of the indexes has been dropped."""
+    for index in indexes:
+        if c.dropped:
+            raise _aborted(index, "collection dropped")
+        if index.stopped is not None:
+            raise index.stopped.copy()
 
 
 async def stop(index: Index) -> None:
@@ -111,20 +121,42 @@ def _aborted(index: Index, reason: str) -> MongoError:
 
 
 @pausable
-async def _collect(runs: SortedRuns, index: Index, c: Collection, records: list[Record]) -> None:
-    """Add the entries of these records. `index.removed` notes those that go stale in a pause."""
-    for entries in chunks(_latest_entries(index, c, records)):
-        runs.extend(entries)
+async def _collect(
+    runs: list[SortedRuns], indexes: list[Index], c: Collection, records: list[Record]
+) -> None:
+    """Add the entries of the current versions of these records to the runs of each index.
+
+    `index.removed` notes the entries that go stale in a pause.
+    """
+    latest = list(filter(None, map(c.records.get, [record.rid for record in records])))
+    targets = list(zip(indexes, runs, strict=True))
+    if _has_long_documents(latest):
+        for record in latest:
+            doc = record.peek()
+            for index, collected in targets:
+                _extend(collected, _entries_of(index, doc, record.rid))
+        return
+    docs, rids = peek_all(latest, _key_fields(indexes)), [record.rid for record in latest]
+    for index, collected in targets:
+        _extend(collected, _entries_of_all(index, docs, rids))
 
 
 @pausable
-def _latest_entries(index: Index, c: Collection, records: list[Record]) -> list[bytes]:
-    """Compute the index entries of the current versions of these records."""
-    latest = list(filter(None, map(c.records.get, [record.rid for record in records])))
-    if _has_long_documents(latest):
-        return [entry for one in latest for entry in _entries_of(index, one.peek(), one.rid)]
-    rids = [record.rid for record in latest]
-    docs = peek_all(latest, index.key_fields if index.is_ordinary else None)
+def _extend(runs: SortedRuns, entries: list[bytes]) -> None:
+    for chunk in chunks(entries):
+        runs.extend(chunk)
+
+
+def _key_fields(indexes: list[Index]) -> list[str] | None:
+    """Return the top-level fields that some indexes need, or None for whole documents."""
+    if not all(index.is_ordinary for index in indexes):
+        return None
+    return [name for index in indexes for name in index.key_fields or ()]
+
+
+@pausable
+def _entries_of_all(index: Index, docs: list[Document], rids: list[int]) -> list[bytes]:
+    """Compute the entries of some documents, deferring any violation."""
     batch = index.batch_entries(docs, rids)
     if batch is None:
         pairs = zip(docs, rids, strict=True)
@@ -237,8 +269,7 @@ async def scanned_tree(c: Collection, index: Index, slice_documents: int) -> BTr
 
     @pausable
     async def collect(records: list[Record]) -> None:
-        for entries in chunks(record_entries(index, records)):
-            runs.extend(entries)
+        _extend(runs, record_entries(index, records))
 
     runs, tree = SortedRuns(), BTree([])
     for records in c.batches(slice_documents):
@@ -262,7 +293,7 @@ def record_entries(index: Index, records: list[Record]) -> list[bytes]:
             found += [key + suffix for key in paced(keys)]
         return found
     rids = [record.rid for record in records]
-    docs = peek_all(records, index.key_fields if index.is_ordinary else None)
+    docs = peek_all(records, _key_fields([index]))
     entries, arrays = index.entries_of(docs, rids)
     for paths in arrays:
         index.note_paths(paths)

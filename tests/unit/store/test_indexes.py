@@ -412,6 +412,52 @@ def test_a_failed_build_leaves_nothing_behind(docs: list[Document], code: int) -
     _engine_test(body)
 
 
+def test_several_indexes_are_built_from_one_scan() -> None:
+    async def body(engine: Engine, c: Any) -> None:
+        await put(engine, c, *({"_id": n, "u": n, "v": [n, -n], "t": f"w{n}"} for n in range(100)))
+        specs = [
+            {"key": {"u": 1}, "name": "u", "unique": True},
+            {"key": {"v": -1}, "name": "v"},
+            {"key": {"u": 1}, "name": "u", "unique": True},
+            {"key": {"$**": 1}, "name": "all"},
+        ]
+        scanned: list[int] = []
+        work = engine.create_indexes(c, specs, lambda done, _total: scanned.append(done))
+        build = asyncio.ensure_future(work)
+        await asyncio.sleep(0)
+        with engine.unit() as unit:
+            unit.update(c, c.records[1], encode({"_id": 0, "u": -1, "v": 7}))
+            unit.delete(c, c.records[90])
+            unit.commit()
+        await build
+        assert scanned == sorted(scanned)
+        assert scanned[-1] <= 100
+        assert list(c.indexes) == ["_id_", "u", "v", "all"]
+        check_consistent(engine)
+
+    _engine_test(body)
+
+
+def test_a_violation_of_one_index_fails_all_of_a_build() -> None:
+    async def body(engine: Engine, c: Any) -> None:
+        await put(engine, c, {"_id": 1, "u": 1}, {"_id": 2, "u": 1})
+        old = {"key": {"w": 1}, "name": "w"}
+        await engine.create_index(c, old)
+        end = engine.log_end
+        specs = [
+            old,
+            {"key": {"v": 1}, "name": "v"},
+            {"key": {"u": 1}, "name": "u", "unique": True},
+        ]
+        with pytest.raises(MongoError) as refused:
+            await engine.create_indexes(c, specs)
+        assert refused.value.code == 11000
+        assert (list(c.indexes), c.building, engine.log_end) == (["_id_", "w"], {}, end)
+        assert c.indexes["w"].ref_count == 1
+
+    _engine_test(body)
+
+
 def test_a_build_yields_to_the_loop_often() -> None:
     async def main(world: World) -> None:
         engine = await open_engine(world, slice_documents=256)

@@ -146,18 +146,8 @@ async def _create_in(request: Request[Member], collection: Collection, *, existe
         for spec in checked:
             timeseries.check_index(collection, spec)
     _check_together([index.spec for index in collection.indexes.values()], checked)
-    made: list[Index] = []
-    try:
-        for number, spec in enumerate(checked, 1):
-            if spec in checked[: number - 1]:
-                continue
-            note = _progress(request, number, len(checked))
-            build = member.engine.create_index(collection, spec, note, waiting)
-            made.append(await member.catalog.change(build, request.op, works=True))
-    except MongoError:
-        for index in made:  # a command builds all of its indexes or none
-            await member.catalog.change(member.engine.rollback_index(collection, index))
-        raise
+    build = member.engine.create_indexes(collection, checked, _progress(request), waiting)
+    await member.catalog.change(build, request.op, works=True)
     return _reply(request, collection, before, existed=existed)
 
 
@@ -224,14 +214,13 @@ def _check_together(present: list[Document], checked: list[Document]) -> None:
             present.append(spec)
 
 
-def _progress(request: Request[Member], number: int, count: int) -> Callable[[int, int], None]:
+def _progress(request: Request[Member]) -> Callable[[int, int], None]:
     """Return a callback that reports a build in `currentOp` and checks for interruption."""
 
     def note(done: int, total: int) -> None:
         percent = 100 * done // max(total, 1)
-        which = f" ({number} of {count})" if count > 1 else ""
         request.op.progress = {
-            "msg": f"Index Build: scanning collection{which} Index Build: scanning collection: "
+            "msg": "Index Build: scanning collection Index Build: scanning collection: "
             f"{done}/{total} {percent}%",
             "done": done,
             "total": total,
