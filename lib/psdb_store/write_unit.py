@@ -435,7 +435,7 @@ class WriteUnit:
         self.abort()
 
 
-def insert_alone(
+def try_direct_insert(
     writer: LogWriter,
     at: int,
     wall_ms: int,

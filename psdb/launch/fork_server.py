@@ -49,7 +49,7 @@ _MODULES: Final = {
         "psdb_shardsvr.commands.table",
         "psdb_shardsvr.fast_path.commands",
         "psdb_shardsvr.member",
-        "psdb_shardsvr.replication.lifecycle",
+        "psdb_shardsvr.replication.service",
     ),
 }
 

@@ -21,7 +21,7 @@ class SnapshotTime:
         self.time = time
         self.is_first_choice = is_first_choice
 
-    def let_go(self) -> None:
+    def unpin(self) -> None:
         """Do nothing when the cursor closes: the shards hold the snapshot."""
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from copy import copy
-from functools import cached_property, partial
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
@@ -80,6 +80,7 @@ if TYPE_CHECKING:
     from psdb_shardsvr.pipelines.output import OutputStages
     from psdb_shardsvr.pipelines.ports import PipelineRunner
     from psdb_shardsvr.replication.replica_set import ReplicaSet
+    from psdb_shardsvr.replication.service import ReplicationService
     from psdb_shardsvr.writes.deletes import DeleteExecutor
     from psdb_shardsvr.writes.selections import DocumentSelector
     from psdb_shardsvr.writes.statement_batches import StatementBatches
@@ -140,13 +141,9 @@ class Member(Node):
             world.clock, self.parameters, self.operations, self.tasks
         )
         self.replica_set: ReplicaSet | None = None
-        name = options.get("replication", {}).get("replSetName")
-        if name:  # a standalone never imports the code of replica sets
-            from psdb_shardsvr.replication import replica_set
-
-            self.replica_set = replica_set.ReplicaSet(
-                name, self, world, self.clock, self.storage, self.tasks, self.fail_points
-            )
+        self._replication_service: ReplicationService | None = None
+        if name := options.get("replication", {}).get("replSetName"):
+            self._wire_replication(name)
         self.replication: ReplicationRole = self.replica_set or ReplicationRole()
         self.write_admission = WriteAdmission(self.replication, self.storage, self.fsync_lock)
         self.local_database = LocalDatabase(world, self.storage, self._view_on)
@@ -155,6 +152,16 @@ class Member(Node):
         self._wire_maintenance()
         self._wire_statements()
         self._wire_middleware()
+
+    def _wire_replication(self, name: str) -> None:
+        # A standalone never imports the code of replica sets.
+        from psdb_shardsvr.replication.replica_set import ReplicaSet
+        from psdb_shardsvr.replication.service import ReplicationService
+
+        self.replica_set = ReplicaSet(
+            name, self, self.world, self.clock, self.storage, self.tasks, self.fail_points
+        )
+        self._replication_service = ReplicationService(self, self.replica_set)
 
     def _wire_sharding(self) -> None:
         world = self.world
@@ -296,10 +303,11 @@ class Member(Node):
         """Return this member as a standalone server on another storage, for `LocalDatabase`."""
         view = copy(self)
         view.storage, view.clock = storage, storage.engine.clock
-        view.replica_set, view.replication = None, ReplicationRole()
+        view.replica_set = view._replication_service = None  # noqa: SLF001 -- a copy of this object
+        view.replication = ReplicationRole()
         view.catalog = LocalCatalog(storage, self.tasks)
         view.write_admission = WriteAdmission(view.replication, storage, self.fsync_lock)
-        view._wire_statements()  # noqa: SLF001 -- a copy of this object
+        view._wire_statements()  # noqa: SLF001
         self.spawn(TtlMonitor(self.world, self.parameters, storage, view.write_admission).run())
         return view
 
@@ -402,12 +410,9 @@ class Member(Node):
 
     @property
     def handler(self) -> Handler:
-        """The message handler. In a replica set, Raft messages bypass command dispatch."""
-        if self.replica_set is None:
-            return super().handler
-        from psdb_shardsvr.replication import transport
-
-        return partial(transport.dispatch, self, self.replica_set.transport)
+        """The message handler."""
+        service = self._replication_service
+        return super().handler if service is None else service.handler
 
     def open_fast_path(
         self, known: RequestTemplate, routed: RoutingMetadata | None
@@ -426,7 +431,8 @@ class Member(Node):
 
     async def start(self) -> None:
         """Open the engine (recovering from its files) and begin background work."""
-        if self.replica_set is not None:
+        service = self._replication_service
+        if service is not None:
             self.storage.options = msgspec.structs.replace(self.storage.options, alone=False)
         given = WINDOW in self.options.get("setParameter", {})
         self.storage.options = msgspec.structs.replace(
@@ -434,19 +440,15 @@ class Member(Node):
         )
         await self.storage.open(self.world, self.clock)
         spill.sweep(self.world, self.storage.dbpath)
-        if self.replica_set is not None:
-            from psdb_shardsvr.replication import lifecycle
-
+        if service is not None:
             await self.local_database.start()
-            await lifecycle.start(self.replica_set)
+            await service.start()
         else:
             await self.on_step_up()
         await super().start()
         self.spawn(self.ttl.run())
-        if self.replica_set is not None:
-            from psdb_shardsvr.replication.oplog import periodic_noops
-
-            self.spawn(periodic_noops.write(self.storage, self.replica_set, self.parameters))
+        if service is not None:
+            self.spawn(service.write_noops())
         self.spawn(self.range_deleter.run())
         self.spawn(
             config_servers.follow(
@@ -535,17 +537,13 @@ class Member(Node):
 
     async def before_shutdown(self, *, force: bool, timeout_seconds: int) -> None:
         """Transfer leadership. Raises ExceededTimeLimit (262) on failure, unless `force` is set."""
-        if self.replica_set is not None:
-            from psdb_shardsvr.replication import stepdown
-
-            await stepdown.before_shutdown(self.replica_set, timeout_seconds, force=force)
+        if (service := self._replication_service) is not None:
+            await service.before_shutdown(force=force, timeout_seconds=timeout_seconds)
 
     async def stop(self) -> None:
         """Transfer leadership, stop serving, write a checkpoint and release the dbpath."""
-        if self.replica_set is not None:
-            from psdb_shardsvr.replication import lifecycle
-
-            await lifecycle.stop(self.replica_set)
+        if (service := self._replication_service) is not None:
+            await service.stop()
         await super().stop()
         await self.tasks.stop()
         self.change_streams.close()
@@ -588,11 +586,8 @@ class Member(Node):
 
     def describe_role(self, primary: str) -> Document:
         """Return the role fields of `hello`."""
-        if self.replica_set is None:
-            return {primary: True}
-        from psdb_shardsvr.replication import status as replication_status
-
-        return replication_status.describe(self.replica_set, primary)
+        service = self._replication_service
+        return {primary: True} if service is None else service.describe_role(primary)
 
     def default_host(self) -> str:
         """Return this member's address for `replSetInitiate` without a configuration."""

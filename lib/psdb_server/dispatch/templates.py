@@ -316,10 +316,10 @@ def handle(node: Node, connection: Connection, message: Message) -> Result | Awa
     if connection.template_misses < LEARN_EVERY:
         return node.handle(connection, message)
     connection.template_misses = 0
-    return _learn(node, connection, message)
+    return _handle_and_learn(node, connection, message)
 
 
-async def _learn(node: Node, connection: Connection, message: Message) -> Result:
+async def _handle_and_learn(node: Node, connection: Connection, message: Message) -> Result:
     reply = await node.handle(connection, message)
     body = message.decoded or {}
     name = next(iter(body), "")

@@ -192,7 +192,7 @@ class Cursor:
         """Release the snapshot and close the source."""
         snapshot, self.snapshot = self.snapshot, None
         if snapshot is not None:
-            snapshot.let_go()
+            snapshot.unpin()
         await self.source.close()
 
     @property

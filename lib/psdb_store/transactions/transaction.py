@@ -91,11 +91,11 @@ class Transaction:
             state = self._states[c] = StagedCollection(c, self)
         return state
 
-    def hold(self) -> None:
+    def pin(self) -> None:
         """Do nothing when a cursor opens: cursors do not outlive the transaction."""
 
-    def let_go(self) -> None:
-        """Do nothing when a cursor closes; see `hold`."""
+    def unpin(self) -> None:
+        """Do nothing when a cursor closes; see `pin`."""
 
     @property
     def touched(self) -> Mapping[Collection, StagedCollection]:

@@ -22,7 +22,7 @@ from psdb_shardsvr.writes.units import DOCUMENTS_MAX
 from psdb_store.log.entry import SessionPart
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
-from psdb_store.write_unit import insert_alone
+from psdb_store.write_unit import try_direct_insert
 from psdb_wire.frames import parse
 
 _ONE: Final = bson_codec.encode({"n": 1})
@@ -62,7 +62,7 @@ class Insert(FastPathCommand):
         document, line = documents.try_plain_document(raw) or (None, b"")
         if document is None:
             raw, document = self.context.preparer.prepare_insert(raw)
-        elif self.is_unsharded and insert_alone(
+        elif self.is_unsharded and try_direct_insert(
             engine.writer,
             engine.clock.next(wall_ms),
             wall_ms,

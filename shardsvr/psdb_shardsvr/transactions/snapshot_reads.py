@@ -60,21 +60,21 @@ class SnapshotRead:
             )
         return Snapshot(c, self.view)
 
-    def hold(self) -> None:
+    def pin(self) -> None:
         """Add a reference to the snapshot."""
         self._users += 1
 
-    def let_go(self) -> None:
+    def unpin(self) -> None:
         """Release a reference, closing the view after the last one."""
         self._users -= 1
         if not self._users:
             self.view.close()
 
 
-def held(op: Operation) -> Any:
+def pinned(op: Operation) -> Any:
     """Return a new reference to the operation's snapshot for its cursor, or None."""
     if op.snapshot is not None:
-        op.snapshot.hold()
+        op.snapshot.pin()
     return op.snapshot
 
 
@@ -147,5 +147,5 @@ class SnapshotReads:
             await decided(self._storage.engine, request, read.view.at)
             reply: Reply = await run(request)
         finally:
-            read.let_go()
+            read.unpin()
         return reply

@@ -139,7 +139,7 @@ class _Held:
         self.waiting = asyncio.get_running_loop().create_future()
         await self.waiting
 
-    async def let_go(self) -> None:
+    async def release(self) -> None:
         """Release the operation and let its continuations run."""
         assert self.waiting is not None
         self.waiting.set_result(None)
@@ -159,15 +159,15 @@ def test_hard_states_are_saved_in_order() -> None:
             driver._save(state)
             await asyncio.sleep(0)
         assert save.begun == [(2, "a")]
-        await save.let_go()
+        await save.release()
         assert saved == [HardState(2, "a")]
         assert save.begun == [(2, "a"), (4, "b")]
-        await save.let_go()
+        await save.release()
         assert saved == [HardState(2, "a"), HardState(4, "b")]
         driver._save(HardState(5))
         await asyncio.sleep(0)
         driver.close()
-        await save.let_go()
+        await save.release()
         assert len(saved) == 2, "a member that has stopped hears of nothing"
 
     run(main, SimDisk(1))
@@ -212,7 +212,7 @@ def test_waiting_for_the_log_to_settle_handles_cancellation(who: str) -> None:
             waiting.cancel()
             with pytest.raises(asyncio.CancelledError):
                 await waiting
-            await cut.let_go()
+            await cut.release()
             assert driver.storage.generation == 7
             assert driver.storage.working is None
         else:

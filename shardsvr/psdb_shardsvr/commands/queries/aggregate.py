@@ -17,7 +17,7 @@ from psdb_shardsvr.commands.queries.aggregation import Aggregation, PipelineSour
 from psdb_shardsvr.commands.targets import name_of
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.replication import replicated_writes
-from psdb_shardsvr.transactions.snapshot_reads import first_reply, held
+from psdb_shardsvr.transactions.snapshot_reads import first_reply, pinned
 
 
 @pausable
@@ -106,7 +106,7 @@ async def first_batch(
     opened.pending = cursor.pending
     opened.command = request.body
     opened.committed = request.op.committed
-    opened.snapshot = held(request.op)
+    opened.snapshot = pinned(request.op)
     opened.seconds_left = request.op.remaining_seconds()
     return first_reply(request.op, opened.id, batch)
 

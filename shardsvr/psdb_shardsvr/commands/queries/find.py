@@ -29,7 +29,7 @@ from psdb_shardsvr.reads.oplog import LogScan, OplogSource, direction_of
 from psdb_shardsvr.reads.projector import Projector
 from psdb_shardsvr.reads.tailing import TailSource, check_tailable
 from psdb_shardsvr.replication.oplog.local_collections import is_log
-from psdb_shardsvr.transactions.snapshot_reads import first_reply, held
+from psdb_shardsvr.transactions.snapshot_reads import first_reply, pinned
 from psdb_shardsvr.writes.selections import NOT_POINTS
 from psdb_store.records.collection import Collection
 
@@ -388,7 +388,7 @@ async def first_batch(request: Request[Member], source: Any) -> RawReply:
     opened.await_data = args.get("awaitData", False)
     opened.command = request.body
     opened.committed = request.op.committed
-    opened.snapshot = held(request.op)
+    opened.snapshot = pinned(request.op)
     opened.seconds_left = request.op.remaining_seconds()
     return first_reply(request.op, opened.id, batch)
 
