@@ -23,7 +23,7 @@ from psdb_base import exact_codec
 from psdb_base.errors import MongoError
 from psdb_base.exact_codec import NESTED_LEVEL_BYTES_MIN, check_depth, iterate
 from psdb_base.limits import NESTING_MESSAGE_MAX, NESTING_REPLY_MAX
-from psdb_base.pausing import BYTES_PER_STEP, LARGE_BYTES, LONG_SCAN_BYTES, pace, pace_bytes
+from psdb_base.pausing import BYTES_PER_STEP, LARGE_BYTES, LONG_SCAN_BYTES, pace, pace_bytes, paced
 from psdb_base.values import Document
 
 __all__ = ["OPTIONS", "check_depth", "decode", "decode_plain", "encode", "is_plain", "iterate"]
@@ -168,16 +168,25 @@ def is_plain(
 
 
 def decode_all(raws: list[bytes]) -> list[Document]:
-    """Decode documents like `decode`, with a single call to the C codec if possible."""
-    return try_decode_batch(raws) or list(map(decode, raws))
+    """Decode documents like `decode`, with few calls to the C codec if possible."""
+    return try_decode_batch(raws) or list(map(decode, paced(raws, 5)))
 
 
 def try_decode_batch(raws: list[bytes]) -> list[Document] | None:
     """Decode several documents with the C codec only; return None unless all round-trip."""
-    joined = b"".join(raws) if len(raws) > 1 else b""
-    if not joined or b"$ref\0" in joined or not _are_shallow(raws, NESTING_MESSAGE_MAX):
+    if len(raws) < 2:
         return None
-    return _decode_joined(raws, joined)
+    docs: list[Document] = []
+    count = max(1, LARGE_BYTES * len(raws) // sum(map(len, raws)))  # per call to the codec
+    for start in range(0, len(raws), count):
+        part = raws[start : start + count]
+        joined = b"".join(part)
+        is_suitable = b"$ref\0" not in joined and _are_shallow(part, NESTING_MESSAGE_MAX)
+        decoded = _decode_joined(part, joined) if is_suitable else None
+        if decoded is None:
+            return None
+        docs += decoded
+    return docs
 
 
 def decode_many(
@@ -241,8 +250,12 @@ def array_of(raws: list[bytes]) -> bytes:
     names += map(b"\x03%d\0".__mod__, range(len(names), len(raws)))
     parts = [b"\0"] * (2 * len(raws) + 1)
     parts[:-1:2], parts[1::2] = names, raws
-    body = b"".join(parts)
-    return (len(body) + 4).to_bytes(4, "little") + body
+    return with_size(b"".join(parts))
+
+
+def with_size(rest: bytes) -> bytes:
+    """Complete a document or array, given its elements and terminator, with the length prefix."""
+    return (4 + len(rest)).to_bytes(4, "little") + rest
 
 
 def split(raws: bytes) -> Iterator[bytes]:

@@ -14,7 +14,7 @@ from psdb_base.values import Document
 from psdb_store.log.applier import Applier
 from psdb_store.log.commit_waiters import CommitWaiters
 from psdb_store.log.entry import membership_in
-from psdb_store.log.segments import Position, is_membership
+from psdb_store.log.segments import Position, entry_commit, is_catalog, is_membership
 from psdb_store.options import StoreOptions
 from psdb_store.records.catalog import Catalog
 from psdb_store.records.catalog_history import CatalogHistory
@@ -79,6 +79,15 @@ class StateMachine:
         for entry in self.applier.apply_to(index, self.commit_to):
             self._applied(entry)
         self._note_time(self.applier.last_time)
+
+    def make_plannable(self) -> bool:
+        """Commit the entries that the next one depends on. Return False if it is a catalog change.
+
+        Such an entry has nothing to plan while it is uncommitted.
+        """
+        line = self.applier.next_line
+        self.commit_to(min(entry_commit(line), self.applier.applied.index))
+        return not is_catalog(line)
 
     async def replay(self, index: int, slice_documents: int) -> None:
         """Apply and commit the entries up to `index` at startup, yielding between batches."""

@@ -120,10 +120,10 @@ class InvariantChecker:
             raise self.violation(f"log matching: two histories end at entry {index} of term {term}")
         self._log()[index] = (term, hash_)
 
-    def _took_in(self, journal: Journal, index: int, term: int, bare: bytes) -> None:
-        self._enter(index, term, journal.end.hash)
+    def _took_in(self, _journal: Journal, at: Position, bare: bytes) -> None:
+        self._enter(at.index, at.term, at.hash)
         if b',"lsid":"' in bare:
-            self._note_statements(bare, (index, (term, journal.end.hash)))
+            self._note_statements(bare, (at.index, (at.term, at.hash)))
 
     # -- statements --------------------------------------------------------------------------------
 

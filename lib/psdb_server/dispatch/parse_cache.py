@@ -96,10 +96,6 @@ def _without_excess_stages(raw: bytes) -> bytes:
         if (name, kind) == ("pipeline", _ARRAY):
             stages = list(islice(bson_codec.iterate(raw[start:end]), PIPELINE_STAGES_MAX + 1))
             if len(stages) > PIPELINE_STAGES_MAX:
-                kept = _with_size(raw[start + 4 : start + stages[-1][3]] + b"\0")
-                return _with_size(raw[4:start] + kept + raw[end:])
+                kept = bson_codec.with_size(raw[start + 4 : start + stages[-1][3]] + b"\0")
+                return bson_codec.with_size(raw[4:start] + kept + raw[end:])
     return raw
-
-
-def _with_size(rest: bytes) -> bytes:
-    return (4 + len(rest)).to_bytes(4, "little") + rest

@@ -224,6 +224,9 @@ class Checkpointer:
         )
         if path is not None:
             replaced.append(path)
+        self._check_no_rollback(capture)
+        await self._engine.committed(capture.position.index)  # its hash is then known, too
+        self._check_no_rollback(capture)
         line = manifest_line(
             capture.position,
             capture.time,
@@ -235,9 +238,6 @@ class Checkpointer:
             capture.entries,
             capture.prepared,
         )
-        self._check_no_rollback(capture)
-        await self._engine.committed(capture.position.index)
-        self._check_no_rollback(capture)
         path = f"{self._dbpath}/{NAME}"
         await self._disk.submit(THREAD, lambda: replace_file(self._disk, path, line))
         return replaced

@@ -17,6 +17,7 @@ import re
 from collections import Counter, deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from itertools import groupby
 from operator import itemgetter
 from typing import Any, Final
@@ -27,12 +28,11 @@ from bson.timestamp import Timestamp
 from psdb_base.errors import MongoError
 from psdb_base.extjson import from_json
 from psdb_base.pausing import (
-    BYTES_PER_STEP,
     LARGE_BYTES,
     LONG_SCAN_BYTES,
     LargeDocuments,
     hosted_for_all,
-    pace,
+    off_loop,
     pausable,
 )
 from psdb_base.session_id import SessionId
@@ -93,6 +93,11 @@ class Applier:
 
     def __len__(self) -> int:
         return len(self._lines)
+
+    @property
+    def next_line(self) -> bytes:
+        """The line of the first queued entry."""
+        return self._lines[0]
 
     def add(self, line: bytes) -> None:
         """Queue the line of the next entry."""
@@ -155,8 +160,8 @@ class Applier:
                 raise NotPlannableError
 
         body, changes = parse_in_slices(line), None
-        digest = line_hash(line)
-        pace(len(line) // BYTES_PER_STEP)
+        hashing = partial(line_hash, line)
+        digest = (off_loop(hashing) or hashing)()
         if body["kind"] in ("write", "prepare", "commit") and not self._prepared.has_planned(body):
             with suppress(NotPlannableError, MongoError):  # applying the entry reports the error
                 changes = plan_effects(self._catalog, body["effects"], check)

@@ -29,6 +29,7 @@ from psdb_store.errors import disk_failure, newer_format
 from psdb_store.files.durable import replace_file
 from psdb_store.latch import Latch
 from psdb_store.log.lines import has_valid_checksum, line_hash, seal, seal_parts
+from psdb_store.log.sealing import HASH_THREAD, LINK, SealingQueue, Unsealed
 from psdb_store.log.segment_reader import SegmentReader
 from psdb_store.log.segments import (
     FORMAT,
@@ -53,7 +54,6 @@ More usually follows, and the event loop can prepare it in the meantime.
 """
 _INLINE_BYTES_MAX: Final = 1024 * 1024
 """A larger entry is always written on the journal thread."""
-_LINK: Final = b',"previous":"%b"}'
 _WRITES_WITHOUT_WAIT: Final = 7
 """After a write has waited for a group commit in vain, this many writes skip the wait."""
 _WRITES_PER_PAD: Final = 8
@@ -65,6 +65,7 @@ class Journal:
 
     Attributes:
         end: Position of the last appended entry, durable or not.
+        unsealed: The entries at the end of the log that have no line yet.
         durable: Position of the last durable entry.
         failure: The fatal error, if a write has failed.
         on_durable: Called after each write, once `durable` is updated.
@@ -100,6 +101,9 @@ class Journal:
         self.on_durable: Callable[[], None] = _noop
         self.on_failure: Callable[[MongoError], None] = _ignore
         self.commit: Callable[[], int] = lambda: 0
+        self._sealing = SealingQueue(world.disk, self._enqueue, self._fail)
+        self.unsealed = self._sealing.entries
+        self._verified = b"", ""  # a line with a valid checksum, and its hash
         self._pending: list[bytes] = []
         self._pending_first = 0
         self._is_held = self.has_single_writer = self.had_single_writer = False
@@ -114,7 +118,7 @@ class Journal:
         self._writes = 0
         self._busy_since = 0  # the value of `_writes` when last idle
         self._padded = 0  # the offset at which the last segment's padding ends
-        self._recent: deque[bytes] = deque()  # the most recent lines, up to `end`
+        self._recent: deque[bytes] = deque()  # the most recent lines, up to `sealed`
         self._recent_bytes = 0
 
     def configure(self, options: StoreOptions) -> None:
@@ -131,10 +135,31 @@ class Journal:
         """
         if self.failure is not None:
             raise self.failure.copy()
-        index = self.end.index + 1
-        bare = seal_parts([*fields, _LINK % self.end.hash.encode()])
-        self._enqueue(index, term, bare)
+        bare = seal_parts([*fields, LINK % self.end.hash.encode()])
+        self.end = end = Position(self.end.index + 1, term, line_hash(bare))
+        self._enqueue(end, bare)
         return bare
+
+    def append_unsealed(
+        self, term: int, fields: list[bytes], on_sealed: Callable[[bytes], None]
+    ) -> None:
+        """Like `append`, but pass the line to `on_sealed` later. Required while any is unsealed."""
+        if self.failure is not None:
+            raise self.failure.copy()
+        before, self.end = self.end, Position(self.end.index + 1, term, "")
+        self.write_through_bytes = 0
+        self._sealing.add(Unsealed(before, self.end, fields, on_sealed))
+
+    @property
+    def sealed(self) -> Position:
+        """Position of the last entry that has a line."""
+        return self.unsealed[0].before if self.unsealed else self.end
+
+    def discard_unsealed(self) -> None:
+        """Remove the unsealed entries. The caller has undone their effects."""
+        self._sealing.cancel()
+        self.end = self.sealed
+        self.unsealed.clear()
 
     def write_through(self, fields: list[bytes]) -> bytes | None:
         """Write and sync an entry on the event loop thread; then call `written_through`.
@@ -170,7 +195,12 @@ class Journal:
         """
         self.write_through_bytes = size_bytes
         self._marker = marker_line(self.end.index, self.end.index)
-        self._link = _LINK % self.end.hash.encode()
+        self._link = LINK % self.end.hash.encode()
+
+    async def verify(self, bare: bytes) -> None:
+        """Checksum and hash a long line on a thread, so that `receive` need not."""
+        if await self._disk.submit(HASH_THREAD, partial(has_valid_checksum, bare)):
+            self._verified = bare, await self._disk.submit(HASH_THREAD, partial(line_hash, bare))
 
     def receive(self, bare: bytes) -> None:
         """Append a line, without its newline, that was replicated from another member.
@@ -181,18 +211,20 @@ class Journal:
         if self.failure is not None:
             raise self.failure.copy()
         index = self.end.index + 1
-        if not has_valid_checksum(bare) or entry_index(bare) != index:
+        (verified, digest), self._verified = self._verified, (b"", "")
+        is_verified = verified is bare and bool(digest)
+        if not (is_verified or has_valid_checksum(bare)) or entry_index(bare) != index:
             raise MongoError(Code.OPERATION_FAILED, f"the line of entry {index} is invalid")
         if entry_previous(bare) != self.end.hash:
             raise MongoError(Code.OPERATION_FAILED, f"entry {index} breaks the hash chain")
         if entry_format(bare) > FORMAT:
             raise newer_format(f"log entry {index}", entry_format(bare), FORMAT)
-        self._enqueue(index, entry_term(bare), bare)
+        self.end = Position(index, entry_term(bare), digest if is_verified else line_hash(bare))
+        self._enqueue(self.end, bare)
 
-    def _enqueue(self, index: int, term: int, bare: bytes) -> None:
-        self.end = Position(index, term, line_hash(bare))
+    def _enqueue(self, position: Position, bare: bytes) -> None:
         if not self._pending:
-            self._pending_first = index
+            self._pending_first = position.index
         self._pending.append(bare)
         self.write_through_bytes = 0
         self._cache_line(bare)
@@ -261,7 +293,7 @@ class Journal:
         which must start a new segment.
         """
         lines, self._pending = self._pending, []
-        first, end = self._pending_first, self.end
+        first, end = self._pending_first, self.sealed if self.unsealed else self.end
         known = self.segments[-1].format
         if known < FORMAT and entry_format(lines[0]) <= known:
             for at, line in enumerate(lines):
@@ -310,7 +342,7 @@ class Journal:
             is_used = segment.before.index < self.durable.index
             if format_ > segment.format or (is_used and is_full):
                 return self._prepare_segment(lines, first, format_, renewed=not is_used)
-        data = self._lay_out(segment, lines, first)
+        start, data = segment.size, self._lay_out(segment, lines, first)
         if not lines:
             self._busy_since, padded, self._padded = self._writes, self._padded, 0
             return partial(_append_synced, self._file, data, cut=padded and segment.size)
@@ -318,14 +350,14 @@ class Journal:
             segment.size > self._padded
             and self._disk.durable
             and self._writes - self._busy_since > options.pad_after_writes
-            and len(data) * _WRITES_PER_PAD <= options.pad_bytes
+            and (segment.size - start) * _WRITES_PER_PAD <= options.pad_bytes
         ):
             self._padded = segment.size + options.pad_bytes
             return partial(_append_synced, self._file, data, pad=self._padded)
         return partial(_append_synced, self._file, data)
 
-    def _lay_out(self, segment: Segment, lines: list[bytes], first: int) -> bytes:
-        """Assign offsets to a batch at the end of a segment; return its bytes, marker first."""
+    def _lay_out(self, segment: Segment, lines: list[bytes], first: int) -> list[bytes]:
+        """Assign offsets to a batch at the end of a segment; return its lines, marker first."""
         self._marked_index = self.durable.index
         self._writes += 1
         marker = marker_line(self._marked_index, self.commit())
@@ -334,7 +366,7 @@ class Journal:
             segment.mark(index, offset)
             offset += len(line) + 1
         segment.size = offset
-        return b"\n".join([marker[:-1], *lines, b""])
+        return [marker[:-1], *lines, b""]
 
     def _prepare_segment(
         self, lines: list[bytes], first: int, format_: int, *, renewed: bool
@@ -405,6 +437,7 @@ class Journal:
             self.write_through_bytes = 0
             self.failure = disk_failure(error, "the journal")
             self._pending.clear()
+            self._sealing.cancel()
             if self._idle_timer is not None:
                 self._idle_timer.cancel()
                 self._idle_timer = None
@@ -431,6 +464,8 @@ class Journal:
         while self.failure is None:
             if self._writing is not None:
                 await self._write_done
+            elif self._sealing.task is not None:
+                await asyncio.wait([self._sealing.task])
             elif self._pending:
                 self._flush()
             elif self._marked_index < self.durable.index:
@@ -520,7 +555,7 @@ class Journal:
 
     def recent(self, after: int, up_to: int) -> list[bytes] | None:
         """Return the lines with indexes in (after, up_to] if they are cached, otherwise None."""
-        first = self.end.index + 1 - len(self._recent)
+        first = self.end.index + 1 - len(self.unsealed) - len(self._recent)
         if first > after + 1:
             return None
         recent = self._recent
@@ -571,8 +606,8 @@ class Journal:
             await self._disk.submit(THREAD, self._remover(segment.name))
 
 
-def _append_synced(file: DiskFile, data: bytes, pad: int = 0, cut: int = 0) -> DiskFile:
-    file.write(data)
+def _append_synced(file: DiskFile, lines: list[bytes], pad: int = 0, cut: int = 0) -> DiskFile:
+    file.write(b"\n".join(lines))
     if pad:
         file.pad(pad)
     elif cut:

@@ -15,7 +15,11 @@ from hashlib import blake2b
 from typing import Final
 from zlib import crc32
 
-PREFIX_BYTES: Final = len('{"c":"12345678",')
+_PREFIX: Final = b'{"c":"%08x",'
+_LINE: Final = _PREFIX + b"%b\n"
+PREFIX_BYTES: Final = len(_PREFIX % 0)
+LONG_LINE_BYTES: Final = 4 * 1024 * 1024
+"""A longer line is copied and hashed on a thread. Those calls release the interpreter lock."""
 _EMPTY_DIGEST: Final = blake2b(digest_size=16)
 HASH_ZERO: Final = "0" * 32
 """The initial value of a log's hash chain."""
@@ -23,12 +27,12 @@ HASH_ZERO: Final = "0" * 32
 
 def seal(rest: bytes) -> bytes:
     """Return a full line: the checksum field, `rest` (JSON without its `{`) and a newline."""
-    return b"".join((b'{"c":"', hexlify(crc32(rest).to_bytes(4)), b'",', rest, b"\n"))
+    return _LINE % (crc32(rest), rest)
 
 
 def seal_all(rests: list[bytes]) -> list[bytes]:
     """Return the result of `seal` for each item, without a Python call for each."""
-    return list(map(b'{"c":"%08x",%b\n'.__mod__, zip(map(crc32, rests), rests, strict=True)))
+    return list(map(_LINE.__mod__, zip(map(crc32, rests), rests, strict=True)))
 
 
 def seal_parts(parts: list[bytes]) -> bytes:
@@ -36,12 +40,12 @@ def seal_parts(parts: list[bytes]) -> bytes:
     checksum = 0
     for part in parts:
         checksum = crc32(part, checksum)
-    return b"".join([b'{"c":"%08x",' % checksum, *parts])
+    return b"".join([_PREFIX % checksum, *parts])
 
 
 def has_valid_checksum(line: bytes) -> bool:
     """Return whether a line, given without its newline, has a valid checksum."""
-    return line[:PREFIX_BYTES] == b'{"c":"%08x",' % crc32(memoryview(line)[PREFIX_BYTES:])
+    return line[:PREFIX_BYTES] == _PREFIX % crc32(memoryview(line)[PREFIX_BYTES:])
 
 
 def have_valid_checksums(lines: list[bytes]) -> bool:

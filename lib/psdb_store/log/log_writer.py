@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import TypeAlias
 
 from bson.timestamp import Timestamp
@@ -15,6 +16,7 @@ from psdb_base.values import Document
 from psdb_store.files.checkpoint_schedule import CheckpointSchedule
 from psdb_store.log.entry import SessionPart, entry_fields
 from psdb_store.log.journal import Journal
+from psdb_store.log.lines import LONG_LINE_BYTES, seal_parts
 from psdb_store.records.collection import Collection
 from psdb_store.records.mvcc import Applied, TailEntry
 from psdb_store.state_machine import StateMachine
@@ -38,8 +40,8 @@ class LogWriter:
         unit_open: Whether a write unit is in progress.
         is_closed: Whether the engine is closed or closing.
         shard_key: Returns a collection's shard key, or None if it is unsharded.
-        on_append: Called during an append with the entry's index and size in bytes. It should only
-            schedule work for the next event loop iteration.
+        on_append: Called with an entry's index and size in bytes once it has its line. It should
+            only schedule work for the next event loop iteration.
         on_failed: Called once, when the disk fails.
     """
 
@@ -227,12 +229,16 @@ class LogWriter:
     ) -> TailEntry:
         """Append an entry. `at` is its timestamp, if the effects already have one."""
         assert not self.is_closed, "append to a closed engine"
-        journal, state, schedule = self._journal, self._state, self._schedule
+        journal, state = self._journal, self._state
         before = journal.end
         index = before.index + 1
         at = at or self._clock.next()
         # Reserve one timestamp per effect, since each appears in the oplog with its own.
         self._clock.advance(at + len(effects) - 1 if len(effects) > 1 else at)
+        # Raft assigns the position of a set's first configuration, which therefore cannot wait.
+        is_deferred = journal.unsealed or (
+            sum(map(len, effects)) > LONG_LINE_BYTES and kind != "config"
+        )
         fields = entry_fields(
             index,
             self.term,
@@ -240,7 +246,7 @@ class LogWriter:
             wall_ms,
             state.versions.commit_index,
             kind,
-            b",".join(effects),
+            b"" if is_deferred else b",".join(effects),
             session,
             by,
             self.entry_format,
@@ -250,17 +256,43 @@ class LogWriter:
             fields.append(
                 b',"undecided":{"$timestamp":{"t":%d,"i":%d}}' % divmod(undecided, 1 << 32)
             )
-        line = journal.append(self.term, fields)
+        if is_deferred:
+            entry = self._append_unsealed(fields, effects, wall_ms, at)
+        else:
+            entry = TailEntry(index, before, journal.append(self.term, fields), wall_ms, at)
         state.last_at, state.last_wall = at, wall_ms
         state.applier.applied = journal.end
-        entry = TailEntry(index, before, line, wall_ms, at)
         state.versions.push(entry)
+        if not is_deferred:
+            self._report(index, len(entry.line))
+        return entry
+
+    def _append_unsealed(
+        self, fields: list[bytes], effects: list[bytes], wall_ms: int, at: int
+    ) -> TailEntry:
+        """Append an entry whose `fields` lack the effects. Until it is sealed, so does its line."""
+        before = self._journal.end
+        entry = TailEntry(before.index + 1, before, seal_parts(fields), wall_ms, at)
+        parts = [b","] * (2 * len(effects) - 1)
+        parts[::2] = effects
+        self._journal.append_unsealed(
+            self.term, [fields[0], *parts, *fields[2:]], partial(self._sealed, entry)
+        )
+        return entry
+
+    def _sealed(self, entry: TailEntry, line: bytes) -> None:
+        self._state.versions.tail_bytes += len(line) - len(entry.line)
+        entry.line = line
+        self._report(entry.index, len(line))
+
+    def _report(self, index: int, size_bytes: int) -> None:
+        """Report a new line to Raft and to the checkpoint schedule."""
         if self.on_append is not None:
-            self.on_append(index, len(line))
-        schedule.log_bytes += len(line)
+            self.on_append(index, size_bytes)
+        schedule = self._schedule
+        schedule.log_bytes += size_bytes
         if schedule.log_bytes >= schedule.log_bytes_max:
             schedule.start()
-        return entry
 
     def fail(self, error: MongoError) -> None:
         """Handle a fatal disk failure: reject all further writes and fail all commit waiters."""

@@ -147,7 +147,7 @@ class RaftLog:
         return self._writer.append_membership(membership)
 
     def step_down(self, refusal: MongoError, interruption: MongoError) -> None:
-        """Undo the uncommitted entries in memory. They stay in the log and may still commit.
+        """Undo the uncommitted entries in memory. Sealed ones stay in the log and may commit.
 
         Args:
             refusal: The error for new writes.
@@ -156,6 +156,9 @@ class RaftLog:
         if self._writer.failure is None:
             self._writer.refusal = refusal
         state, versions = self._state, self._state.versions
+        if self._journal.unsealed:
+            state.drop_above(self._journal.sealed.index)
+            self._journal.discard_unsealed()
         state.undo_to(versions.commit_index)
         state.last_at, state.last_wall = versions.committed_at, versions.committed_wall
         state.waiters.interrupt(versions.commit_index, interruption)

@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Callable
+from functools import partial
+from io import BytesIO
 from typing import Final
 
 from psdb_store.errors import StorageDamagedError
-from psdb_store.log.lines import has_valid_checksum, line_hash
+from psdb_store.log.lines import LONG_LINE_BYTES, has_valid_checksum, line_hash
 from psdb_store.log.segments import Segment, entry_index, entry_previous
 from psdb_world.ports import Disk
 
@@ -69,7 +71,10 @@ class SegmentReader:
                     raise StorageDamagedError(
                         path, 0, f"entry {after} does not continue the chain of hashes"
                     )
-                link = line_hash(line)
+                if len(line) <= LONG_LINE_BYTES:
+                    link = line_hash(line)
+                else:
+                    link = await self._disk.submit(READ_THREAD, partial(line_hash, line))
                 if not (number + 1) % _VERIFY_SLICE:
                     await asyncio.sleep(0)
 
@@ -89,18 +94,22 @@ class SegmentReader:
     ) -> list[bytes]:
         path = f"{self._directory}/{segment.name}"
         offset = segment.offset_before(after + 1)
-        rest = b""
+        start, rest = offset, BytesIO()  # the unfinished line
         lines: list[bytes] = []
         while offset < segment.size:
-            # Grow the read size with an unfinished line, because its start is copied after every
-            # read.
-            size = max(block_bytes or self._block_bytes, len(rest))
+            size = max(block_bytes or self._block_bytes, min(rest.tell(), LONG_LINE_BYTES))
             block = await self._disk.submit(READ_THREAD, self._reader(path, offset, size))
-            pieces = (rest + block).split(b"\n")
-            start = offset - len(rest)
-            rest = pieces.pop()
+            *pieces, unfinished = block.split(b"\n")
+            if pieces:
+                rest.write(pieces[0])
+                pieces[0], rest = rest.getvalue(), BytesIO()
+            rest.write(unfinished)
             for line in pieces:
-                if not has_valid_checksum(line):
+                if not (
+                    has_valid_checksum(line)
+                    if len(line) <= LONG_LINE_BYTES
+                    else await self._disk.submit(READ_THREAD, partial(has_valid_checksum, line))
+                ):
                     raise StorageDamagedError(path, 0, f"damage at byte {start}")
                 index = entry_index(line)
                 if index:

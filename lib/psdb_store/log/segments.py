@@ -45,8 +45,11 @@ _PREVIOUS_BYTES: Final = len(f'"previous":"{HASH_ZERO}"}}')
 _MARK_BYTES: Final = 64 * 1024
 
 
-class Position(Struct, frozen=True):
-    """A log position: an entry's index, its term and the hash of its line."""
+class Position(Struct):
+    """A log position: an entry's index, its term and the hash of its line.
+
+    Only `hash` ever changes: it is empty until the entry is sealed (see `sealing`).
+    """
 
     index: int
     term: int

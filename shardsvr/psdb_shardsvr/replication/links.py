@@ -10,25 +10,20 @@ the connection but is slow to answer the handshake.
 from __future__ import annotations
 
 import asyncio
-import struct
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from psdb_base.addresses import split_address
-from psdb_base.bson_codec import decode, encode, iterate
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
+from psdb_shardsvr.replication.fragments import FRAME_BYTES_MAX, fragments
 from psdb_wire.client_connection import ClientConnection, open_connection
 from psdb_wire.frames import MORE_TO_COME, build_op_msg
 from psdb_wire.handshake import member_handshake
 from psdb_wire.pool import ConnectionPool
 from psdb_world.ports import World
 
-_INT32: Final = struct.Struct("<i")
-FRAME_BYTES_MAX: Final = 8 * 1024 * 1024
-"""The maximum size of a message between members. Larger messages are fragmented."""
-_PART_BYTES: Final = FRAME_BYTES_MAX - 64 * 1024
 _CONNECT_SECONDS: Final = 2.0
 _SILENT_SECONDS_MAX: Final = 3.0
 """A link is reopened after this long without acknowledgment.
@@ -41,23 +36,6 @@ _EARLY_MESSAGES_MAX: Final = 32
 """The maximum number of messages queued during the first connection attempt."""
 _BACKLOG_BYTES_MAX: Final = 64 * 1024 * 1024
 """Messages to a peer are dropped while its send buffer is larger than this."""
-
-
-def with_binary(document: Document, name: str, data: bytes | memoryview) -> bytes:
-    """Encode a document with an additional large binary field, copying the data only once."""
-    head = encode(document)
-    mark = b"\x05%b\0%b\0" % (name.encode(), _INT32.pack(len(data)))
-    size = len(head) + len(mark) + len(data)
-    return b"".join((_INT32.pack(size), head[4:-1], mark, data, b"\0"))
-
-
-def decode_with_binary(raw: bytes, name: str) -> Document:
-    """Decode a result of `with_binary`, copying the data only once."""
-    for found, _kind, start, end in iterate(raw):
-        if found == name and end == len(raw) - 1:
-            head = raw[4 : start - len(name) - 2] + b"\0"
-            return {**decode(_INT32.pack(4 + len(head)) + head), name: raw[start + 5 : end]}
-    return decode(raw)
 
 
 class Link:
@@ -78,8 +56,9 @@ class Link:
         self._closed = False
         self._failures = 0
         self._last_part = 0
-        self._early: list[bytes] = []
-        self._queued: deque[bytes] = deque()  # a fragmented message, and those that follow it
+        self._early: list[list[bytes]] = []
+        # The sizes and frames of a fragmented message, and of those that follow it.
+        self._queued: deque[tuple[int, Iterator[bytes]]] = deque()
 
     @property
     def is_up(self) -> bool:
@@ -90,42 +69,40 @@ class Link:
         if self._opening is None and not self._closed:
             self._opening = asyncio.get_running_loop().create_task(self._connect())
 
-    def send(self, body: bytes) -> bool:
-        """Send an encoded command. Return False if it was dropped."""
+    def send(self, body: list[bytes]) -> bool:
+        """Send an encoded command, given in parts. Return False if it was dropped."""
         connection = self._connection
         if connection is None or connection.closed:
             if self._failures or len(self._early) >= _EARLY_MESSAGES_MAX:
                 return False
             self._early.append(body)
             return True
-        queued = self._queued
-        if connection.backlog_bytes() + sum(map(len, queued)) > _BACKLOG_BYTES_MAX:
+        queued, size = self._queued, sum(map(len, body))
+        backlog = connection.backlog_bytes() + (sum(size for size, _ in queued) if queued else 0)
+        if backlog > _BACKLOG_BYTES_MAX:
             return False
-        if not queued and len(body) <= FRAME_BYTES_MAX:
-            connection.push(build_op_msg(0, 0, body, flags=MORE_TO_COME))
-            return True
-        queued.append(body)
+        if size > FRAME_BYTES_MAX:
+            self._last_part += 1
+            queued.append((size, fragments(self._last_part, body)))
+        elif queued:
+            queued.append((size, iter([b"".join(body)])))
+        else:
+            connection.push(build_op_msg(0, 0, b"".join(body), flags=MORE_TO_COME))
         if len(queued) == 1:
-            asyncio.get_running_loop().call_soon(self._send_queued, connection, queued, 0)
+            asyncio.get_running_loop().call_soon(self._send_queued, connection, queued)
         return True
 
-    def _send_queued(self, connection: ClientConnection, queued: deque[bytes], offset: int) -> None:
-        """Send one frame per iteration of the event loop, from `offset` in the first message."""
-        if connection.closed:
-            return
-        frame = body = queued[0]
-        end = len(body)
-        if len(body) > FRAME_BYTES_MAX:
-            self._last_part += not offset
-            head = {"_replSetPart": self._last_part, "offset": offset, "total": len(body)}
-            end = offset + _PART_BYTES
-            frame = with_binary({**head, "$db": "admin"}, "data", memoryview(body)[offset:end])
-        connection.push(build_op_msg(0, 0, frame, flags=MORE_TO_COME))
-        if end >= len(body):
+    def _send_queued(
+        self, connection: ClientConnection, queued: deque[tuple[int, Iterator[bytes]]]
+    ) -> None:
+        """Send one frame per iteration of the event loop."""
+        while queued and not connection.closed:
+            frame = next(queued[0][1], None)
+            if frame is not None:
+                connection.push(build_op_msg(0, 0, frame, flags=MORE_TO_COME))
+                asyncio.get_running_loop().call_soon(self._send_queued, connection, queued)
+                return
             queued.popleft()
-            end = 0
-        if queued:
-            asyncio.get_running_loop().call_soon(self._send_queued, connection, queued, end)
 
     async def _connect(self) -> None:
         """Connect, retrying with backoff until it succeeds."""
@@ -172,29 +149,6 @@ class Link:
             self._connection.abort()
 
 
-class Reassembler:
-    """Reassembles the fragmented messages of one connection."""
-
-    def __init__(self) -> None:
-        self._number = 0
-        self._pieces: list[bytes] = []
-        self._size = 0
-
-    def take(self, number: int, offset: int, total: int, data: bytes) -> bytes | None:
-        """Add a fragment, and return the message once complete. A gap discards the message."""
-        if offset == 0:
-            self._number, self._pieces, self._size = number, [], 0
-        if number != self._number or offset != self._size:
-            self._pieces = []
-            return None
-        self._pieces.append(data)
-        self._size += len(data)
-        if self._size < total:
-            return None
-        whole, self._pieces = b"".join(self._pieces), []
-        return whole
-
-
 class Peers:
     """The links and connection pools to other members, by address."""
 
@@ -219,7 +173,7 @@ class Peers:
         """Whether at least one link is connected."""
         return any(link.is_up for link in self._links.values())
 
-    def send(self, host: str, body: bytes) -> bool:
+    def send(self, host: str, body: list[bytes]) -> bool:
         """Send a one-way message over an existing link. Return False if it was dropped."""
         link = self._links.get(host)
         return link is not None and link.send(body)

@@ -19,7 +19,8 @@ from psdb_server.failpoints.registry import FailPoints
 from psdb_server.node import Node
 from psdb_shardsvr.replication import log_format
 from psdb_shardsvr.replication.consensus.driver import Driver
-from psdb_shardsvr.replication.links import Peers, Reassembler, with_binary
+from psdb_shardsvr.replication.fragments import Lines, Reassembler, with_lines
+from psdb_shardsvr.replication.links import Peers
 from psdb_shardsvr.replication.set_state import ReplicaSetState
 from psdb_wire.connection import Connection, Result
 from psdb_wire.frames import MORE_TO_COME, build_op_msg
@@ -53,7 +54,6 @@ class Transport:
         self._before_join = before_join
         self.peers = Peers(replica_set.world, self._on_down)
         self._addresses: dict[str, str] = {}
-        self._last_lines: tuple[list[bytes], bytes] = ([], b"")
 
     def take(self, body: Document) -> None:
         """Process a Raft message whose `host` field gives the sender's address."""
@@ -62,7 +62,9 @@ class Transport:
     def receive(self, body: Document, sender: str) -> None:
         """Decode a Raft message and pass it to the core, joining the set if necessary."""
         try:
-            lines = bytes(body["e"]).split(b"\n") if "e" in body else None
+            lines = body.get("e")
+            if lines is not None and type(lines) is not Lines:
+                lines = bytes(lines).split(b"\n")
             message = from_fields(body["m"], lines)
             time = body.get("time")
         except (KeyError, TypeError, ValueError, AssertionError) as error:
@@ -103,11 +105,7 @@ class Transport:
         if lines and not log_format.understands(self._set, host, lines):
             return
         document = self._envelope(message)
-        if lines:
-            body = with_binary(document, "e", self._joined(lines))
-        else:
-            body = encode(document)
-        sent = self.peers.send(host, body)
+        sent = self.peers.send(host, with_lines(document, lines) if lines else [encode(document)])
         driver = self._set.driver
         if not sent and type(message) is Append and driver is not None:
             asyncio.get_running_loop().call_soon(driver.unreachable, message.to)
@@ -153,12 +151,6 @@ class Transport:
             "m": to_fields(message),
             "$db": "admin",
         }
-
-    def _joined(self, lines: list[bytes]) -> bytes:
-        """Join log lines, caching the result because followers usually get the same ones."""
-        if lines != self._last_lines[0]:
-            self._last_lines = lines, b"\n".join(lines)
-        return self._last_lines[1]
 
     def address(self, member_id: str) -> str | None:
         """Return the address of a member, or None if it is unknown."""

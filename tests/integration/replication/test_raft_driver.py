@@ -4,17 +4,22 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
 from bson.objectid import ObjectId
 
+from psdb_base import pausing
+from psdb_base.bson_codec import encode
 from psdb_base.errors import Code
 from psdb_base.values import Document
 from psdb_raft.messages import Append
 from psdb_shardsvr.replication.config import MEMBER_IDS, ReplSetConfig
 from psdb_shardsvr.replication.consensus.driver import Driver
 from psdb_shardsvr.replication.consensus.raft_config import TICK_SECONDS, raft_config, with_configs
+from psdb_store.log import applier
 from psdb_world.ports import World
 from support.simdisk import SimDisk
-from support.store_kit import open_engine, run
+from support.store_kit import check_consistent, open_engine, run
+from support.work import LoopWork
 
 SET_ID = ObjectId()
 
@@ -64,6 +69,62 @@ def test_a_lagging_peer_receives_each_configuration_in_old_entries() -> None:
             (second, 2),
         ]
         assert with_configs(message, lines[-1:]).configs == ()
+        await engine.close()
+
+    run(main, SimDisk(5))
+
+
+@pytest.mark.parametrize("is_deposed", [False, True])
+def test_a_new_leader_applies_a_large_entry_in_slices(
+    monkeypatch: pytest.MonkeyPatch, is_deposed: bool
+) -> None:
+    monkeypatch.setattr(applier, "LARGE_ENTRY_BYTES", 10_000)
+    monkeypatch.setattr(pausing, "PAUSE_STEPS", 200)
+
+    async def elected(driver: Driver) -> None:
+        async with asyncio.timeout(60):
+            while not driver.is_serving:
+                driver.core.campaign_now()
+                await asyncio.sleep(TICK_SECONDS)
+
+    async def main(world: World) -> None:
+        engine = await open_engine(world, alone=False)
+        driver = Driver(world, engine, "g")
+        membership = _config(1, 1)
+        membership[MEMBER_IDS] = {"0": engine.member.id}
+        driver.core.bootstrap(raft_config(ReplSetConfig.parse(membership)))
+        driver.bootstrap(membership, 2)
+        driver.start()
+        await elected(driver)
+        engine.writer.refusal = None
+        c = await engine.create_collection("d", "c", {})
+        await engine.create_index(c, {"key": {"a": 1}, "name": "a"})
+        for numbers in (range(-1, 0), range(500)):
+            with engine.unit() as unit:
+                for n in numbers:
+                    unit.insert(c, encode({"_id": n, "a": [n, 0]}))
+                unit.commit()
+        driver.step_down(0, "test")
+        assert c.count == 0
+        if is_deposed:
+            c.observers = (lambda _rid, _record: depose(),)
+
+        def depose() -> None:
+            c.observers = ()
+            asyncio.get_running_loop().call_later(0, step_down)
+
+        def step_down() -> None:
+            counts.append(c.count)
+            driver.step_down(0, "test")
+            counts.append(c.count)
+
+        counts: list[int] = []
+        with LoopWork() as work:
+            await elected(driver)
+        assert (c.count, counts) == (501, [1, 0] if is_deposed else [])
+        assert work.longest < work.total / 3
+        check_consistent(engine)
+        driver.close()
         await engine.close()
 
     run(main, SimDisk(5))

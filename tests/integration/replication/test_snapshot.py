@@ -171,8 +171,8 @@ class _Turns:
         peers = replica_set.transport.peers
         send, request = peers.send, peers.request
 
-        def sent(host: str, body: bytes) -> bool:
-            self._add(len(body))
+        def sent(host: str, body: list[bytes]) -> bool:
+            self._add(sum(map(len, body)))
             return send(host, body)
 
         async def pending_request(host: str, command: Document, seconds: float | None) -> Document:

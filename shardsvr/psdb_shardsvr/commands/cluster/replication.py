@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
@@ -13,7 +12,6 @@ from psdb_shardsvr.member import Member
 from psdb_shardsvr.replication import identity, membership, status, stepdown
 from psdb_shardsvr.replication.consensus.raft_config import TICK_SECONDS
 from psdb_shardsvr.replication.heartbeats import describe
-from psdb_shardsvr.replication.links import decode_with_binary
 from psdb_shardsvr.replication.replica_set import ReplicaSet
 from psdb_shardsvr.replication.states import REMOVED
 from psdb_shardsvr.replication.transport import parts_of
@@ -61,9 +59,7 @@ async def part(request: Request[Member]) -> Reply:
         args["_replSetPart"], args["offset"], args["total"], bytes(args["data"])
     )
     if whole is not None:
-        body = decode_with_binary(whole, "e")
-        await asyncio.sleep(0)  # storing the entries takes as long again
-        _take(request, body)
+        _take(request, whole)
     return {}
 
 

@@ -45,6 +45,7 @@ class ApplyLoop:
 
     def __init__(self, driver: ApplyDriver, committed: int) -> None:
         self.committed = committed
+        self._ahead_in = 0  # the term for which `catch_up` applies entries, committed or not
         self._driver = driver
         self._building: asyncio.Task[None] | None = None
 
@@ -60,7 +61,7 @@ class ApplyLoop:
         if target <= engine.commit_index:
             return
         if driver.noop_index == 0:
-            if not driver.applies():
+            if self._ahead_in or not driver.applies():
                 return
             applier = engine.state.applier
             target = applier.within_bytes(min(target, engine.commit_index + APPLY_ENTRIES))
@@ -77,6 +78,43 @@ class ApplyLoop:
         driver.on_progress()
         driver.schedule()
 
+    def catch_up(self, term: int) -> bool:
+        """Apply a batch of the rest of the log, as a new leader must before its term begins.
+
+        Return True instead if only one ordinary batch remains.
+        """
+        if self._building is not None:
+            return False
+        state, end = self._driver.engine.state, self._driver.engine.log_end
+        applier, first = state.applier, state.applier.applied.index + 1
+        target = applier.within_bytes(min(end, first + APPLY_ENTRIES))
+        build = applier.next_to_prepare(target)
+        if build is None and target >= end:
+            return True
+        self._ahead_in = term
+        if build == first and state.make_plannable():
+            self._building = asyncio.get_running_loop().create_task(self._build_ahead(first, term))
+        else:
+            state.apply_to(target if build is None else max(first, build - 1))
+            self._driver.schedule()
+        return False
+
+    def end_catch_up(self) -> bool:
+        """Stop catching up, and return whether that may have applied uncommitted entries."""
+        term, self._ahead_in = self._ahead_in, 0
+        return bool(term)
+
+    async def _build_ahead(self, index: int, term: int) -> None:
+        driver, engine = self._driver, self._driver.engine
+        try:
+            if self._ahead_in == term:
+                await engine.state.applier.prepare(engine.options.slice_documents)
+        finally:
+            self._building = None
+        if self._ahead_in == term:
+            engine.state.apply_to(index)
+        driver.schedule()
+
     async def _build(self, index: int) -> None:
         """Prepare an entry in slices, and then apply it."""
         driver, engine = self._driver, self._driver.engine
@@ -91,6 +129,7 @@ class ApplyLoop:
             self._building = None
         if driver.is_closed or driver.engine is not engine:
             return
+        driver.schedule()  # a new leader may be waiting to begin its term
         if engine.commit_index + 1 == index <= self.committed:
             engine.raft_log.advance_commit(index)
         self.run()

@@ -250,7 +250,8 @@ class Driver:
                 break
             self._process_ready(ready)
         if self._elected is not None and not self.storage.is_busy:
-            self._begin_term()
+            if self._apply_loop.catch_up(self._elected.term):
+                self._begin_term()
 
     def _process_ready(self, ready: Ready) -> None:
         if ready.hard_state is not None:
@@ -333,7 +334,7 @@ class Driver:
     def _end_term(self, interruption: MongoError | None = None) -> None:
         self._elected = None
         self._appended.clear()
-        if self.noop_index:
+        if self._apply_loop.end_catch_up() or self.noop_index:
             self.noop_index = 0
             self.engine.raft_log.step_down(not_primary(), interruption or stepped_down())
 
@@ -341,6 +342,7 @@ class Driver:
         """Append the new term's no-op, which must commit before requests are served."""
         assert self._elected is not None
         change, self._elected = self._elected, None
+        self._apply_loop.end_catch_up()
         self.noop_index = self.engine.raft_log.begin_term(change.term)
         self.schedule()
 

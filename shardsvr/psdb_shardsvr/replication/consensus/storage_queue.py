@@ -1,8 +1,8 @@
 """The queue that runs the Raft core's log operations in order.
 
-An append is buffered and runs inline. Truncation and snapshot installation wait for the disk and
-delay later operations. In the meantime, durability is not reported to the core and no entry is
-applied.
+An append is buffered and runs inline. Truncation, snapshot installation and the verification of a
+long entry wait for a thread and delay later operations. In the meantime, durability is not reported
+to the core and no entry is applied.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from typing import Protocol
 from psdb_raft.messages import InstallSnapshot
 from psdb_raft.values import Install, StorageOperation, Store, Truncate
 from psdb_store.engine import Engine
+from psdb_store.log.lines import LONG_LINE_BYTES
 from psdb_world.futures import shield
 
 
@@ -50,8 +51,9 @@ class StorageQueue:
     def put(self, operation: StorageOperation) -> None:
         """Run an operation now, or queue it behind the pending ones."""
         if self.working is None and not self._operations and type(operation) is Store:
-            self._store(operation)
-            return
+            if max(map(len, operation.message.payload or ()), default=0) <= LONG_LINE_BYTES:
+                self._store(operation)
+                return
         self._operations.append(operation)
         if self.working is None:
             self.working = asyncio.get_running_loop().create_task(self._work())
@@ -62,7 +64,7 @@ class StorageQueue:
             while self._operations and not driver.is_closed:
                 operation = self._operations.popleft()
                 if type(operation) is Store:
-                    self._store(operation)
+                    await self._store_long(operation)
                 elif type(operation) is Truncate:
                     await driver.engine.raft_log.truncate_to(operation.to_index)
                     self.generation = operation.generation
@@ -75,6 +77,13 @@ class StorageQueue:
     def _store(self, operation: Store) -> None:
         lines = operation.message.payload or []
         self._driver.engine.raft_log.receive(lines[operation.skip :])
+
+    async def _store_long(self, operation: Store) -> None:
+        engine = self._driver.engine
+        for line in (operation.message.payload or [])[operation.skip :]:
+            if len(line) > LONG_LINE_BYTES:
+                await engine.journal.verify(line)
+            engine.raft_log.receive([line])
 
     def cancel(self) -> None:
         """Cancel the pending operations."""
