@@ -19,13 +19,14 @@ import asyncio
 from collections import deque
 from functools import partial
 from itertools import islice
-from typing import Any
+from typing import Any, Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import pace, paced, pausable
 from psdb_base.shard_keys import Range
 from psdb_base.shard_versions import RoutingMetadata, original_uuid
 from psdb_base.values import Document
@@ -53,6 +54,9 @@ from psdb_router.writes.keyless_writes import (
 from psdb_router.writes.statements import Result, Write
 from psdb_server.dispatch.operations import INTERRUPTION_CODES
 from psdb_wire.channel import error_of
+
+ROUND_STATEMENTS: Final = 8192
+"""The most statements that are sent at once. This bounds the work on each request and reply."""
 
 
 class ShardedWriter(Struct, frozen=True):
@@ -138,6 +142,7 @@ class WriteBatch:
         rejected = islice(pending, 1 if self.ordered else None)
         self.result.errors += [(write.index, error) for write in rejected]
 
+    @pausable
     async def _run_next(
         self, placement: ChunkMap | Target, pending: deque[Write]
     ) -> tuple[int, list[Write], MongoError | None]:
@@ -145,7 +150,7 @@ class WriteBatch:
         if pending[0].remaining is not None and isinstance(placement, Target) and placement.moved:
             placement = placement.moved  # the collection was unsharded during a multi-write
         planned: dict[str, list[Write]] = {}
-        for write in pending:
+        for write in islice(pending, ROUND_STATEMENTS):
             try:
                 shards = self._shards(placement, write)
             except MongoError as error:
@@ -174,6 +179,7 @@ class WriteBatch:
         taken = sum(map(len, planned.values()))
         return taken, [write for write in islice(pending, taken) if write.index in retries], stale
 
+    @pausable
     def _shards(self, placement: ChunkMap | Target, write: Write) -> list[str]:
         """Return the shards that a statement targets."""
         if write.remaining is not None:
@@ -201,6 +207,7 @@ class WriteBatch:
             if key is None:
                 raise missing_shard_key_error()
             return [placement.shard_of(key)]
+        pace(30)
         ranges = targeting.key_ranges(pattern, spec, context, env)
         if write.document.get("upsert"):
             return self._upsert_shards(placement, ranges)
@@ -260,7 +267,7 @@ class WriteBatch:
             routed = routed or placement.routed(shard)
         else:
             channel, routed = placement.channel, placement.routed
-        raws = [w.raw if w.kind == "insert" else bson_codec.encode(w.document) for w in writes]
+        raws = [write.raw or bson_codec.encode(write.document) for write in writes]
         command = self._command(kind, writes)
         body = bson_codec.decode(
             await self.passthrough.send(
@@ -274,6 +281,7 @@ class WriteBatch:
             raise error
         return await self.record_reply(writes, body)
 
+    @pausable
     async def record_reply(
         self, writes: list[Write], body: Document
     ) -> tuple[list[Write], MongoError | None]:
@@ -289,7 +297,7 @@ class WriteBatch:
         stale: list[Write] = []
         stale_error: MongoError | None = None
         failed: set[int] = set()
-        for row in body.get("writeErrors", ()):
+        for row in paced(body.get("writeErrors", ()), 5):
             error = error_of({**row, "ok": 0.0})
             error.extra.pop("index", None)
             at = int(row["index"])

@@ -8,6 +8,7 @@ from bson.int64 import Int64
 from msgspec import Struct, field
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import paced, pausable
 from psdb_base.values import Document
 from psdb_router.catalog.chunk_map import ChunkRange
 from psdb_router.catalog.routing_table import STALE_CODES
@@ -64,6 +65,7 @@ class Result(Struct):
     retried: set[int] = field(default_factory=set)
 
 
+@pausable
 def reply_of(kind: str, result: Result) -> Document:
     """Build the reply to an `insert`, `update` or `delete` command."""
     if kind == "insert":
@@ -78,7 +80,7 @@ def reply_of(kind: str, result: Result) -> Document:
         if result.upserted:
             reply["upserted"] = result.upserted
     if result.errors:
-        reply["writeErrors"] = [write_error(index, error) for index, error in result.errors]
+        reply["writeErrors"] = [write_error(*pair) for pair in paced(result.errors, 3)]
     if result.retried:
         reply["retriedStmtIds"] = sorted(result.retried)
     if result.concern_error is not None:

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import paced, pausable
 from psdb_base.shard_versions import RoutingMetadata
 from psdb_base.values import Document
 from psdb_router.catalog.chunk_map import ChunkMap
@@ -25,6 +26,7 @@ from psdb_server.sessions.cursors import BatchSource, Cursor, batch_size_of
 from psdb_wire.frames import BODY_AT, Message
 
 
+@pausable
 async def bulk_write(request: Request[Router]) -> Any:
     router, message = request.node, request.message
     body = dict(request.body)
@@ -65,6 +67,7 @@ async def bulk_write(request: Request[Router]) -> Any:
     return await _by_operation(request)
 
 
+@pausable
 def _decode_sequence(body: Document, message: Message, name: str) -> None:
     """Decode a document sequence into the body."""
     for other, documents in message.sequences:
@@ -92,6 +95,7 @@ async def _forward_whole(
     )
 
 
+@pausable
 async def _by_operation(request: Request[Router]) -> RawReply:
     """Run the operations in groups of one kind and namespace, and build the result rows."""
     router, body = request.node, request.args
@@ -202,9 +206,10 @@ def _rows(kind: str, writes: list[Write], result: Result, counts: dict[str, int]
     return rows
 
 
+@pausable
 async def _reply(request: Request[Router], rows: list[Document], counts: Document) -> RawReply:
     ns = "admin.$cmd.bulkWrite"
-    raws = [bson_codec.encode(row) for row in rows]
+    raws = [bson_codec.encode(row) for row in paced(rows, 2)]
 
     async def batches() -> Any:
         if raws:

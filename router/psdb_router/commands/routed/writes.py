@@ -7,6 +7,7 @@ from typing import Any
 
 from psdb_base import bson_codec
 from psdb_base.errors import MongoError
+from psdb_base.pausing import pace, paced, pausable
 from psdb_base.values import Document
 from psdb_router.catalog import targeting
 from psdb_router.catalog.chunk_map import ChunkMap
@@ -20,6 +21,7 @@ from psdb_server.dispatch.command import Request
 from psdb_wire.frames import BODY_AT, Message
 
 
+@pausable
 def _raws(message: Message, body: Document, field: str) -> list[bytes] | None:
     """Return the raw statements of a write command, or None if it is malformed."""
     for name, documents in message.sequences:
@@ -29,7 +31,7 @@ def _raws(message: Message, body: Document, field: str) -> list[bytes] | None:
         return None
     # Of a repeated field the last one counts, as in the decoded body.
     array = {name: value for name, _kind, value in bson_codec.fields(message.body)}[field]
-    parts = list(bson_codec.fields(array))
+    parts = list(paced(bson_codec.fields(array), 2))
     return [value for _n, _k, value in parts] if all(k == 3 for _, k, _ in parts) else None
 
 
@@ -47,6 +49,7 @@ async def write(request: Request[Router]) -> Any:
     return await retry_rejected_statements(request, reply)
 
 
+@pausable
 async def retry_rejected_statements(request: Request[Router], reply: bytes | None) -> Any:
     """Return a shard's reply, or finish the statements that it left to the router."""
     if reply is None or not (b"\x04writeErrors\x00" in reply or MOVED_FIELD_BYTES in reply):
@@ -77,13 +80,15 @@ def _batch_for(request: Request[Router]) -> WriteBatch:
     )
 
 
+@pausable
 def _writes(kind: str, message: Message, body: Document) -> list[Write] | None:
     raws = _raws(message, body, STATEMENT_FIELDS[kind])
     if raws is None:
         return None
-    return list(map(Write, count(), repeat(kind), bson_codec.decode_all(raws), raws))
+    return list(map(Write, count(), repeat(kind), paced(bson_codec.decode_all(raws)), raws))
 
 
+@pausable
 async def write_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Run an insert, update or delete on a sharded collection."""
     router, kind = request.node, request.command.name
@@ -96,16 +101,18 @@ async def write_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:
     if kind == "insert" and "_id" in chunk_map.pattern.names:
         for statement in writes:
             if "_id" not in statement.document:
+                pace(5)
                 statement.document = {"_id": router.world.random.object_id(), **statement.document}
                 statement.raw = bson_codec.encode(statement.document)
     return reply_of(kind, await _batch_for(request).all(writes))
 
 
+@pausable
 def _only_shard(chunk_map: ChunkMap, writes: list[Write]) -> str | None:
     """Return the shard that all statements target by exact key, or None if there is none."""
     pattern = chunk_map.pattern
     shards: set[str] = set()
-    for statement in writes:
+    for statement in paced(writes, 3):
         if statement.kind == "insert":
             if "_id" not in statement.document and "_id" in pattern.names:
                 return None
