@@ -16,6 +16,7 @@ from stall_cases.model import (
     SUBDOCUMENTS_MAX,
     Case,
     Commands,
+    Data,
     Document,
     insert,
     small,
@@ -42,6 +43,17 @@ _TRANSACTIONS: list[tuple[str, Callable[[int], list[Document]], int]] = [
     ("control characters", lambda n: [insert([{"n": 1, "s": "\0" * n}])] * 48, 1_000_000),
     (NESTED.name, lambda n: [insert([{**NESTED.documents(n)[0], "n": 1}])], SUBDOCUMENTS_MAX),
 ]
+_STORED = Data("small documents", small, BATCH_MAX, ({"n": 1},))
+_BATCHES: list[tuple[str, Data, Callable[[int], Document]]] = [
+    ("insert", _INDEXED, lambda n: insert([{"n": (-1) ** v} for v in range(n)], ordered=False)),
+    ("update", _STORED, lambda n: {
+        "update": "c", "updates": [{"q": {"n": v}, "u": {"$inc": {"g": 1}}} for v in range(n)]}),
+    ("delete", _STORED, lambda n: {
+        "delete": "c", "deletes": [{"q": {"n": v}, "limit": 1} for v in range(n)]}),
+    ("bulkWrite", _INDEXED, lambda n: {
+        "bulkWrite": 1, "nsInfo": [{"ns": _NAMESPACE}], **ADMIN,
+        "ops": [{"insert": 0, "document": document} for document in small(n)]}),
+]  # fmt: skip
 _MOVES: list[list[Document]] = [
     [_SHARD, {"moveChunk": _NAMESPACE, "find": {"n": 0}, "to": "shard1", "_waitForDelete": True}],
     [_SHARD, {"moveRange": _NAMESPACE, "min": {"n": 0}, "toShard": "shard1"}],
@@ -93,6 +105,14 @@ def _sharded() -> Iterator[Case]:
         yield Case(
             "command", "coordinateCommitTransaction", _INDEXED, commands, variant, limit=limit
         )
+    for name, data, make in _BATCHES:
+        case = Case("command", name, data, lambda n, make=make: [*_SPREAD, make(n)])
+        yield case._replace(variant="sharded batch", limit=BATCH_MAX)
+    for data in (NESTED, MEDIUM, ARRAY):
+        key = {"a": 1} if data is ARRAY else {"g": 1}
+        moved = data._replace(name=f"moved {data.name}", indexes=({"n": 1}, key))
+        steps = [{**command, **ADMIN} for command in _MOVES[0]]
+        yield Case("command", "moveChunk", moved, lambda _, steps=steps: steps, data.name)
     for moves in _MOVES:
         steps = [{**command, **ADMIN} for command in moves]
         yield Case("command", next(iter(moves[-1])), _KEYED, lambda _, steps=steps: steps)

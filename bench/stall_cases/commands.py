@@ -289,6 +289,30 @@ def _large_documents() -> Iterator[Case]:
         ("validate", _READS["validate"]),
     ):
         yield case(name, multikey.name, multikey, lambda _, c=command: c, None)
+    repair = {"validate": "c", "repair": True}
+    yield case("validate", "repair", multikey, lambda _: repair, None)._replace(on="standalone")
+    for variant, unique in (("indexed array", False), ("unique array", True)):
+        index = {"key": {"a": 1}, "name": "a", "unique": unique}
+        yield case(
+            "commitTransaction",
+            variant,
+            EMPTY,
+            lambda n, index=index: [
+                {"createIndexes": "c", "indexes": [index]},
+                insert(ARRAY.documents(n), **IN_TRANSACTION),
+                _end("commitTransaction"),
+            ],
+            ELEMENTS_MAX,
+        )
+    yield operand(
+        "command",
+        "killCursors",
+        lambda n: [
+            find({"$nor": [{"n": -value - 1} for value in range(n)]}, batchSize=1),
+            {"killCursors": "c", "cursors": ["CURSOR"]},
+        ],
+        700_000,
+    )
     yield case("createIndexes", ARRAY.name, ARRAY, lambda _: _WRITES["createIndexes"], None)
     yield Case("command", "distinct", ARRAY, lambda _: {"distinct": "c", "key": "a"}, ARRAY.name)
     yield case(

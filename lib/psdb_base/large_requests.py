@@ -7,7 +7,6 @@ in one step. The dispatcher therefore takes over such objects, and dismantles th
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
-from contextlib import suppress
 from contextvars import ContextVar
 from typing import Any, Final, TypeVar
 
@@ -21,23 +20,28 @@ _RETAINED: Final[ContextVar[list[Any] | None]] = ContextVar("RETAINED", default=
 
 async def as_large_request(work: Coroutine[Any, Any, T], release: Callable[[list[Any]], None]) -> T:
     """Await the handler of a large request, and then pass what it has retained to `release`."""
-    outer, retained = _RETAINED.get(), list[Any]()
-    _RETAINED.set(retained)
+    outer, values = _RETAINED.get(), list[Any]()
+    _RETAINED.set(values)
     try:
         return await work
     finally:
         _RETAINED.set(outer)
-        with suppress(RuntimeError):  # an abandoned coroutine is closed without an event loop
-            release(retained)
+        release(values)
 
 
 def retain(value: T) -> T:
     """Return a value. In a large request, keep it until the end, to release it in slices."""
-    retained = _RETAINED.get()
+    values = _RETAINED.get()
     # The command's own operands are compiled first. Later ones may be compiled for each document.
-    if retained is not None and len(retained) < _RETAINED_MAX:
-        retained.append(value)
+    if values is not None and len(values) < _RETAINED_MAX:
+        values.append(value)
     return value
+
+
+def retained() -> list[Any] | None:
+    """Return what a large request has retained so far, for an owner that outlives the request."""
+    values = _RETAINED.get()
+    return values and list(values)
 
 
 def paced_repr(value: Any) -> str:

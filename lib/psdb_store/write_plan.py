@@ -1,8 +1,7 @@
 """Write plans: large writes whose log effects and index entries are computed before their unit.
 
 Planning has pause points, so other requests run meanwhile. `WriteUnit.apply` therefore accepts a
-plan only if it is still current. Otherwise the caller writes in the ordinary way, which also
-reports any error.
+plan only if it is still current. Otherwise the caller plans again, or writes in the ordinary way.
 """
 
 from __future__ import annotations
@@ -26,12 +25,15 @@ if TYPE_CHECKING:
     from psdb_store.log.log_writer import LogWriter
 
 EXACT_PREFIX: Final = b'{"$psdbExact"'
+PLAN_ATTEMPTS_MAX: Final = 4
+"""After this many plans have become stale, a write takes the ordinary path so that it completes."""
 
 
 class WritePlan:
     """The writes of one unit. Its methods take the arguments of those of `WriteUnit`.
 
-    They raise like `ChangeSet.add`. After the last one, call `changes.finish`.
+    They raise like `ChangeSet.add`. After the last one, call `changes.finish`, or `finish` if
+    the plan writes a single document.
 
     Attributes:
         effects: The encoded log effects.
@@ -44,6 +46,10 @@ class WritePlan:
         self._settings: dict[Collection, tuple[KeyPattern | None, Document, bytes]] = {}
         self._capped: dict[Collection, tuple[int, int, int]] = {}
         self._evicted: list[tuple[Collection, Record]] = []
+
+    def watch(self, c: Collection) -> None:
+        """Make the plan depend on a collection's options, before a check that uses them."""
+        self._shard_key(c)
 
     @pausable
     def insert(self, c: Collection, raw: bytes, doc: Document, *, upsert: bool = False) -> int:
@@ -105,6 +111,16 @@ class WritePlan:
         if c.keeps_pre_images:
             effect = effects.with_pre_image(effect, old.raw, old.document)
         self.effects.append(effect)
+
+    @pausable
+    def finish(self, document: Document) -> None:
+        """Finish the plan of one document. Raises DuplicateKey (11000) if one of its keys is taken.
+
+        The unit then only needs to check the keys that other writes add in the meantime.
+        """
+        self.changes.finish()
+        for part in self.changes:
+            part.check_unique(document)
 
     @property
     def collections(self) -> list[Collection]:

@@ -14,7 +14,7 @@ from __future__ import annotations
 import gc
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from contextvars import Context
 from itertools import compress
 from typing import Any, Final
@@ -65,7 +65,8 @@ def release_later(objects: list[Any]) -> None:
         release_later(objects)
 
     if objects:
-        asyncio.get_running_loop().call_soon(release_next, context=Context())
+        with suppress(RuntimeError):  # an abandoned coroutine is closed without an event loop
+            asyncio.get_running_loop().call_soon(release_next, context=Context())
 
 
 def _release_slice(objects: list[Any]) -> None:

@@ -11,11 +11,21 @@ import pytest
 
 from psdb_base import bson_codec, pausing
 from psdb_shardsvr.fast_path import commands
-from psdb_shardsvr.writes import inserts, large_documents, statement_batches, updates
-from psdb_store.log import applier
+from psdb_shardsvr.migration import copies, orphans, recipient
+from psdb_shardsvr.replication.consensus import storage_queue
+from psdb_shardsvr.writes import (
+    deletes,
+    inserts,
+    large_documents,
+    statement_batches,
+    units,
+    updates,
+)
+from psdb_store.log import applier, log_writer, segment_reader
 from psdb_store.transactions import transaction
 from psdb_store.write_plan import WritePlan
 from psdb_store.write_unit import WriteUnit
+from sim import sharded
 from sim.replica_scenario import run_seed
 from sim.transaction_workload import TransactionScenario
 from support.slices import seeds
@@ -30,6 +40,12 @@ def _everything_is_large(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     writers = (commands, inserts, large_documents, statement_batches, transaction, updates)
     for module in (applier, bson_codec, *writers):
         monkeypatch.setattr(module, "LARGE_BYTES", 1)
+    for module in (copies, deletes, orphans, recipient):
+        monkeypatch.setattr(module, "LARGE_BYTES", 1)
+    monkeypatch.setattr(units, "fitting", lambda sizes: min(1, len(sizes)))
+    for module in (log_writer, segment_reader, storage_queue):  # some lines, but not all
+        monkeypatch.setattr(module, "LONG_LINE_BYTES", 150 if module is log_writer else 450)
+    monkeypatch.setattr(applier, "LARGE_ENTRY_BYTES", 450)
     monkeypatch.setattr(pausing, "PAUSE_STEPS", 1)
     monkeypatch.setattr(pausing.LargeDocuments, "seen", True)
     apply, applied = WriteUnit.apply, []
@@ -51,3 +67,8 @@ def test_transfers_are_atomic(seed: int) -> None:
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_replica_set_keeps_its_guarantees(seed: int) -> None:
     assert run_seed(seed).operations > 0
+
+
+@pytest.mark.parametrize("seed", seeds("PSDB_PAUSE_SEEDS", 1, 1))
+def test_a_sharded_cluster_keeps_its_guarantees(seed: int) -> None:
+    assert sharded.run_seed(seed).operations > 0

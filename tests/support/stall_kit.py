@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from psdb.launch.cluster import LocalCluster
 from psdb_base.bson_codec import decode, encode
+from psdb_server.node import Node
 from psdb_wire.channel import LocalChannel
 from psdb_wire.frames import build_op_msg, parse
 from psdb_world.ports import World
@@ -37,9 +38,23 @@ def message_of(command: Doc) -> bytes:
 
 
 class Deployment:
-    def __init__(self, cluster: LocalCluster) -> None:
+    def __init__(self, cluster: LocalCluster, node: Node | None = None) -> None:
         self.cluster = cluster
-        self._channel = LocalChannel(cluster.router.handle, count(1).__next__)
+        self._channel = LocalChannel((node or cluster.router).handle, count(1).__next__)
+
+    def on_shard(self) -> Deployment:
+        """Return a client of the first shard, which bypasses the router."""
+        return Deployment(self.cluster, self.cluster.shard)
+
+    async def spread(self, key: str) -> None:
+        """Shard `d.c`, with the negative keys on the second shard and the others on the first."""
+        for command in (
+            {"enableSharding": "d", "primaryShard": "shard0"},
+            {"shardCollection": "d.c", "key": {key: 1}},
+            {"split": "d.c", "middle": {key: 0}},
+            {"moveChunk": "d.c", "find": {key: -1}, "to": "shard1"},
+        ):
+            await self.run({**command, "$db": "admin"})
 
     async def send(self, command: Doc) -> Doc:
         """Return a command's reply, even an error."""
@@ -67,9 +82,9 @@ def _succeeded(reply: Doc) -> Doc:
     return reply
 
 
-def on_deployment(scenario: Callable[[Deployment], Awaitable[T]]) -> T:
+def on_deployment(scenario: Callable[[Deployment], Awaitable[T]], shards: int = 1) -> T:
     async def main(world: World) -> T:
-        cluster = LocalCluster(replace(world, secrets=bytes), {}, "/data")
+        cluster = LocalCluster(replace(world, secrets=bytes), {}, "/data", shards)
         await cluster.start()
         try:
             return await scenario(Deployment(cluster))

@@ -22,12 +22,16 @@ def calls_of(work: Callable[[], object]) -> int:
 class LoopWork:
     """Counts the function calls on an asyncio event loop during a `with` block.
 
+    Args:
+        only: Count only the calls of the built-in functions with these names.
+
     Attributes:
         total: The number of calls.
         longest: The most calls in one callback, during which no other client is served.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, only: frozenset[str] | None = None) -> None:
+        self._only = only
         self.total = self.longest = self._started = 0
 
     def __enter__(self) -> Self:
@@ -38,9 +42,9 @@ class LoopWork:
         sys.setprofile(None)
         self._end_callback()
 
-    def _count(self, frame: FrameType, event: str, _argument: object) -> None:
+    def _count(self, frame: FrameType, event: str, argument: object) -> None:
         if event in ("call", "c_call"):
-            self.total += 1
+            self.total += self._only is None or getattr(argument, "__name__", "") in self._only
             if frame.f_code is _CALLBACK:
                 self._end_callback()
 

@@ -14,11 +14,13 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any, Final, Protocol
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.large_requests import retained
 from psdb_base.limits import CURSOR_IDLE_SECONDS_MAX, FIRST_BATCH_COUNT, REPLY_BATCH_BYTES_MAX
 from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_server.arguments import numbers
 from psdb_server.dispatch.operations import Operation
+from psdb_world.collector import release_later
 from psdb_world.ports import Clock, Random
 
 
@@ -114,6 +116,7 @@ class Cursor:
         committed: The original command reads only committed data.
         snapshot: The snapshot that the original command reads; see `Operation`.
         txn_number: The transaction in which the cursor was opened, or None.
+        operands: The objects of a large original command, which are freed in slices at the end.
         user: The `getMore` that has the cursor checked out.
         failure: The error for the next `getMore`, set when the collection is dropped or renamed.
         interrupt: Wakes a `getMore` whose wait does not end when its operation is killed.
@@ -133,6 +136,7 @@ class Cursor:
         "lsid",
         "no_timeout",
         "ns",
+        "operands",
         "outlives",
         "pending",
         "returned",
@@ -164,6 +168,7 @@ class Cursor:
         self.committed = False
         self.created_ms = 0
         self.returned = 0
+        self.operands: list[Any] | None = None
         self.seconds_left: float | None = None
 
     @property
@@ -194,6 +199,9 @@ class Cursor:
         if snapshot is not None:
             snapshot.unpin()
         await self.source.close()
+        if self.operands:
+            release_later([*self.operands, self.command, self.source])
+            self.operands = None
 
     @property
     def exhausted(self) -> bool:
@@ -275,6 +283,7 @@ class Cursors:
             cursor_id = self._random.cursor_id()
         cursor = Cursor(cursor_id, ns, source, lsid)
         cursor.last_use = self._clock.monotonic()
+        cursor.operands = retained()
         cursor.created_ms = self._clock.now_ms()
         self.open[cursor_id] = cursor
         self.total_opened += 1

@@ -18,7 +18,7 @@ from bson.datetime_ms import DatetimeMS
 
 from psdb_base import order, paths
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import pausable
+from psdb_base.pausing import paced, pausable
 from psdb_base.values import MISSING, UNDEFINED, Document
 from psdb_query.describe import text_of
 from psdb_store.indexes.batch_keys import batch_entries
@@ -42,6 +42,9 @@ def after_prefix(prefix: bytes) -> bytes | None:
     if not stripped:
         return None
     return stripped[:-1] + bytes((stripped[-1] + 1,))
+
+
+_RECENT_ENTRIES_MAX: Final = 16_384
 
 
 def _pairs(entries: Iterable[bytes]) -> list[tuple[bytes, int]]:
@@ -82,7 +85,8 @@ class Index:
         finished: Opens when the build ends, successfully or not.
         stopped: The error that aborts the build, if any.
         ref_count: Number of commands that created the index or found that it already exists.
-        additions: Increases whenever entries are added.
+        recent: The entries added since a write plan set this list. It is reset to None when it
+            would grow too long.
     """
 
     def __init__(
@@ -105,7 +109,7 @@ class Index:
         self.finished = Latch()
         self.stopped: MongoError | None = None
         self.ref_count = 1
-        self.additions = 0
+        self.recent: list[bytes] | None = None
         self.conflicts: dict[bytes, None] | None = None
         self.skipped: dict[int, None] | None = None
         self.removed: set[bytes] | None = None
@@ -321,13 +325,23 @@ class Index:
     def add(self, keys: Iterable[bytes], rid: int) -> None:
         """Add a record's entries, ignoring those already present."""
         suffix = rid.to_bytes(_RID_BYTES, "big")
-        self.additions += 1
-        self._ordered().update([key + suffix for key in keys])
+        entries = [key + suffix for key in keys]
+        if self.recent is not None:
+            self._note_recent(entries)
+        self._ordered().update(entries)
 
     def add_all(self, entries: list[bytes]) -> None:
         """Add encoded entries, given in any order."""
-        self.additions += 1
+        if self.recent is not None:
+            self._note_recent(entries)
         self._ordered().merge(sorted(entries))
+
+    def _note_recent(self, entries: list[bytes]) -> None:
+        assert self.recent is not None
+        if len(self.recent) + len(entries) > _RECENT_ENTRIES_MAX:
+            self.recent = None
+        else:
+            self.recent += entries
 
     def change(self, removed: BTree, added: BTree) -> None:
         """Remove and add entries at once. Many are merged later, in slices; see `MergingTree`."""
@@ -339,7 +353,7 @@ class Index:
             self.removed.update(removed)
         if not self.is_merging:
             asyncio.get_running_loop().call_soon(self._merge_slice)
-        self.additions += 1
+        self.recent = None
         self._tree = MergingTree(self._ordered(), removed, added)
 
     @property
@@ -371,7 +385,7 @@ class Index:
 
     def replace(self, tree: BTree) -> None:
         """Replace the contents with those of a tree."""
-        self.additions += 1
+        self.recent = None
         self._tree = tree if tree.count else None
 
     def entries(self) -> Iterator[bytes]:
@@ -437,6 +451,7 @@ class IdIndex(Index):
         return super()._ordered()
 
 
+@pausable
 def duplicate_key_error(
     ns: str, index: Index, doc: Document, key: bytes | None = None
 ) -> MongoError:
@@ -461,6 +476,7 @@ def duplicate_key_error(
     )
 
 
+@pausable
 def _key_value(index: Index, doc: Document, key: bytes | None) -> Document:
     """Return the field values that produced a key, picking the matching element of an array."""
     value: Document = {}
@@ -471,7 +487,7 @@ def _key_value(index: Index, doc: Document, key: bytes | None) -> Document:
             elements = paths.values_along(doc, paths.split(name))
             if [] in elements:  # an empty array is indexed as undefined
                 elements.append(UNDEFINED)
-            for element in elements:
+            for element in paced(elements, 2):
                 part = order.key(None if element is MISSING else element, index.collation)
                 part = order.descending(part) if direction == -1 else part
                 if key.startswith(part, at):

@@ -16,7 +16,7 @@ from psdb_base.pausing import chunks, pace, paced, pausable
 from psdb_base.values import Document
 from psdb_store.indexes.btree import BTree
 from psdb_store.indexes.builds import keys_or_none
-from psdb_store.indexes.index import Index
+from psdb_store.indexes.index import Index, duplicate_key_error
 from psdb_store.indexes.keys import MultikeyPaths
 from psdb_store.indexes.restrictions import restriction_error
 from psdb_store.records.collection import Collection
@@ -45,7 +45,7 @@ class _IndexChanges:
         self._counts: dict[bytes, int] = {}
         self._paths: dict[MultikeyPaths, None] = {}
         self._removed, self._added = BTree([]), BTree([])
-        self._checked_at = -1
+        self._checked: tuple[list[bytes], int] | None = None  # a prefix of `index.recent`
 
     @pausable
     def note(self, rid: int, old: Document | None, new: Document | None) -> None:
@@ -75,19 +75,33 @@ class _IndexChanges:
     def _is_unique(self) -> bool:
         return self.index.unique or self.index.prepare_unique
 
+    @property
+    def unique_count(self) -> int:
+        return self._added.count if self._is_unique else 0
+
     def unique_keys(self) -> Iterator[bytes]:
         """Iterate over the added keys if the index requires them to be unique."""
         return (entry[:-8] for entry in (self._added if self._is_unique else ()))
 
     @pausable
-    def has_duplicate(self) -> bool:
-        """Return whether a unique key is taken. The answer is cached until the index grows."""
-        additions = self.index.additions
-        if self._is_unique and self.index.ready and additions != self._checked_at:
-            if any(self.index.conflict(keys, 0) for keys in chunks(self.unique_keys(), 4)):
-                return True
-            self._checked_at = additions
-        return False
+    def duplicate(self) -> bytes | None:
+        """Return an added unique key that is taken. A repeated call checks only newer entries."""
+        index, checked = self.index, self._checked
+        if not (self._is_unique and index.ready):
+            return None
+        recent = index.recent = [] if index.recent is None else index.recent
+        end, keys = len(recent), self.unique_keys()
+        if checked is not None and checked[0] is recent:
+            keys = filter(self.adds, [entry[:-8] for entry in recent[checked[1] :]])
+        for chunk in chunks(keys, 4):
+            if (key := index.conflict(chunk, 0)) is not None:
+                return key
+        self._checked = recent, end
+        return None
+
+    def adds(self, key: bytes) -> bool:
+        """Return whether an entry with this key is added."""
+        return self._added.between(key, key + b"\xff") > 0
 
     def publish(self) -> None:
         index = self.index
@@ -105,6 +119,7 @@ class _Inserts:
         self.ids: dict[bytes, int] = {}
         self.records: list[Record] = []
         self.unsaved: list[bytes | Record] = []
+        self.applied: list[Applied] = []
         self.size = 0
 
 
@@ -144,6 +159,7 @@ class CollectionChanges:
         inserts.ids[self._id_keys[-1]] = rid
         inserts.records.append(record)
         inserts.unsaved.append(new.line or record)
+        inserts.applied.append((c, record, None))
         inserts.size += len(new.raw)
 
     @pausable
@@ -164,15 +180,33 @@ class CollectionChanges:
 
     @pausable
     def may_conflict(self) -> bool:
-        if any(changes.has_duplicate() for changes in self._indexes):
+        if any(changes.duplicate() is not None for changes in self._indexes):
             return True
         c = self.collection
         if not c.ids.keys().isdisjoint(self._id_keys):
             return True
-        return c.intents is not None and not (
-            c.intents.records.keys().isdisjoint(self.rids)
-            and c.intents.keys.keys().isdisjoint(self.unique_keys())
-        )
+        if c.intents is None:
+            return False
+        # Look up the members of the smaller set in the larger one.
+        held = c.intents.keys
+        if len(held) < sum(changes.unique_count for changes in self._indexes):
+            by_name = {changes.index.name: changes for changes in self._indexes}
+            is_held = any(("_id_", key) in held for key in self._id_keys) or any(
+                name in by_name and by_name[name].adds(key) for name, key in held
+            )
+        else:
+            is_held = not held.keys().isdisjoint(self.unique_keys())
+        return is_held or not c.intents.records.keys().isdisjoint(self.rids)
+
+    @pausable
+    def check_unique(self, document: Document) -> None:
+        """Raise DuplicateKey (11000) if a unique key of the only new document is taken."""
+        c = self.collection
+        if not c.ids.keys().isdisjoint(self._id_keys):
+            raise duplicate_key_error(c.ns, c.indexes["_id_"], document)
+        for changes in self._indexes:
+            if (key := changes.duplicate()) is not None:
+                raise duplicate_key_error(c.ns, changes.index, document, key)
 
     def move_to(self, c: Collection) -> None:
         """Direct the changes to another empty collection with the same options and indexes."""
@@ -196,7 +230,8 @@ class CollectionChanges:
                 for record in step.records:
                     record.at = at
                 c.extend(step.ids, step.records, step.unsaved, step.size)
-                applied += zip(repeat(c), step.records, repeat(None))
+                is_moved = step.applied[0][0] is not c
+                applied += zip(repeat(c), step.records, repeat(None)) if is_moved else step.applied
         for changes in self._indexes:
             changes.publish()
 

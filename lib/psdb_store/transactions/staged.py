@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from sortedcontainers import SortedSet
 
-from psdb_base.pausing import pausable
+from psdb_base.paced_sort import paced_sorted
+from psdb_base.pausing import chunks, paced, pausable
 from psdb_base.values import Document
 from psdb_store.indexes.index import Index, duplicate_key_error
 from psdb_store.indexes.restrictions import restriction_error
@@ -22,12 +23,15 @@ from psdb_store.records.read_view import entry_of, up_to
 from psdb_store.records.record import Record
 from psdb_store.transactions.snapshot import Snapshot
 from psdb_store.transactions.write_intents import WriteIntents, write_conflict
+from psdb_world.collector import release_later
 
 if TYPE_CHECKING:
     from psdb_store.transactions.transaction import Transaction
 
 FIRST_TEMPORARY_RID: Final = 1 << 62
 """The first temporary record id."""
+_FEW_KEYS: Final = 16
+_MANY_INTENTS: Final = 10_000
 
 
 class StagedCollection(Snapshot):
@@ -138,24 +142,49 @@ class StagedCollection(Snapshot):
             )
         return sorted(found + from_staged, key=entry_of, reverse=reverse)
 
+    @pausable
     def _entries(self, index: Index) -> Any:
         """Return the staged writes' entries for an index."""
         tree = self._by_index.get(index.name)
         if tree is None:
-            tree = self._by_index[index.name] = SortedSet()
-            for record in self.records.values():
+            tree = SortedSet()
+            for record in paced(list(self.records.values())):
                 if record is not None:
-                    _add_entries(tree, index, record)
+                    _change_entries(tree, index, record.rid, None, record.document())
+            self._transaction.check()
+            self._by_index[index.name] = tree
         return tree
 
     # -- staging ---------------------------------------------------------------------------------
 
-    def put(self, record: Record, id_key: bytes, doc: Document) -> None:
-        """Stage an insert.
+    @pausable
+    def claim(
+        self, rid: int, old: Record | None, doc: Document | None, id_key: bytes = b""
+    ) -> None:
+        """Check a write against the indexes and acquire its intents.
 
+        `doc` is None for a delete. For an insert, `old` is None and `id_key` is given.
         Raises DuplicateKey (11000), or WriteConflict (112) if the conflicting write is not visible
-        to this transaction.
+        to this transaction. Each key is claimed as it is checked, so pauses do no harm.
         """
+        c = self.collection
+        if old is not None:
+            self._acquire_record_intent(rid)
+        else:
+            assert doc is not None
+            # As in MongoDB, a conflict on `_id` takes precedence over a duplicate in another index.
+            self._claim_id(id_key, doc)
+        for index in c.secondary:
+            if index.ready and doc is not None:
+                keys, paths = index.keys_and_paths(doc)
+                error = restriction_error(index, doc, paths)
+                if error is not None:
+                    raise error
+                index.note_paths(paths)
+                if index.unique or index.prepare_unique:
+                    self._claim_keys(index, keys, rid, old, doc)
+
+    def _claim_id(self, id_key: bytes, doc: Document) -> None:
         c = self.collection
         if self.by_id(id_key) is not None:
             raise duplicate_key_error(c.ns, c.indexes["_id_"], doc)
@@ -164,69 +193,59 @@ class StagedCollection(Snapshot):
             raise write_conflict()
         if rid is None and self.view.was_id_deleted_since(c, id_key):
             raise write_conflict()
-        # As in MongoDB, a conflict on `_id` takes precedence over a duplicate in another index.
-        self._acquire_key_intents([("_id_", id_key)])
-        self._acquire_key_intents(self._new_unique_keys(record, None, doc))
-        self._inserted.append(record.rid)
-        self._ids[id_key] = record.rid
-        self._stage(record.rid, record, None)
+        self._acquire_key_intent("_id_", id_key)
 
-    def replace(self, new: Record, old: Record, doc: Document) -> None:
-        """Stage an update. Raises like `put`."""
-        self._acquire_record_intent(old.rid)
-        self._acquire_key_intents(self._new_unique_keys(new, old, doc))
-        self._stage(new.rid, new, old)
+    @pausable
+    def _claim_keys(
+        self, index: Index, keys: list[bytes], rid: int, old: Record | None, doc: Document
+    ) -> None:
+        before = () if old is None else set(paced(index.keys_of(old.document())))
+        if len(keys) > _FEW_KEYS:
+            self._entries(index)  # built now, because `_claim_key` cannot pause
+        for chunk in chunks(paced_sorted(keys), 16) if len(keys) > _FEW_KEYS else (sorted(keys),):
+            for key in chunk:
+                if key not in before and not self._claim_key(index, key, rid):
+                    raise duplicate_key_error(self.collection.ns, index, doc, key)
 
-    def mark_deleted(self, old: Record) -> None:
-        """Stage a delete."""
-        self._acquire_record_intent(old.rid)
-        if old.rid >= FIRST_TEMPORARY_RID:
-            del self._ids[self.collection.id_key_of(old)]
-        self._stage(old.rid, None, old)
-
-    def _stage(self, rid: int, new: Record | None, old: Record | None) -> None:
-        self.records[rid] = new
-        for name, tree in self._by_index.items():
-            index = self.collection.indexes.get(name)
-            if index is None:
-                continue
-            if old is not None:
-                for key in index.keys_of(old.document()):
-                    tree.discard(key + rid.to_bytes(8, "big"))
-            if new is not None:
-                _add_entries(tree, index, new)
-
-    def _new_unique_keys(
-        self, new: Record, old: Record | None, doc: Document
-    ) -> list[tuple[str, bytes]]:
-        """Check a version against the indexes; return the unique keys that it newly takes."""
-        c, unique_keys = self.collection, []
-        for index in c.secondary:
-            if not index.ready:
-                continue
-            keys, paths = index.keys_and_paths(doc)
-            error = restriction_error(index, doc, paths)
-            if error is not None:
-                raise error
-            index.note_paths(paths)
-            if not (index.unique or index.prepare_unique):
-                continue
-            before = [] if old is None else index.keys_of(old.document())
-            for key in sorted(keys):
-                if key not in before:
-                    self._check_free(index, key, new.rid, doc)
-                    unique_keys.append((index.name, key))
-        return unique_keys
-
-    def _check_free(self, index: Index, key: bytes, rid: int, doc: Document) -> None:
+    def _claim_key(self, index: Index, key: bytes, rid: int) -> bool:
+        """Acquire the intent on a unique key. Return False if a visible record has the key."""
         for _, holder in self.index_scan(index, key, key, after=None, limit=2):
             if holder != rid:
-                raise duplicate_key_error(self.collection.ns, index, doc, key)
+                return False
         for _, holder in index.scan(key, key, limit=sys.maxsize):
             if holder != rid and holder not in self.records:
                 raise write_conflict()
         if self.view.was_key_added_since(self.collection, index, key):
             raise write_conflict()
+        self._acquire_key_intent(index.name, key)
+        return True
+
+    @pausable
+    def entries_after(self, rid: int, doc: Document | None) -> dict[str, Any]:
+        """Return the staged index entries as they are after a write, for `stage`.
+
+        They are detached, and so rebuilt on demand if the write is never staged.
+        """
+        trees, self._by_index, old = self._by_index, {}, self.records.get(rid)
+        for name, tree in trees.items():
+            if (index := self.collection.indexes.get(name)) is not None:
+                _change_entries(tree, index, rid, None if old is None else old.document(), doc)
+        return trees
+
+    def stage(
+        self, rid: int, new: Record | None, doc: Document | None, entries: dict[str, Any] | None
+    ) -> None:
+        """Stage a claimed write. `entries` is the result of `entries_after`, if that is known."""
+        if entries is not None or self._by_index:
+            self._by_index = entries or self.entries_after(rid, doc)
+        old = self.records.get(rid)
+        if new is None and old is not None and rid >= FIRST_TEMPORARY_RID:
+            del self._ids[self.collection.id_key_of(old)]
+        self.records[rid] = new
+
+    def note_insert(self, rid: int, id_key: bytes) -> None:
+        self._inserted.append(rid)
+        self._ids[id_key] = rid
 
     # -- write intents ---------------------------------------------------------------------------
 
@@ -249,21 +268,19 @@ class StagedCollection(Snapshot):
             raise write_conflict()
         self._rids[rid] = None
 
-    def _acquire_key_intents(self, unique_keys: list[tuple[str, bytes]]) -> None:
-        if not unique_keys:
-            return
-        held = self._intents().keys
-        if any(held.get(key, self._transaction) is not self._transaction for key in unique_keys):
+    def _acquire_key_intent(self, name: str, key: bytes) -> None:
+        intent = name, key
+        if self._intents().keys.setdefault(intent, self._transaction) is not self._transaction:
             raise write_conflict()
-        for key in unique_keys:
-            held[key] = self._transaction
-            self._keys[key] = None
+        self._keys[intent] = None
 
     def release(self) -> None:
         """Release all write intents."""
         intents = self.collection.intents
         if intents is None:
             return
+        if len(self._rids) + len(self._keys) > _MANY_INTENTS:
+            release_later([intents.records, intents.keys, self._rids, self._keys])
         if len(intents.records) + len(intents.keys) == len(self._rids) + len(self._keys):
             intents.records, intents.keys = {}, {}  # no other transaction holds any
         else:
@@ -276,6 +293,11 @@ class StagedCollection(Snapshot):
             self.collection.intents = None
 
 
-def _add_entries(tree: Any, index: Index, record: Record) -> None:
-    for key in index.keys_of(record.document()):
-        tree.add(key + record.rid.to_bytes(8, "big"))
+@pausable
+def _change_entries(
+    tree: Any, index: Index, rid: int, old: Document | None, new: Document | None
+) -> None:
+    suffix = rid.to_bytes(8, "big")
+    for doc, change in ((old, tree.discard), (new, tree.add)):
+        for key in paced(() if doc is None else index.keys_of(doc), 4):
+            change(key + suffix)

@@ -31,7 +31,9 @@ from psdb_store.transactions import created_collections
 from psdb_store.transactions.apply import Step, apply_steps, effects_of, plan_steps, writes_of
 from psdb_store.transactions.prepared import COMMITTED, OUTCOME, PreparedTransaction, Writes
 from psdb_store.transactions.staged import FIRST_TEMPORARY_RID, StagedCollection
-from psdb_store.write_plan import WritePlan
+from psdb_store.transactions.staging_plan import StagingPlan
+from psdb_store.write_plan import PLAN_ATTEMPTS_MAX, WritePlan
+from psdb_world.collector import release_later
 from psdb_world.hybrid_clock import timestamp_to_int
 
 if TYPE_CHECKING:
@@ -53,6 +55,7 @@ class Transaction:
         prepared: The prepared transaction that replaced it, if any.
         on_end: Called when it ends for any reason.
         steps: The staged writes, in order.
+        next_rid: The temporary record id of its next insert.
         made: The collections that it created, by namespace.
         time: Always None: unlike a snapshot read, it adds no `atClusterTime` to replies.
     """
@@ -73,8 +76,8 @@ class Transaction:
         self.made: dict[str, Collection] = {}
         self._in_catalog: dict[Collection, Collection] = {}
         self._states: dict[Collection, StagedCollection] = {}
-        self._next_rid = FIRST_TEMPORARY_RID
-        self._examined: tuple[bytes | None, bool] = None, False
+        self.next_rid = FIRST_TEMPORARY_RID
+        self._has_planned_steps = False
         self._planned: tuple[WritePlan, Writes] | None = None
 
     def check(self) -> None:
@@ -119,12 +122,15 @@ class Transaction:
         self, c: Collection, raw: bytes, doc: Document | None = None, *, upsert: bool = False
     ) -> Record:
         """Stage an insert; see `WriteUnit.insert`."""
-        state = self._writable(c)
+        state = self.writable(c)
         if doc is None:
             doc = decode(raw)
-        record = self._version(self._next_rid, raw, doc)
-        state.put(record, c.key_of(doc, record.rid), doc)
-        self._next_rid += 1
+        rid = self.next_rid
+        record, id_key = self._version(rid, raw, doc), c.key_of(doc, rid)
+        state.claim(rid, None, doc, id_key)
+        state.stage(rid, record, doc, None)
+        state.note_insert(rid, id_key)
+        self.next_rid += 1
         self.steps.append(
             Step(c, record, None, "upsert" if upsert else "", at=self._next_timestamp())
         )
@@ -145,35 +151,45 @@ class Transaction:
         del old_doc
         if doc is None:
             doc = decode(raw)
-        new = self._version(record.rid, raw, doc)
-        self._writable(c).replace(new, record, doc)
+        new, state = self._version(record.rid, raw, doc), self.writable(c)
+        state.claim(record.rid, record, doc)
+        state.stage(record.rid, new, doc, None)
         self.steps.append(Step(c, new, record, kind, along, self._next_timestamp()))
         return new
 
     def delete(self, c: Collection, record: Record, by: str = "") -> None:
         """Stage a delete; see `WriteUnit.delete`."""
         del by
-        self._writable(c).mark_deleted(record)
+        state = self.writable(c)
+        state.claim(record.rid, record, None)
+        state.stage(record.rid, None, None, None)
         self.steps.append(Step(c, None, record, at=self._next_timestamp()))
+
+    def apply(self, plan: StagingPlan) -> bool:
+        """Stage a planned write. Return False, changing nothing, if the plan is stale."""
+        if plan.write is None or not plan.is_current:
+            return False
+        step, doc, entries = plan.write
+        c, record = step.collection, step.new or step.old
+        assert record is not None
+        state = self.writable(c)
+        state.stage(record.rid, step.new, doc, entries)
+        if step.old is None and doc is not None:
+            state.note_insert(record.rid, c.key_of(doc, record.rid))
+            self.next_rid += 1
+        self.steps.append(step._replace(at=self._next_timestamp()))
+        self._has_planned_steps = True
+        return True
 
     def _next_timestamp(self) -> int:
         """Return a timestamp that orders staged writes within and across shards."""
         return timestamp_to_int(self._engine.clock.tick())
 
     def _version(self, rid: int, raw: bytes, doc: Document) -> Record:
-        examined, plain = self._examined
-        if raw is not examined:
-            plain = is_plain(raw, doc)
-        return Record(rid, raw, self.view.at, doc=None if plain else NOT_PLAIN)
+        return Record(rid, raw, self.view.at, doc=None if is_plain(raw, doc) else NOT_PLAIN)
 
-    @pausable
-    def examine(self, raw: bytes, doc: Document) -> None:
-        """Do the slow part of staging a large document beforehand, with pause points."""
-        examined = raw, is_plain(raw, doc)
-        self.check()
-        self._examined = examined
-
-    def _writable(self, c: Collection) -> StagedCollection:
+    def writable(self, c: Collection) -> StagedCollection:
+        """Return a collection's state for a write. Raises like `check_writable`."""
         self.check_writable(c)
         return self.state(c)
 
@@ -260,12 +276,16 @@ class Transaction:
     @pausable
     async def plan_commit(self) -> WritePlan | None:
         """Do most of the work of `commit` in slices. Return None if the writes prevent that."""
-        plan = WritePlan(self._engine.writer)
-        try:
-            plan_steps(plan, self.steps, self.check)
-        except NotPlannableError:
-            return None
-        return plan
+        for _ in range(PLAN_ATTEMPTS_MAX):
+            plan = WritePlan(self._engine.writer)
+            try:
+                plan_steps(plan, self.steps, self.check)
+            except NotPlannableError:
+                break
+            if plan.is_current:
+                return plan
+            release_later([plan])
+        return None
 
     def commit(
         self, by: str, lsid: SessionId, txn_number: int, plan: WritePlan | None = None
@@ -287,6 +307,8 @@ class Transaction:
             self.is_committed = True
             return index
         finally:
+            if plan is not None:
+                release_later([plan])
             self.end()
 
     async def prepare(self, by: str, lsid: SessionId, txn_number: int) -> PreparedTransaction:
@@ -364,8 +386,10 @@ class Transaction:
         self.is_open = False
         self._release()
         # Free the staged data: the session refers to this object until its next transaction.
+        if len(self.steps) > _SMALL_STEPS or self._has_planned_steps:
+            release_later([self._states, self.steps, self._planned])
         self._states, self.steps, self.made, self._in_catalog = {}, [], {}, {}
-        self._examined, self._planned = (None, False), None
+        self._planned = None
         self.view.close()
         self._engine.transactions.forget(self)
         self.ended.open()

@@ -5,7 +5,10 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable
 from typing import Any, Final
 
+from psdb_base.limits import YIELD_DOCUMENTS
+from psdb_base.pausing import LARGE_BYTES
 from psdb_base.shard_keys import KeyPattern, Ranges
+from psdb_shardsvr.writes import units
 from psdb_store.indexes.index import Index
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
@@ -49,10 +52,23 @@ async def records_in(
         rids, low = index.rids_between(low, high, _SLICE)
         if not rids:
             return
-        records = list(filter(None, map(collection.records.get, rids)))
-        collection.warm(records)
-        yield records
-        await pause(len(rids))
+        while True:
+            records = list(filter(None, map(collection.records.get, rids)))
+            collection.warm(records)
+            records, rest, weight = _first_slice(records)
+            yield records
+            await pause(weight or len(rids))
+            if not rest:
+                break
+            rids = [record.rid for record in rest]
+
+
+def _first_slice(records: list[Record]) -> tuple[list[Record], list[Record], int]:
+    """Split off the records to process before a pause, and return the count to report for them."""
+    sizes = [len(record.raw) for record in records]
+    count = units.fitting(sizes)
+    weight = YIELD_DOCUMENTS if sum(sizes) >= LARGE_BYTES else count
+    return records[:count], records[count:], weight
 
 
 async def rids_in(
@@ -82,14 +98,14 @@ async def _by_scan(
 ) -> AsyncIterator[list[Record]]:
     after: int | None = None
     while True:
-        records = collection.scan(after, _SLICE)
+        records, _, weight = _first_slice(collection.scan(after, _SLICE))
         if not records:
             return
         after = records[-1].rid
         found = [record for record in records if low <= pattern.key(record.document()) < high]
         if found:
             yield found
-        await pause(len(records))
+        await pause(weight)
 
 
 async def split_points(

@@ -10,19 +10,21 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import LARGE_BYTES
 from psdb_base.values import Document
+from psdb_shardsvr.migration.large_copies import PlannedCopy, decoded, plan_copy
+from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.documents import try_plain_documents
 from psdb_store.records.collection import Collection
+from psdb_store.records.record import Record
 
 if TYPE_CHECKING:
     from psdb_store.engine import Engine
     from psdb_store.write_unit import WriteUnit
-
-_UNIT_DOCUMENTS: Final = 256
 
 
 def insert_copies(unit: WriteUnit, collection: Collection, raws: list[bytes]) -> bool:
@@ -50,13 +52,36 @@ class Copies:
             zip(batch["origins"], bson_codec.split(bytes(batch["documents"])), strict=True)
         )
         rows = list(updates.items())
-        for at in range(0, len(rows), _UNIT_DOCUMENTS):
+        sizes = [len(raw or b"") + self._old_size(origin) for origin, raw in rows]
+        for span in units.spans(sizes):
+            origin, raw = rows[span.start]
+            large = await self._plan(origin, raw) if sizes[span.start] >= LARGE_BYTES else None
             await self._engine.throttle()
             check()
             with self._engine.unit("migration") as unit:
-                self._put_all(unit, dict(rows[at : at + _UNIT_DOCUMENTS]))
+                if large is not None and large.apply(unit, self._old(origin)):
+                    self._deferred.pop(origin, None)
+                    self._local_rids[origin] = large.rid
+                    if raw is None:
+                        del self._local_rids[origin]
+                else:
+                    self._put_all(unit, dict(rows[span]))
                 unit.commit()
             await asyncio.sleep(0)
+
+    def _old(self, origin: int) -> Record | None:
+        return self._collection.get(self._local_rids.get(origin, 0))
+
+    def _old_size(self, origin: int) -> int:
+        old = self._old(origin) if origin in self._local_rids else None
+        return 0 if old is None else len(old.raw)
+
+    async def _plan(self, origin: int, raw: bytes | None) -> PlannedCopy | None:
+        new = None if raw is None else (raw, await decoded(raw))
+        old = self._old(origin)
+        if old is None and new is None:
+            return None
+        return await plan_copy(self._engine, self._collection, old, new)
 
     def _put_all(self, unit: WriteUnit, updates: dict[int, bytes | None]) -> None:
         raws, first = list(filter(None, updates.values())), self._collection.next_rid

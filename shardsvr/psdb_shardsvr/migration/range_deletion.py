@@ -18,6 +18,7 @@ from psdb_shardsvr.core.role import ReplicationRole
 from psdb_shardsvr.migration import recipient
 from psdb_shardsvr.migration.cloning import records_in
 from psdb_shardsvr.migration.context import Migrations
+from psdb_shardsvr.migration.orphans import delete_orphans
 from psdb_shardsvr.sharding import documents as names
 from psdb_shardsvr.sharding.shard_filter import DELETED_MAX
 
@@ -186,17 +187,8 @@ class RangeDeleter:
         """Delete those of the records that still exist and are still orphans."""
         engine = self._migrations.storage.engine
         for at in range(0, len(found), _DELETE_DOCUMENTS):
-            while collection.busy is not None:
-                await collection.busy
-            if collection.dropped:
-                return
-            own = self._migrations.sharding.ownership(collection.ns)
-            with engine.unit("rangeDeletion") as unit:
-                for record in found[at : at + _DELETE_DOCUMENTS]:
-                    latest = collection.get(record.rid)
-                    if latest is None or (own is not None and own.owns(latest.document())):
-                        continue
-                    unit.delete(collection, latest)
-                unit.commit()
+            records = found[at : at + _DELETE_DOCUMENTS]
+            await delete_orphans(
+                self._migrations.sharding, engine, collection, records, "rangeDeletion"
+            )
             await engine.committed(engine.log_end)
-            await asyncio.sleep(0)

@@ -15,6 +15,7 @@ from bson.binary import Binary
 
 from psdb_base import bson_codec, order
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import LARGE_BYTES
 from psdb_base.session_id import SessionId
 from psdb_base.shard_keys import KeyPattern
 from psdb_base.values import Document
@@ -23,14 +24,16 @@ from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.migration import outcomes
 from psdb_shardsvr.migration.context import IncomingMigration, Migrations
 from psdb_shardsvr.migration.copies import Copies, insert_copies
+from psdb_shardsvr.migration.large_copies import decoded, plan_copy
+from psdb_shardsvr.migration.orphans import delete_orphans
 from psdb_shardsvr.sharding import documents as names
 from psdb_shardsvr.sharding.state import ShardingState
+from psdb_shardsvr.writes import units
 from psdb_store.records.collection import Collection, split_options
 from psdb_store.transactions.write_intents import IntentConflictError
 
 UNKNOWN_MIGRATION: Final = Code.COMMAND_FAILED
 """The error code for an unknown migration, such as one that an earlier primary was receiving."""
-_UNIT_DOCUMENTS: Final = 256
 _DELETION_SECONDS: Final = 60.0
 _POLL_SECONDS: Final = 0.05
 _INTENT_WAIT_SECONDS: Final = 5.0
@@ -172,7 +175,15 @@ async def take(migrations: Migrations, args: Document) -> None:
             migrations.sharding, migrations.storage, collection, bytes(args["documents"]), check
         )
         check()
-        _remove_all(migrations.sharding, migrations.storage, collection, removed)
+        copies = [collection.by_id(collection.id_key(identifier)) for identifier in removed]
+        await delete_orphans(
+            migrations.sharding,
+            migrations.storage.engine,
+            collection,
+            list(filter(None, copies)),
+            "migration",
+            check,
+        )
     for row in args["sessions"]:
         store_session(migrations.storage, row)
 
@@ -193,15 +204,40 @@ async def put_copies(
     `check` runs before each write unit and raises if the transfer has been abandoned.
     """
     raws = list(bson_codec.split(blob))
-    for at in range(0, len(raws), _UNIT_DOCUMENTS):
+    for span in units.spans(list(map(len, raws))):
         await storage.engine.throttle()
+        raw = raws[span.start]
+        if len(raw) >= LARGE_BYTES and await _put_large(sharding, storage, collection, raw, check):
+            continue
         check()
-        while (
-            conflict := _put_all(sharding, storage, collection, raws[at : at + _UNIT_DOCUMENTS])
-        ) is not None:
+        while (conflict := _put_all(sharding, storage, collection, raws[span])) is not None:
             await _end_of(conflict)
             check()
         await asyncio.sleep(0)
+
+
+async def _put_large(
+    sharding: ShardingState,
+    storage: Storage,
+    collection: Collection,
+    raw: bytes,
+    check: Callable[[], None],
+) -> bool:
+    """Upsert a large document. Return False if it needs the checks of `_put_all`."""
+    document = await decoded(raw)
+    id_key = collection.id_key(document["_id"])
+    old = collection.by_id(id_key)
+    if old is not None and old.raw == raw:
+        return False
+    copy = await plan_copy(storage.engine, collection, old, (raw, document))
+    check()
+    own = sharding.ownership(collection.ns)
+    if old is not None and own is not None and own.owns(copy.old_document):
+        return False
+    with storage.engine.unit("migration") as unit:
+        is_applied = copy.apply(unit, collection.by_id(id_key))
+        unit.commit()
+    return is_applied
 
 
 async def _end_of(conflict: IntentConflictError) -> None:
@@ -243,19 +279,6 @@ def _put_all(
     finally:
         unit.commit()
     return None
-
-
-def _remove_all(
-    sharding: ShardingState, storage: Storage, collection: Collection, identifiers: list[Any]
-) -> None:
-    """Delete copies by `_id`, sparing any owned document that has the same `_id`."""
-    own = sharding.ownership(collection.ns)
-    with storage.engine.unit("migration") as unit:
-        for identifier in identifiers:
-            record = collection.by_id(order.key(identifier, collection.collation))
-            if record is not None and not (own is not None and own.owns(record.document())):
-                unit.delete(collection, record)
-        unit.commit()
 
 
 def store_session(storage: Storage, row: Document) -> None:

@@ -43,12 +43,11 @@ from psdb_shardsvr.writes.documents import DocumentPreparer
 from psdb_shardsvr.writes.large_documents import PreparedWrite
 from psdb_shardsvr.writes.update_outcomes import Outcomes
 from psdb_shardsvr.writes.validation import Validators
-from psdb_shardsvr.writes.writer import Writer
+from psdb_shardsvr.writes.writer import Plan, Writer
 from psdb_store.records.change_set import Version
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import DOCUMENT_CACHE, Record
 from psdb_store.transactions.write_intents import IntentConflictError
-from psdb_store.write_plan import WritePlan
 from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import Random
 
@@ -149,7 +148,7 @@ class OutputStages:
         def compute(write: PreparedWrite) -> None:
             write.raw, write.document = self.preparer.prepare_insert(raw)
 
-        def plan(write: PreparedWrite, planned: WritePlan) -> None:
+        def plan(write: PreparedWrite, planned: Plan) -> None:
             planned.insert(collection, write.raw, write.document)
 
         writer = Writer(self.storage.engine, _BY)
@@ -297,6 +296,9 @@ class _Merge:
                 return False
             if Pause.count != pauses:
                 return False
+        elif write.is_stale:
+            await write.replan(op)
+            return False
         try:
             self._store(collection, write)
         except IntentConflictError as conflict:
@@ -345,7 +347,9 @@ class _Merge:
         def compute(write: PreparedWrite) -> None:
             write.raw, write.document, write.old = made.raw, made.document, made.old
 
-        def plan(write: PreparedWrite, planned: WritePlan) -> None:
+        def plan(write: PreparedWrite, planned: Plan) -> None:
+            planned.watch(c)
+            self._validate(c, write)
             if isinstance(record, Record):
                 old = Version(record.raw, write.old, record.is_plain)
                 planned.update(
@@ -353,7 +357,6 @@ class _Merge:
                 )
             else:
                 planned.insert(c, write.raw, write.document, upsert=self.statement.kind != "insert")
-            self._validate(c, write)
 
         return await large_documents.prepare(op, self.writer, record, compute, plan)
 

@@ -17,21 +17,18 @@ from psdb_shardsvr.writes.selections import (
     planned,
     still_matching,
 )
-from psdb_shardsvr.writes.writer import Writer
+from psdb_shardsvr.writes.writer import Plan, Writer
 from psdb_store.records.change_set import Version
 from psdb_store.records.collection import Collection, Record
 from psdb_store.records.record import pieces_of
 from psdb_store.transactions.write_intents import IntentConflictError
-from psdb_store.write_plan import WritePlan
 from psdb_store.write_unit import WriteUnit
 
 
-def _is_large(request: Request, collection: Collection, record: Record) -> bool:
-    """Return whether deleting a record takes more than decoding it, and can be planned."""
-    return (
-        len(record.raw) >= LARGE_BYTES
-        and bool(collection.secondary or collection.keeps_pre_images)
-        and request.op.snapshot is None
+def _is_large(collection: Collection, record: Record) -> bool:
+    """Return whether deleting a record takes more than decoding it."""
+    return len(record.raw) >= LARGE_BYTES and bool(
+        collection.secondary or collection.keeps_pre_images
     )
 
 
@@ -44,7 +41,7 @@ async def _prepare(
     def compute(write: PreparedWrite) -> None:
         write.raw, write.document = raw, record.peek()
 
-    def plan(write: PreparedWrite, planned: WritePlan) -> None:
+    def plan(write: PreparedWrite, planned: Plan) -> None:
         planned.delete(collection, record.rid, Version(raw, write.document, record.is_plain))
 
     return await large_documents.prepare(request.op, writer, record, compute, plan)
@@ -134,9 +131,12 @@ class DeleteExecutor:
                 return 0, None
             if large is None or large.source is not record:
                 large = None
-                if _is_large(request, collection, record):
+                if _is_large(collection, record):
                     large = await _prepare(request, collection, record, writer)
                     continue
+            elif large.is_stale:
+                await large.replan(request.op)
+                continue
             image = None if not keep_image else large.document if large else record.document()
             try:
                 with writer.unit() as unit:
@@ -162,15 +162,25 @@ class DeleteExecutor:
         deleted, matches = 0, Matches(execution)
         while True:
             batch = await self._selector.latest_matches(request, collection, selection, matches)
+            large = None
             while batch:
-                large = None
-                if len(batch) == 1 and _is_large(request, collection, batch[0]):
-                    large = await _prepare(request, collection, batch[0], writer)
+                if large is not None and large.source is not batch[0]:
+                    large = None
+                if (
+                    len(batch) == 1
+                    and _is_large(collection, batch[0])
+                    and (large is None or large.is_stale)
+                ):
+                    if large is None:
+                        large = await _prepare(request, collection, batch[0], writer)
+                    else:
+                        await large.replan(request.op)
                     if await self._selector.writable(request, collection.name) is not collection:
                         return deleted
-                    if collection.get(batch[0].rid) is not batch[0]:
+                    state = self._collections.state_of(request.op, collection)
+                    if state.get(batch[0].rid) is not batch[0]:
                         batch = still_matching(collection, execution, batch)
-                        continue
+                    continue
                 done, conflict = _delete_some(collection, batch, writer, large)
                 deleted += done
                 if conflict is None:

@@ -27,10 +27,9 @@ from psdb_shardsvr.writes import documents, large_documents, units
 from psdb_shardsvr.writes.documents import DocumentPreparer
 from psdb_shardsvr.writes.large_documents import PreparedWrite
 from psdb_shardsvr.writes.validation import Validators
-from psdb_shardsvr.writes.writer import Unit, Writer
+from psdb_shardsvr.writes.writer import Plan, Unit, Writer
 from psdb_store.records.collection import Collection
 from psdb_store.transactions.write_intents import IntentConflictError
-from psdb_store.write_plan import WritePlan
 from psdb_store.write_unit import WriteUnit
 
 _PER_DOCUMENT_ERRORS: Final = frozenset(
@@ -103,6 +102,10 @@ class InsertRun:
             if self._needs_preparing(raws[self.done]):
                 self._prepared = await self._prepare(collection, raws[self.done])
                 continue
+            if self._prepared is not None and self._prepared.is_stale:
+                with large_documents.sole_writer(collection):
+                    await self._prepared.replan(request.op)
+                continue
             self.done, stopped = self._unit(collection, raws, self.done)
             if self._conflict is not None:
                 conflict, self._conflict = self._conflict, None
@@ -123,13 +126,14 @@ class InsertRun:
         def compute(write: PreparedWrite) -> None:
             write.raw, write.document = executor.preparer.prepare_insert(raw, fills=self.fills)
 
-        def plan(write: PreparedWrite, planned: WritePlan) -> None:
+        def plan(write: PreparedWrite, planned: Plan) -> None:
             stored = write.raw, write.document
             if collection.is_timeseries:
                 stored = prepare_measurement(collection, *stored)
-            planned.insert(collection, *stored)
+            planned.watch(collection)
             if self.validate and collection.options.get("validator"):
-                executor.validators.check(collection, write.document, executor.contexts.env())
+                executor.validators.check(collection, stored[1], executor.contexts.env())
+            planned.insert(collection, *stored)
 
         with large_documents.sole_writer(collection):
             return await large_documents.prepare(self.request.op, self.writer, raw, compute, plan)

@@ -1,7 +1,7 @@
 """Preparation of writes of large documents, with pause points, before their write unit opens.
 
 A prepared write is only an offer. The caller rechecks the collection and the record as after any
-`await`, and the write unit rejects a plan that is out of date.
+`await`, and calls `replan` if the plan is out of date. The write unit rejects such a plan.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from psdb_base.pausing import LARGE_BYTES, hosted, pausable
 from psdb_base.values import Document
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
-from psdb_shardsvr.writes.writer import Unit, Writer
+from psdb_shardsvr.writes.writer import Plan, Unit, Writer
 from psdb_store.latch import Latch
 from psdb_store.records.change_set import NotPlannableError
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import DOCUMENT_CACHE, Record
-from psdb_store.write_plan import WritePlan
+from psdb_store.write_plan import PLAN_ATTEMPTS_MAX
 from psdb_store.write_unit import WriteUnit
 
 _UPDATING: Final[dict[Record, Latch]] = {}
@@ -35,7 +35,10 @@ class PreparedWrite(Struct):
 
     Attributes:
         source: What it was computed from: the client's bytes, or the record that it replaces.
-        plan: None in a transaction, and if the document fails a check of its collection.
+        plan: None if the write needs the ordinary path.
+        refusal: The error of checking the document against its collection.
+        planner: The writer, and the function that checks and plans the write.
+        attempts: The number of plans made so far.
         error: The error of computing the document, in which case the other fields are empty.
     """
 
@@ -43,8 +46,11 @@ class PreparedWrite(Struct):
     raw: bytes = b""
     document: Document = {}
     old: Document = {}
-    plan: WritePlan | None = None
+    plan: Plan | None = None
     error: MongoError | None = None
+    refusal: MongoError | None = None
+    planner: tuple[Writer, Callable[[PreparedWrite, Plan], None]] | None = None
+    attempts: int = 0
 
     def result(self) -> tuple[bytes, Document]:
         """Return the document and its BSON, or raise the error."""
@@ -56,13 +62,30 @@ class PreparedWrite(Struct):
                 del error
         return self.raw, self.document
 
+    @property
+    def is_stale(self) -> bool:
+        """Whether the plan is out of date, as after an index build, and `replan` may help."""
+        plan = self.plan
+        return (
+            plan is not None
+            and self.attempts < PLAN_ATTEMPTS_MAX
+            and not (plan.is_current or any(c.dropped for c in plan.collections))
+        )
+
+    async def replan(self, op: Operation) -> None:
+        await hosted(_plan(op, self))
+
     def apply(self, unit: Unit, collection: Collection) -> bool:
-        """Write the document, or return False if it needs the ordinary checks and write path."""
+        """Write the document or raise its refusal. Return False if it needs the ordinary path."""
         plan = self.plan
         if plan is None or plan.collections != [collection]:  # it may have been recreated
             return False
-        if type(unit) is not WriteUnit or not unit.apply(plan):
+        if self.refusal is not None and plan.is_current:
+            raise self.refusal.copy()
+        if self.refusal is not None or not unit.apply(plan):  # type: ignore[arg-type]
             return False
+        if type(unit) is not WriteUnit:
+            return True
         old = self.source
         if isinstance(old, Record) and (new := collection.get(old.rid)) is not None:
             DOCUMENT_CACHE.supersede(old, new, self.document)
@@ -82,40 +105,44 @@ async def prepare(
     writer: Writer,
     source: object,
     compute: Callable[[PreparedWrite], None],
-    plan: Callable[[PreparedWrite, WritePlan], None],
+    plan: Callable[[PreparedWrite, Plan], None],
 ) -> PreparedWrite:
     """Fill in a prepared write with `compute`, and then check and plan it with `plan`.
 
     Both functions must be `pausable`.
     """
-    return await hosted(_prepare(op, writer, PreparedWrite(source), compute, plan))
+    return await hosted(_prepare(op, PreparedWrite(source, planner=(writer, plan)), compute))
 
 
 @pausable
 async def _prepare(
-    op: Operation,
-    writer: Writer,
-    write: PreparedWrite,
-    compute: Callable[[PreparedWrite], None],
-    plan: Callable[[PreparedWrite, WritePlan], None],
+    op: Operation, write: PreparedWrite, compute: Callable[[PreparedWrite], None]
 ) -> PreparedWrite:
     try:
         compute(write)
     except MongoError as error:
         op.check()
         write.error = error.copy()
-        return write
-    planned = None if write.document is write.old else writer.plan(write.raw, write.document)
-    if planned is not None:
-        try:
-            plan(write, planned)
-            planned.changes.finish()
-            planned.changes.may_conflict()  # so that the unit need not look up each key
-        except (MongoError, NotPlannableError):
-            op.check()
-        else:
-            write.plan = planned
+    else:
+        if write.document is not write.old:
+            await _plan(op, write)
     return write
+
+
+@pausable
+async def _plan(op: Operation, write: PreparedWrite) -> None:
+    assert write.planner is not None
+    writer, plan = write.planner
+    write.plan, write.refusal, write.attempts = writer.plan(), None, write.attempts + 1
+    try:
+        plan(write, write.plan)
+        write.plan.finish(write.document)
+    except NotPlannableError:
+        op.check()
+        write.plan = None
+    except MongoError as error:
+        op.check()
+        write.refusal = error.copy()
 
 
 def sole_writer(collection: Collection) -> AbstractContextManager[None]:
@@ -130,7 +157,7 @@ async def insert_stored(op: Operation, writer: Writer, c: Collection, raw: bytes
     def compute(write: PreparedWrite) -> None:
         write.raw, write.document = raw, bson_codec.decode(raw)
 
-    def plan(write: PreparedWrite, planned: WritePlan) -> None:
+    def plan(write: PreparedWrite, planned: Plan) -> None:
         planned.insert(c, write.raw, write.document)
 
     prepared = await prepare(op, writer, raw, compute, plan)
@@ -145,7 +172,7 @@ async def prepare_update(
     writer: Writer,
     record: Record,
     compute: Callable[[PreparedWrite], None],
-    plan: Callable[[PreparedWrite, WritePlan], None],
+    plan: Callable[[PreparedWrite, Plan], None],
 ) -> PreparedWrite | None:
     """Like `prepare`. If another update of the record is being prepared, wait and return None."""
 

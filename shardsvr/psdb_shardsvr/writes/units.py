@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Final
 
 from psdb_base.pausing import LARGE_BYTES
@@ -26,6 +27,15 @@ def next_sizes(raws: list[bytes], start: int, *, is_cheap: bool) -> list[int]:
         if sum(longer) <= _TINY_BYTES_MAX:
             return longer
     return sizes[: fitting(sizes)]
+
+
+def spans(sizes: list[int]) -> Iterator[slice]:
+    """Divide documents of these sizes into units."""
+    start = 0
+    while start < len(sizes):
+        end = start + fitting(sizes[start : start + DOCUMENTS_MAX])
+        yield slice(start, end)
+        start = end
 
 
 def fitting(sizes: list[int]) -> int:

@@ -10,6 +10,7 @@ from msgspec import Struct
 from psdb_base.errors import Code, MongoError
 from psdb_base.pausing import LARGE_BYTES, pausable
 from psdb_base.values import MISSING, Document
+from psdb_query.context import Env
 from psdb_query.updates import Update, check_id, compile_update
 from psdb_query.updates.upserts import check_filter
 from psdb_server.dispatch.command import Request
@@ -31,12 +32,11 @@ from psdb_shardsvr.writes.update_batches import update_batch
 from psdb_shardsvr.writes.update_outcomes import Outcomes
 from psdb_shardsvr.writes.upsert_retry import ATTEMPTS_MAX, should_retry
 from psdb_shardsvr.writes.validation import Validators
-from psdb_shardsvr.writes.writer import Unit, Writer
+from psdb_shardsvr.writes.writer import Plan, Unit, Writer
 from psdb_store.records.change_set import Version
 from psdb_store.records.collection import Collection, Record
 from psdb_store.records.record import pieces_of
 from psdb_store.transactions.write_intents import IntentConflictError
-from psdb_store.write_plan import WritePlan
 from psdb_store.write_unit import WriteUnit
 from psdb_world.ports import Random
 
@@ -121,12 +121,16 @@ class _Updater:
     def _lacks(self, record: Record) -> bool:
         """Return whether a record must be passed to `_prepare` before it can be written."""
         if self._large is not None and self._large.source is record:
-            return False
+            return self._large.is_stale
         return self.outcomes.lacks(record) or len(record.raw) >= self._large_bytes
 
     @pausable
     async def _prepare(self, op: Operation, records: list[Record]) -> None:
         """Run the scripts for these records, or else prepare the first large update among them."""
+        large = self._large
+        if large is not None and large.is_stale and large.source in records:
+            await large.replan(op)
+            return
         if any(map(self.outcomes.lacks, records)):
             await self.outcomes.prepare(op, records)
             return
@@ -139,11 +143,12 @@ class _Updater:
                 (before, new) if new is write.old else documents.prepare_update(new, update.kind)
             )
 
-        def plan(write: PreparedWrite, planned: WritePlan) -> None:
+        def plan(write: PreparedWrite, planned: Plan) -> None:
             old, new = Version(before, write.old, record.is_plain), (write.raw, write.document)
-            planned.update(c, record.rid, new, old, update.kind, update.along, is_source=True)
+            planned.watch(c)
             if self.validate:
                 self._validators.check(c, write.document, self.selection.env, write.old)
+            planned.update(c, record.rid, new, old, update.kind, update.along, is_source=True)
 
         self._large = await large_documents.prepare_update(op, self.writer, record, compute, plan)
 
@@ -490,7 +495,11 @@ class UpdateExecutor:
         while True:
             collection = await self._collections.for_write(op, db, name)
             if large is None and large_documents.has_large_statements(request):
-                large = await self._prepare_upsert(op, collection, document, writer)
+                env = selection.env if validate else None
+                large = await self._prepare_upsert(op, collection, document, writer, env)
+                continue
+            if large is not None and large.is_stale:
+                await large.replan(op)
                 continue
             try:
                 self._upsert(
@@ -510,12 +519,17 @@ class UpdateExecutor:
 
     @pausable
     async def _prepare_upsert(
-        self, op: Operation, c: Collection, document: Document, writer: Writer
+        self, op: Operation, c: Collection, document: Document, writer: Writer, env: Env | None
     ) -> PreparedWrite:
+        """Prepare the insert of an upsert, which is validated if `env` is given."""
+
         def compute(write: PreparedWrite) -> None:
             write.raw, write.document = _storable(document)
 
-        def plan(write: PreparedWrite, planned: WritePlan) -> None:
+        def plan(write: PreparedWrite, planned: Plan) -> None:
+            planned.watch(c)
+            if env is not None:
+                self._validators.check(c, write.document, env)
             planned.insert(c, write.raw, write.document, upsert=True)
 
         return await large_documents.prepare(op, writer, document, compute, plan)
@@ -535,7 +549,8 @@ class UpdateExecutor:
         """Insert the document that an upsert produced."""
         large = made if isinstance(made, PreparedWrite) else None
         raw, document = made.result() if isinstance(made, PreparedWrite) else _storable(made)
-        if validate and collection.options.get("validator"):
+        validate = validate and bool(collection.options.get("validator"))
+        if validate and large is None:
             self._validators.check(collection, document, selection.env)
         selection.scope.check()
         owned = selection.scope.ownership
@@ -546,6 +561,8 @@ class UpdateExecutor:
             )
         with writer.unit() as unit:
             if large is None or not large.apply(unit, collection):
+                if validate and large is not None:
+                    self._validators.check(collection, document, selection.env)
                 unit.insert(collection, raw, document, upsert=True)
             result.upserted_id = document["_id"]
             result.after = document

@@ -18,17 +18,19 @@ from typing import TypeAlias
 from bson.binary import Binary
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import pausable
 from psdb_base.values import Document
 from psdb_server.dispatch.command import Request
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.transactions.sessions import Transactions
 from psdb_store.engine import Engine, WriteUnit
+from psdb_store.transactions.staging_plan import StagingPlan
 from psdb_store.transactions.transaction import Transaction
 from psdb_store.write_plan import WritePlan
 
 Unit: TypeAlias = WriteUnit | Transaction
 """The destination of a statement's effects."""
+Plan: TypeAlias = WritePlan | StagingPlan
+"""A large write that is computed before its unit opens."""
 
 
 class Writer:
@@ -54,8 +56,8 @@ class Writer:
         """Open a write unit. Do not await before `commit`."""
         return self._engine.unit(self._by)
 
-    def plan(self, raw: bytes, document: Document) -> WritePlan | None:  # noqa: ARG002
-        """Begin the plan for writing a large document, or return None if it is only staged."""
+    def plan(self) -> Plan:
+        """Begin the plan for writing a large document."""
         return WritePlan(self._engine.writer)
 
     def result(self, index: int) -> Document | None:  # noqa: ARG002 -- see `RetryableWriter`
@@ -187,10 +189,8 @@ class TransactionWriter(Writer):
         """Return the transaction, which has the interface of a write unit."""
         return self._transaction
 
-    @pausable
-    def plan(self, raw: bytes, document: Document) -> WritePlan | None:
-        self._transaction.examine(raw, document)
-        return None
+    def plan(self) -> Plan:
+        return StagingPlan(self._transaction)
 
     def commit(self, unit: Unit) -> None:
         """Do nothing: the transaction's commit applies the staged effects."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import bson
 
 from psdb_shardsvr.commands.maintenance.rebuild import rebuild_indexes
@@ -22,7 +24,7 @@ def test_a_rebuild_repairs_a_damaged_index() -> None:
         index.add([key + b"\x01"], rid)
         assert check_index(collection, index)
     list(collection.indexes["_id_"].scan(b"", b"", limit=1))
-    rebuild_indexes(collection)
+    asyncio.run(rebuild_indexes(collection))
     for index in collection.indexes.values():
         assert check_index(collection, index) == []
     assert collection.indexes["a_1"].entry_count == 50

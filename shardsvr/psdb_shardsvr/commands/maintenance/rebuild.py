@@ -25,7 +25,7 @@ from psdb_shardsvr.member import Member
 from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.large_documents import insert_stored
 from psdb_shardsvr.writes.writer import Writer
-from psdb_store.indexes.builds import index_entries, scanned_tree
+from psdb_store.indexes.builds import scanned_tree
 from psdb_store.maintenance import compact as rewrite
 from psdb_store.records.collection import Collection
 
@@ -56,11 +56,7 @@ async def re_index(request: Request[Member]) -> Reply:
     while collection.busy is not None:
         await collection.busy
         collection = existing_collection(request)
-    with collection.blocking_writes():
-        for index in list(collection.secondary):
-            if index.ready:
-                index.replace(await scanned_tree(collection, index, YIELD_DOCUMENTS))
-    _rebuild_id_index(collection)
+    await rebuild_indexes(collection)
     count = len(collection.indexes)
     return {
         "nIndexesWas": count,
@@ -69,18 +65,16 @@ async def re_index(request: Request[Member]) -> Reply:
     }
 
 
-def rebuild_indexes(collection: Collection) -> None:
-    """Refill every ready index from the documents, without yielding."""
-    for index in collection.secondary:
-        if index.ready:
-            index.fill(index_entries(collection, index))
-    _rebuild_id_index(collection)
-
-
-def _rebuild_id_index(collection: Collection) -> None:
-    id_index = collection.id_index
-    if id_index is not None and id_index.is_built:
-        id_index.fill([key + rid.to_bytes(8, "big") for key, rid in collection.ids.items()])
+async def rebuild_indexes(collection: Collection) -> None:
+    """Refill every ready index from the documents, in slices. Writers wait meanwhile."""
+    while collection.busy is not None:
+        await collection.busy
+    with collection.blocking_writes():
+        for index in list(collection.secondary):
+            if index.ready:
+                index.replace(await scanned_tree(collection, index, YIELD_DOCUMENTS))
+    if collection.id_index is not None:
+        collection.id_index.fill([])  # it is built again on demand
 
 
 async def _source(request: Request[Member], name: str) -> Collection:

@@ -120,7 +120,7 @@ class Validation:
             last: tuple[bytes, int] | None = None
             while entries := index.scan(b"", b"", after=last, limit=YIELD_DOCUMENTS):
                 last = entries[-1]
-                for key, rid in entries:
+                for key, rid in paced(entries, 8):
                     self._entry(index, key, rid)
                 await self._checkpoint(len(entries))
 
@@ -131,10 +131,10 @@ class Validation:
         except MongoError as error:
             self.damage.append(error.message)
 
-    def repair(self) -> None:
+    async def repair(self) -> None:
         """Rebuild the indexes if any of them has an error."""
         if any(self.problems.values()):
-            rebuild_indexes(self.collection)
+            await rebuild_indexes(self.collection)
             self.repaired = True
 
     async def _checkpoint(self, count: int) -> None:
@@ -259,7 +259,7 @@ async def validate(request: Request[Member]) -> Reply:
     if args.get("full"):
         await validation.check_files()
     if args.get("repair"):
-        validation.repair()
+        await validation.repair()
     mode = "AdjustMultikey" if args.get("fixMultikey") else "None"
     return validation.reply() | {"repairMode": "FixErrors" if args.get("repair") else mode}
 

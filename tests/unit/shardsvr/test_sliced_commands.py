@@ -1,0 +1,263 @@
+"""Commands that copy, rebuild or route much data do it in slices. Work is counted in calls."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from psdb_base import bson_codec, paced_sort, pausing
+from psdb_base.pausing import LARGE_BYTES
+from psdb_router.writes import sharded_writes
+from psdb_shardsvr.commands.maintenance import rebuild
+from psdb_shardsvr.writes import units
+from psdb_store.indexes import btree, index, merging_tree
+from psdb_world import collector
+from support.slices import sample
+from support.stall_kit import IN_TRANSACTION, Deployment, Doc, on_deployment
+from support.work import LoopWork
+
+COUNT = 600
+PADDING = "x" * LARGE_BYTES
+LARGE: Doc = {"_id": 1, "a": list(range(COUNT)), "padding": PADDING}
+INDEX: Doc = {"createIndexes": "c", "indexes": [{"key": {"a": 1}, "name": "a", "unique": True}]}
+LIBRARY_CALLS = frozenset({"_bson_to_dict", "_dict_to_bson", "update"})
+ADMIN: Doc = {"$db": "admin"}
+FIRST: Doc = {**IN_TRANSACTION, "startTransaction": True}
+COMMIT: Doc = {"commitTransaction": 1, **IN_TRANSACTION, **ADMIN}
+
+
+@pytest.fixture(autouse=True)
+def _small_slices(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pausing, "PAUSE_STEPS", 100)
+    monkeypatch.setattr(pausing, "CHUNK", 32)
+    monkeypatch.setattr(pausing.LargeDocuments, "seen", True)
+    monkeypatch.setattr(paced_sort, "RUN", 128)
+    monkeypatch.setattr(btree, "RUN_ENTRIES", 64)
+    monkeypatch.setattr(rebuild, "YIELD_DOCUMENTS", 32)
+    for module in (index, merging_tree):
+        monkeypatch.setattr(module, "MERGE_ENTRIES", 32)
+
+
+def insert(*documents: Doc, **options: Any) -> Doc:
+    return {"insert": "c", "documents": list(documents), **options}
+
+
+def update(change: Doc, **options: Any) -> Doc:
+    return {"update": "c", "updates": [{"q": {"_id": 1}, "u": change}], **options}
+
+
+def is_sliced(work: LoopWork) -> bool:
+    return work.longest < work.total / 4
+
+
+async def keys_of(server: Deployment) -> int:
+    reply = await server.run({"validate": "c"})
+    assert reply["valid"]
+    return reply["keysPerIndex"]["a"]
+
+
+def test_the_keys_of_a_large_document_are_checked_in_slices_in_a_transaction() -> None:
+    async def scenario(server: Deployment) -> None:
+        await server.run(INDEX)
+        await server.run(insert({"_id": 0, "a": -1}, **FIRST))
+        for command in (
+            insert(LARGE),
+            update({"$inc": {"a.$[]": COUNT // 2}}),
+            {"delete": "c", "deletes": [{"q": {"_id": 1}, "limit": 1}]},
+            insert(LARGE),
+        ):
+            assert is_sliced(await server.work_of(command | IN_TRANSACTION))
+        for value, count in ((0, 1), (COUNT, 0)):
+            found = await server.run({"find": "c", "filter": {"a": value}, **IN_TRANSACTION})
+            assert len(found["cursor"]["firstBatch"]) == count
+        assert is_sliced(await server.work_of(COMMIT))
+        assert await keys_of(server) == COUNT + 1
+
+    on_deployment(scenario)
+
+
+@pytest.mark.parametrize("options", [{}, FIRST], ids=["alone", "in a transaction"])
+@pytest.mark.parametrize("code", sample([11000, 121], 1))
+def test_a_large_write_is_refused_in_slices(code: int, options: Doc) -> None:
+    rule = {"$expr": {"$lt": [{"$max": {"$map": {"input": "$a", "in": "$$this"}}}, COUNT]}}
+    last = COUNT if code == 121 else COUNT - 1
+
+    async def scenario(server: Deployment) -> None:
+        await server.run({"create": "c", "validator": rule})
+        await server.run(INDEX)
+        await server.run(insert({"_id": 0, "a": [COUNT - 1]}))
+        command = insert({**LARGE, "a": [*range(-3 * COUNT, 0), last]})
+        await server.send(command)  # imports its modules
+        work, reply = await server.measure(command | options)
+        (error,) = reply["writeErrors"]
+        assert error["code"] == code
+        assert error.get("keyValue", {"a": last}) == {"a": last}
+        assert is_sliced(work)
+        assert await keys_of(server) == 1
+
+    on_deployment(scenario)
+
+
+DURING: dict[str, Doc] = {
+    "insert": insert({**LARGE, "_id": 2, "a": list(range(-COUNT, 0))}),
+    "commit": COMMIT,
+    "update": update({"$inc": {"a.$[]": COUNT}}),
+    "delete": {"delete": "c", "deletes": [{"q": {}, "limit": 0}]},
+}
+
+
+@pytest.mark.parametrize("name", sample(list(DURING), 2))
+def test_a_plan_that_becomes_stale_is_made_again_in_slices(name: str) -> None:
+    async def scenario(server: Deployment) -> None:
+        await server.run(INDEX)
+        await server.run(insert(LARGE))
+        if name == "commit":
+            await server.run(DURING["insert"] | FIRST)
+        c = server.cluster.shard.engine.collection("d", "c")
+        with LoopWork() as work:
+            writing = asyncio.ensure_future(server.run(DURING[name]))
+            for _ in range(20):
+                await asyncio.sleep(0)
+            assert not writing.done()
+            c.index_list_changed()  # as when an index build begins or ends
+            await writing
+        assert work.longest < work.total / 5
+        assert await keys_of(server) == {"update": 1, "delete": 0}.get(name, 2) * COUNT
+
+    on_deployment(scenario)
+
+
+def test_small_inserts_do_not_make_a_large_one_check_its_keys_at_once() -> None:
+    async def scenario(server: Deployment) -> None:
+        await server.run(INDEX)
+        c, number = server.cluster.shard.engine.collection("d", "c"), 0
+        with LoopWork() as work:
+            writing = asyncio.ensure_future(server.run(insert({**LARGE, "a": [*range(4 * COUNT)]})))
+            while c.count == number:
+                with server.cluster.shard.engine.unit() as unit:
+                    number += 1
+                    unit.insert(c, bson_codec.encode({"_id": -number, "a": -number}))
+                    unit.commit()
+                await asyncio.sleep(0)
+            await writing
+        assert work.longest < 12 * COUNT
+        assert await keys_of(server) == 4 * COUNT + number
+
+    on_deployment(scenario)
+
+
+@pytest.mark.parametrize("name", ["reIndex", "validate"])
+def test_indexes_are_rebuilt_in_slices(name: str) -> None:
+    async def scenario(server: Deployment) -> None:
+        await server.run(INDEX)
+        await server.run(insert(LARGE))
+        damaged = server.cluster.shard.engine.collection("d", "c").indexes["a"]
+        damaged.discard_all([next(damaged.entries())])
+        command = {name: "c", "repair": True} if name == "validate" else {name: "c"}
+        await server.on_shard().run({"validate": "c"})  # imports its modules
+        assert (await server.on_shard().work_of(command)).longest < 4 * COUNT
+        assert await keys_of(server) == COUNT
+
+    on_deployment(scenario)
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        {"convertToCapped": "c", "size": 2**24},
+        {"dbHash": 1},
+        {"aggregate": "c", "pipeline": [{"$sort": {"n": 1}}, {"$out": "d"}], "cursor": {}},
+    ],
+    ids=["convertToCapped", "dbHash", "$out"],
+)
+def test_large_documents_are_processed_one_at_a_time(command: Doc) -> None:
+    async def scenario(server: Deployment) -> None:
+        longest = []
+        for count in (1, 1, 6):  # the first run imports modules
+            await server.run({"dropDatabase": 1})
+            await server.run(insert(*({"_id": n, "padding": PADDING} for n in range(count))))
+            with LoopWork(LIBRARY_CALLS) as work:
+                await server.on_shard().run(command)
+            longest.append(work.longest)
+        assert work.total >= 6
+        assert longest[2] <= longest[1] + 1
+
+    on_deployment(scenario)
+
+
+@pytest.mark.parametrize("kind", sample(["insert", "update", "bulkWrite"], 1))
+def test_a_router_splits_a_large_batch_in_slices(
+    kind: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(bson_codec, "LARGE_BYTES", 1024)
+    monkeypatch.setattr(sharded_writes, "ROUND_STATEMENTS", 50)
+    monkeypatch.setattr(units, "DOCUMENTS_MAX", 25)
+    documents = [{"_id": n * (-1) ** n} for n in range(COUNT)]
+    upserts = [{"q": document, "u": {}, "upsert": True} for document in documents]
+    ops = [{"insert": 0, "document": document} for document in documents]
+    command = {
+        "insert": insert(*documents),
+        "update": {"update": "c", "updates": upserts},
+        "bulkWrite": {"bulkWrite": 1, "ops": ops, "nsInfo": [{"ns": "d.c"}], **ADMIN},
+    }[kind]
+
+    async def scenario(server: Deployment) -> None:
+        await server.spread("_id")
+        work = await server.work_of(command | {"ordered": False})
+        assert is_sliced(work)
+        counts = [
+            shard.engine.collection("d", "c").count for shard in server.cluster.shards.values()
+        ]
+        assert counts == [COUNT // 2] * 2
+
+    on_deployment(scenario, shards=2)
+
+
+@pytest.mark.parametrize("name", sample(["moveChunk", "moveCollection"], 1))
+def test_a_large_document_is_migrated_in_slices(name: str) -> None:
+    async def scenario(server: Deployment) -> None:
+        await server.run({"enableSharding": "d", "primaryShard": "shard0", **ADMIN})
+        await server.run({**INDEX, "indexes": [{"key": {"a": 1}, "name": "a"}]})
+        if name == "moveChunk":
+            await server.spread("_id")
+        await server.run(insert({**LARGE, "a": list(range(8 * COUNT))}))
+        command = {"toShard": "shard1"}
+        if name == "moveChunk":
+            command = {"find": {"_id": 1}, "to": "shard1", "_waitForDelete": True}
+        work = await server.work_of({name: "d.c", **command, **ADMIN})
+        assert work.longest < 3 * 8 * COUNT
+        found = [shard.engine.collection("d", "c") for shard in server.cluster.shards.values()]
+        assert [c.indexes["a"].entry_count if c else 0 for c in found] == [0, 8 * COUNT]
+
+    on_deployment(scenario, shards=2)
+
+
+@pytest.mark.parametrize("ending", ["killCursors", "getMore"])
+def test_the_filter_of_a_cursor_is_freed_in_slices(
+    ending: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    released, release = [], collector._release_slice
+
+    def counting(objects: list[Any]) -> None:
+        released.append(len(objects))
+        release(objects)
+
+    async def scenario(server: Deployment) -> None:
+        await server.run(insert({"_id": 1}, {"_id": 2}))
+        filter_ = {"$nor": [{"n": n} for n in range(100)], "padding": {"$ne": PADDING}}
+        reply = await server.run({"find": "c", "filter": filter_, "batchSize": 1})
+        await asyncio.sleep(1)
+        monkeypatch.setattr(collector, "RELEASE_OBJECTS", 50)
+        monkeypatch.setattr(collector, "_release_slice", counting)
+        cursor = reply["cursor"]["id"]
+        await server.run(
+            {"getMore": cursor, "collection": "c"}
+            if ending == "getMore"
+            else {"killCursors": "c", "cursors": [cursor]}
+        )
+        await asyncio.sleep(1)
+        assert len(released) > 20
+
+    on_deployment(scenario)
