@@ -127,6 +127,13 @@ class Collection(Struct, frozen=True, omit_defaults=True):
     shard_key: dict[str, Any] = {}
     split: dict[str, Any] = {}
 
+    @property
+    def definition(self) -> str:
+        """Everything that can be changed only by creating the collection again."""
+        options = {name: value for name, value in self.options.items() if name != "pipeline"}
+        # As text, because 1 == 1.0 == True and dictionaries compare without their order.
+        return repr((options, self.shard_key, self.split))
+
 
 class Batch(Struct, frozen=True):
     """Cases of one area that share their collections."""

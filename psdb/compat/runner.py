@@ -94,9 +94,14 @@ class Runner:
 
     def _replace(self, old: Collection | None, new: Collection) -> None:
         missing = new.indexes
-        if old is None or _definition(old) != _definition(new):
+        if old is None:
+            self._create(new)
+        elif old.definition != new.definition:
             self._require({"drop": new.name})
             self._create(new)
+        elif "viewOn" in new.options:
+            view = {"viewOn": new.options["viewOn"], "pipeline": new.options.get("pipeline", [])}
+            self._require({"collMod": new.name, **view})
         else:
             if old.indexes is new.indexes:
                 missing = []
@@ -139,11 +144,6 @@ class Runner:
             name = next(iter(command))
             raise SetupError(f"{name} failed with {failure.get('code')}: {failure.get('errmsg')}")
         return reply
-
-
-def _definition(collection: Collection) -> str:
-    # As text, because 1 == 1.0 == True and dictionaries compare without their order.
-    return repr((collection.options, collection.shard_key, collection.split))
 
 
 def _collections_written(command: Document) -> list[str]:

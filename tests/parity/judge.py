@@ -7,6 +7,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from enum import Enum
 
+from bson import encode
 from msgspec.structs import replace
 
 from parity.documented import is_corrupt
@@ -135,7 +136,8 @@ def _written_collection(outcome):
         expected, actual = sorted(expected, key=repr), sorted(actual, key=repr)
     # The generated sorts rely on `_id` to break ties, and only each shard keeps it unique.
     distinct = len({repr(each["_id"]) for each in expected})
-    if repr(expected) != repr(actual) or not DOCUMENTS_MIN <= distinct == len(expected):
+    is_same = [*map(encode, expected)] == [*map(encode, actual)]
+    if not is_same or not DOCUMENTS_MIN <= distinct == len(expected):
         return None
     return replace(collection, documents=expected)
 

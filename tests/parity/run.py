@@ -13,7 +13,7 @@ from pathlib import Path
 
 from parity import saved
 from parity.campaign import Campaign
-from parity.generators.areas import AREAS, generate
+from parity.generators.areas import AREAS, generate, generate_collections
 from parity.judge import Judge
 from parity.record import record
 from parity.servers import PSDB, MongoDB
@@ -31,6 +31,7 @@ def parse(arguments):
     add = parser.add_argument
     add("--seed", type=int, default=int(time.time()), help="default: the current time")
     add("--rounds", type=int, default=1, help="rounds of about 2,000 cases for each topology")
+    add("--group", type=int, default=1, metavar="N", help="rounds that share their setup")
     add("--area", action="append", choices=[*AREAS, "regressions"], help="may be repeated")
     add("--topology", action="append", type=Topology, choices=Topology, help="may be repeated")
     add("--brief", action="store_true", help="run one batch of each area in a round")
@@ -47,14 +48,26 @@ def parse(arguments):
 
 
 def generated_batches(options, topology):
-    for round_number in range(options.rounds):
+    for first in range(0, options.rounds, options.group):
+        rounds = range(first, min(first + options.group, options.rounds))
         for name in options.area or AREAS:
             area = AREAS[name]
-            for number in range(1 if options.brief else area.share):
-                if topology in area.topologies:
-                    serial = round_number * area.share + number
-                    sharded = topology is Topology.SHARDED and (serial + 1) % UNSHARDED_EVERY > 0
-                    yield generate(name, f"{options.seed}.{topology[:2]}{serial}", sharded=sharded)
+            if topology in area.topologies:
+                numbers = range(1 if options.brief else area.share)
+                serials = [each * area.share + number for each in rounds for number in numbers]
+                yield from _batches_by_definition(name, options.seed, topology, serials)
+
+
+def _batches_by_definition(name, seed, topology, serials):
+    """Yield batches so that equally defined collections are adjacent, and are created only once."""
+    planned = []
+    for serial in serials:
+        label = f"{seed}.{topology[:2]}{serial}"
+        sharded = topology is Topology.SHARDED and (serial + 1) % UNSHARDED_EVERY > 0
+        planned.append((label, sharded, generate_collections(name, label, sharded=sharded)))
+    planned.sort(key=lambda plan: [collection.definition for collection in plan[2]])
+    for label, sharded, collections in planned:
+        yield generate(name, label, sharded=sharded, collections=collections)
 
 
 def main(arguments=None):

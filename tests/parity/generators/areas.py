@@ -67,10 +67,18 @@ AREAS = {
 }
 
 
+def _label(name, seed, sharded):
+    return f"{name}/{seed}{'s' if sharded else ''}"
+
+
+def generate_collections(name, seed, *, sharded):
+    return AREAS[name].collections(Source(RULES, _label(name, seed, sharded)), sharded)
+
+
 def generate(name, seed, *, sharded, collections=None):
     """Return the batch of an area for a seed. With `sharded`, its collections span two shards."""
-    area, label = AREAS[name], f"{name}/{seed}{'s' if sharded else ''}"
-    collections = collections or area.collections(Source(RULES, label), sharded)
+    area, label = AREAS[name], _label(name, seed, sharded)
+    collections = collections or generate_collections(name, seed, sharded=sharded)
     random, cases = Random(label), []
     while len(cases) < area.batch_size:
         shape = f"{label}/{len(cases)}"
