@@ -341,10 +341,11 @@ def pow_double(base: float, exponent: float) -> float:
 def _pow_decimal(base: decimal.Decimal, exponent: decimal.Decimal) -> Decimal128:
     if base.is_zero() and not exponent.is_nan() and exponent < 0:
         raise _zero_to_negative()
+    if exponent.is_infinite():  # counts as an even integer
+        base = base.copy_abs()
     if exponent.is_zero() or base == 1:
         return numeric.decimal128(decimal_quad.padded(decimal.Decimal(1)))
-    found = numeric.CONTEXT.power(base, exponent)
-    return Decimal128("0E-6176") if not found else numeric.decimal128(decimal_quad.padded(found))
+    return numeric.decimal128(decimal_quad.power(base, exponent))
 
 
 # Unary numeric operators.
@@ -381,7 +382,7 @@ def _to_integral(rounding: str, of_double: Callable[[float], int]) -> Callable[[
 
 def _exp(value: Any) -> Any:
     if type(value) is Decimal128:
-        return numeric.decimal128(decimal_quad.exp_or_log("exp", numeric.decimal_of(value)))
+        return numeric.decimal128(decimal_quad.exp(numeric.decimal_of(value)))
     try:
         return math.exp(value)
     except OverflowError:
@@ -396,12 +397,17 @@ def _sigmoid(value: Any) -> Any:
     return _divide(1, numeric.add(1, _exp(numeric.multiply(-1, value))))
 
 
-def _logarithm(name: str, code: int, of_double: Callable[[float], float]) -> Callable[[Any], Any]:
+def _logarithm(
+    name: str,
+    code: int,
+    of_double: Callable[[float], float],
+    of_decimal: Callable[[decimal.Decimal], decimal.Decimal],
+) -> Callable[[Any], Any]:
     def apply(value: Any) -> Any:
         if type(value) is Decimal128:
             number = numeric.decimal_of(value)
             if _positive(number):
-                return numeric.decimal128(decimal_quad.exp_or_log(name[1:], number))
+                return numeric.decimal128(of_decimal(number))
         double = numeric.to_double(value)
         if double <= 0:
             raise MongoError(
@@ -518,9 +524,9 @@ OPERATORS: Final[dict[str, Operator]] = {
     "$divide": binary("$divide", _divide),
     "$exp": numeric_unary("$exp", _exp),
     "$floor": numeric_unary("$floor", _to_integral(decimal.ROUND_FLOOR, math.floor)),
-    "$ln": numeric_unary("$ln", _logarithm("$ln", 28766, math.log)),
+    "$ln": numeric_unary("$ln", _logarithm("$ln", 28766, math.log, decimal_quad.ln)),
     "$log": binary("$log", _log),
-    "$log10": numeric_unary("$log10", _logarithm("$log10", 28761, math.log10)),
+    "$log10": numeric_unary("$log10", _logarithm("$log10", 28761, math.log10, decimal_quad.log10)),
     "$mod": binary("$mod", _mod),
     "$multiply": Operator(_compile_multiply),
     "$pow": binary("$pow", _pow),
