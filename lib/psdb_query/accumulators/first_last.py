@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from functools import partial
 from typing import Any, Final, cast
 
 from psdb_base.values import MISSING, Document
@@ -17,16 +18,21 @@ from psdb_query.accumulators.core import (
 )
 from psdb_query.accumulators.n_argument import compile_with_n
 from psdb_query.context import SLOT_BASED, CompileContext, Env
-from psdb_query.expressions.core import compile_expression
+from psdb_query.expressions.core import Expr, compile_expression
 
 
 class FirstColumn(Column):
-    """The states of `$first`. Only the first document of each group is evaluated."""
+    """The states of `$first`.
 
-    __slots__ = ("_kept", "_seen", "_values")
+    Only the first document of each group is evaluated, unless the operand `may_fail` and MongoDB
+    would run the stage in its slot-based engine, which evaluates every document.
+    """
 
-    def __init__(self, values: Values) -> None:
+    __slots__ = ("_kept", "_may_fail", "_seen", "_values")
+
+    def __init__(self, values: Values, *, may_fail: bool) -> None:
         self._values = values
+        self._may_fail = may_fail
         self._kept: list[Any] = []
         self._seen = 0
 
@@ -35,6 +41,8 @@ class FirstColumn(Column):
 
     def take(self, slots: Sequence[int], batch: list[Document], env: Env) -> None:
         kept, seen = self._kept, self._seen
+        if self._may_fail and SLOT_BASED in env:
+            self._values(batch, env)
         if len(kept) == seen:
             return
         first_docs: dict[int, Document] = {}
@@ -69,17 +77,21 @@ class FirstColumn(Column):
 class LastColumn(Column):
     """States of `$last`."""
 
-    __slots__ = ("_kept", "_values")
+    __slots__ = ("_kept", "_may_fail", "_values")
 
-    def __init__(self, values: Values) -> None:
+    def __init__(self, values: Values, *, may_fail: bool) -> None:
         self._values = values
+        self._may_fail = may_fail
         self._kept: list[Any] = []
 
     def open(self, ids: Sequence[Any]) -> None:
         self._kept += [MISSING] * len(ids)
 
     def take(self, slots: Sequence[int], batch: list[Document], env: Env) -> None:
-        """Evaluate only the last document of each group in the batch."""
+        """Evaluate only the last document of each group in the batch, unless another may fail."""
+        if self._may_fail:
+            self.add(slots, self._values(batch, env))
+            return
         last_docs = dict(zip(slots, batch, strict=True))
         self.add(last_docs, self._values(list(last_docs.values()), env))
 
@@ -140,16 +152,19 @@ class FirstNColumn(StateColumn):
     """The states of `$firstN`. Documents of a group that is full are not evaluated.
 
     Unless `n` is 1, MongoDB's classic engine evaluates one more, whose errors are therefore raised.
+    Its slot-based engine evaluates all.
     """
 
     __slots__ = ()
 
     def take(self, slots: Sequence[int], batch: list[Document], env: Env) -> None:
         states = cast("list[FirstN]", self._states)
-        is_slot_based = SLOT_BASED in env
+        if SLOT_BASED in env:
+            super().take(slots, batch, env)
+            return
         for slot, doc in zip(slots, batch, strict=True):
             state = states[slot]
-            if not state.is_full or (state.needs_input and not is_slot_based):
+            if not state.is_full or state.needs_input:
                 state.add(self._values([doc], env)[0])
 
 
@@ -173,14 +188,18 @@ class LastN(FirstN):
         self._kept += partial
 
 
+def _may_fail(operand: Expr) -> bool:
+    return operand.path is None and not operand.is_constant
+
+
 def _compile_first(argument: Any, ctx: CompileContext) -> Accumulator:
     operand = compile_expression(argument, ctx)
-    return simple("$first", argument, operand, FirstColumn)
+    return simple("$first", argument, operand, partial(FirstColumn, may_fail=_may_fail(operand)))
 
 
 def _compile_last(argument: Any, ctx: CompileContext) -> Accumulator:
     operand = compile_expression(argument, ctx)
-    return simple("$last", argument, operand, LastColumn)
+    return simple("$last", argument, operand, partial(LastColumn, may_fail=_may_fail(operand)))
 
 
 def _compile_first_n(argument: Any, ctx: CompileContext) -> Accumulator:

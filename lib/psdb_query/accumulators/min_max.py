@@ -13,7 +13,7 @@ from psdb_base import order
 from psdb_base.values import MISSING, Document
 from psdb_query.accumulators.core import Accumulator, Column, State, Values, null_if_missing, simple
 from psdb_query.accumulators.n_argument import compile_with_n
-from psdb_query.context import Collation, CompileContext, Env
+from psdb_query.context import SLOT_BASED, Collation, CompileContext, Env
 from psdb_query.expressions.core import compile_expression, is_nullish
 from psdb_query.sorting import may_hold_nan
 
@@ -35,7 +35,7 @@ def _plain_kind(values: list[Any], collation: Collation | None) -> str:
 class ExtremeColumn(Column):
     """States of `$min` (`sign` 1) and `$max` (`sign` -1)."""
 
-    __slots__ = ("_best", "_collation", "_kind", "_sign", "_values")
+    __slots__ = ("_best", "_collation", "_keeps_last", "_kind", "_sign", "_values")
 
     def __init__(self, values: Values, sign: int, collation: Collation | None) -> None:
         self._values = values
@@ -43,16 +43,21 @@ class ExtremeColumn(Column):
         self._collation = collation
         self._best: list[Any] = []
         self._kind: str | None = None
+        self._keeps_last = False
 
     def open(self, ids: Sequence[Any]) -> None:
         self._best += [MISSING] * len(ids)
 
     def take(self, slots: Sequence[int], batch: list[Document], env: Env) -> None:
+        self._keeps_last = SLOT_BASED in env  # of equal values, such as 2 and 2.0
         self.add(slots, self._values(batch, env))
 
     def add(self, slots: Sequence[int], values: list[Any]) -> None:
         """Add values, using Python's comparison while all so far are of one simple kind."""
         kind = _plain_kind(values, self._collation)
+        if kind == "number" and self._keeps_last:
+            types = set(map(type, values))
+            kind = types.pop().__name__ if len(types) == 1 else ""
         if self._kind is None:
             self._kind = kind
         if not kind or kind != self._kind:
@@ -92,7 +97,10 @@ class ExtremeColumn(Column):
         if is_nullish(value):
             return
         current = self._best[slot]
-        if current is MISSING or order.compare(value, current, self._collation) * self._sign < 0:
+        comparison = -1
+        if current is not MISSING:
+            comparison = order.compare(value, current, self._collation) * self._sign
+        if comparison < 0 or (comparison == 0 and self._keeps_last):
             self._best[slot] = value
 
     def finish(self, slot: int) -> Any:

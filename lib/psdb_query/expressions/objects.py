@@ -109,6 +109,8 @@ def _field_of(value: Any, name: str) -> Any:
 
 # $setField and $unsetField
 
+_REMOVALS: Final[dict[str, Document]] = {"$setField": {"value": "$$REMOVE"}, "$unsetField": {}}
+
 
 def _set_fields(name: str, *required: str) -> NamedOperands:
     return NamedOperands(
@@ -154,17 +156,31 @@ def _constant_name(spec: Any, expr: Expr) -> str:
     return expr.value
 
 
+def _before_removal(spec: Any, field: Any) -> Any:
+    """Return the input of an expression that only removes a named field, or else `spec`."""
+    if type(field) is not str or type(spec) is not dict or len(spec) != 1:
+        return spec
+    ((name, operands),) = spec.items()
+    removal = _REMOVALS.get(name)
+    if removal is None or type(operands) is not dict or "input" not in operands:
+        return spec
+    is_removal = operands == {**removal, "field": field, "input": operands["input"]}
+    return operands["input"] if is_removal else spec
+
+
 def _set_operator(name: str, *required: str) -> Operator:
     fields = _set_fields(name, *required)
 
     def compile_set(spec: Any, ctx: CompileContext) -> Expr:
         operands = {"value": constant(MISSING)}
+        # In MongoDB, a field keeps its position while its value is missing.
+        if type(spec) is dict and "input" in spec:
+            spec = {**spec, "input": _before_removal(spec["input"], spec.get("field"))}
         for field, operand in fields.read(spec):
             operands[field] = compile_expression(operand, ctx)
         source, value = operands["input"], operands["value"]
         key = _constant_name(spec["field"], operands["field"])
         read, read_value = source.evaluate, value.evaluate
-        # In MongoDB, a field of an object literal keeps its position while its value is missing.
         literal = spec["input"]
         keeps_position = type(literal) is dict and key in literal and not key.startswith("$")
 

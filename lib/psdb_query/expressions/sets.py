@@ -132,7 +132,8 @@ def _compile_subset(spec: Any, ctx: CompileContext) -> Expr:
         _check_pair("$setIsSubset", [], second.value, *codes)
 
     def evaluate(doc: Any, env: Env) -> bool:
-        left, right = read_left(doc, env), read_right(doc, env)
+        left = read_left(doc, env)
+        right = read_right(doc, env) if type(left) is list else []
         _check_pair("$setIsSubset", left, right, *codes)
         superset = _keyed(right, collation)
         return all(order.key(element, collation) in superset for element in counted_if_long(left))

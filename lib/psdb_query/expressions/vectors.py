@@ -37,6 +37,7 @@ def _vector(name: str, value: Any, which: str, code: int) -> Vector:
         raise MongoError(
             10413200, f"Arguments to {name} must be arrays, but found type: {type_name(value)}"
         )
+    value = [int(element) if type(element) is bool else element for element in paced(value)]
     if not all(map(numeric.is_number, paced(value))):
         raise MongoError(code, f"All elements in the {which} argument to {name} must be numeric")
     return list(map(numeric.to_double, paced(value)))

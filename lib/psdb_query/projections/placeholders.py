@@ -1,14 +1,16 @@
 """Keeps the position of a field that one projection removes and the next one sets again.
 
 MongoDB only marks such a field as missing, so it reappears where it was. Here the first projection
-leaves MISSING as the field's value, which the second always overwrites or removes.
+leaves a placeholder as the field's value, which a later stage always overwrites or removes. That is
+MISSING if the later stage is the next projection, and otherwise null, which no stage then reads.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
-from psdb_base.values import MISSING, Document
+from psdb_base.values import Document
 from psdb_query.context import Env
 from psdb_query.projections import tree
 from psdb_query.projections.execute import Apply, has_computed
@@ -28,6 +30,12 @@ def overwritten_names(projection: Projection) -> frozenset[str]:
     return frozenset(projection.tree.children)
 
 
+def computed_names(projection: Projection) -> frozenset[str]:
+    """Return the top-level fields that a `$set` replaces as a whole."""
+    children = projection.tree.children if projection.kind == "addition" else {}
+    return frozenset(name for name, child in children.items() if isinstance(child, tree.Compute))
+
+
 def _reads_root(node: tree.Fields | tree.Leaf) -> bool:
     if isinstance(node, tree.Fields):
         return any(map(_reads_root, node.children.values()))
@@ -44,25 +52,29 @@ def removable_names(projection: Projection, *, after_changes: bool) -> frozenset
     return frozenset(
         name
         for name, child in projection.tree.children.items()
-        if (isinstance(child, tree.Compute) and _may_be_missing(projection.spec.get(name)))
+        if (isinstance(child, tree.Compute) and may_be_missing(projection.spec.get(name)))
         or (isinstance(child, tree.Drop) and after_changes and projection.kind == "exclusion")
+        or (isinstance(child, tree.Fields) and _drops_scalars(projection, child))
     )
 
 
-def _may_be_missing(spec: Any) -> bool:
+def _drops_scalars(projection: Projection, child: tree.Fields) -> bool:
+    """Return whether a field is removed if it is a scalar, as with `{"a.b": 1}`, but remembered."""
+    return projection.kind == "inclusion" and bool(projection.added) and not has_computed(child)
+
+
+def may_be_missing(spec: Any) -> bool:
+    """Return whether an expression can evaluate to a missing value."""
     if type(spec) is dict:
         return not _MAY_RETURN_MISSING.isdisjoint(spec)
     return type(spec) is str and spec.startswith("$")
 
 
-def with_placeholders(projection: Projection, names: frozenset[str]) -> Apply:
-    """Return a variant of `projection.apply` that leaves placeholders for the fields `names`."""
+def with_placeholders(projection: Projection, placeholders: Mapping[str, Any]) -> Apply:
+    """Return a variant of `projection.apply` that leaves these values instead of no field."""
     apply, children = projection.apply, projection.tree.children
     computed = [
-        name
-        for name, child in children.items()
-        if isinstance(child, tree.Compute)
-        or (isinstance(child, tree.Fields) and has_computed(child))
+        name for name, child in children.items() if isinstance(child, tree.Compute | tree.Fields)
     ]
     # An inclusion puts a computed field after the kept ones, even if the input has that field.
     moved = {name for name in computed if isinstance(children[name], tree.Compute)}
@@ -70,11 +82,14 @@ def with_placeholders(projection: Projection, names: frozenset[str]) -> Apply:
 
     def apply_with_placeholders(document: Document, env: Env) -> Document:
         result = apply(document, env)
-        if result.keys() >= names:
+        if result.keys() >= placeholders.keys():
             return result
         order = [*(name for name in document if name not in moved), *computed]
-        return {
-            name: result.get(name, MISSING) for name in order if name in result or name in names
-        }
+        return in_order({**placeholders, **result}, order)
 
     return apply_with_placeholders
+
+
+def in_order(document: Document, names: Iterable[str]) -> Document:
+    """Return the fields of a document that are among `names`, in that order."""
+    return {name: document[name] for name in names if name in document}

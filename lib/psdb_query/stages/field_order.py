@@ -1,22 +1,32 @@
 """Adjusts the stages of an optimized pipeline to return fields in the order that MongoDB does.
 
-- A field that a stage removes keeps its position if the next stage sets it again.
+- A field that a stage removes keeps its position if a later stage sets it again.
 - MongoDB reads only the fields that a pipeline needs. If `$set` overwrites a field that nothing
   has read, and a later `$project` keeps it, the field is therefore new and goes to the end.
 """
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from psdb_base.pausing import paced
+from psdb_base.values import MISSING
 from psdb_query.projections import placeholders, tree
-from psdb_query.stages.model import Stage, Transform
+from psdb_query.stages.model import NOTHING, Stage, Transform
 from psdb_query.stages.pipeline import needed_paths
-from psdb_query.stages.projection import ProjectionStage
+from psdb_query.stages.projection import ProjectionStage, ReplaceRootStage
 from psdb_query.stages.unwind import UnwindStage
 
+if TYPE_CHECKING:
+    from psdb_query.stages.set_window_fields import SetWindowFieldsStage
+
 _KEEP_DOCUMENTS: Final = ("$limit", "$match", "$skip", "$sort")
+_WINDOWS: Final = "$setWindowFields"
+_PASS_FIELDS: Final = frozenset(
+    {*_KEEP_DOCUMENTS, _WINDOWS, "$addFields", "$graphLookup", "$lookup", "$project", "$set"}
+    | {"$unset", "$unwind"}
+)
+"""Stages whose output has every field of their input that they do not modify."""
 
 
 def emulate(stages: list[Stage]) -> None:
@@ -45,16 +55,59 @@ def emulate(stages: list[Stage]) -> None:
 
 
 def _keep_positions(stage: Stage, later: list[Stage], *, after_changes: bool) -> None:
-    if not later or not isinstance(later[0], ProjectionStage):
+    names = _removable_names(stage, after_changes=after_changes)
+    if not names or (isinstance(stage, Transform) and stage.checks_expansion):
         return
     end = next((each for each in later if each.reads_exhaustive), None)
     if end is not None and not isinstance(end, ProjectionStage) and needed_paths(later) is not None:
         return  # a stage such as `$group` discards the order
-    if isinstance(stage, Transform) and stage.checks_expansion:
-        return
-    overwritten = placeholders.overwritten_names(later[0].projection)
+    values: dict[str, Any] = {name: None for name in paced(names) if _is_set_unread(name, later)}
+    if later and isinstance(later[0], ProjectionStage):
+        overwritten = placeholders.overwritten_names(later[0].projection)
+        values |= dict.fromkeys(names & overwritten, MISSING)
+    if values and isinstance(stage, ProjectionStage):
+        stage.leave_placeholders(values)
+    else:
+        stage.placeholders = values
+
+
+def _removable_names(stage: Stage, *, after_changes: bool) -> frozenset[str]:
+    """Return the top-level fields whose position MongoDB remembers if the stage omits them."""
     if isinstance(stage, ProjectionStage):
-        removable = placeholders.removable_names(stage.projection, after_changes=after_changes)
-        stage.leave_placeholders(removable & overwritten)
-    elif isinstance(stage, UnwindStage) and stage.preserve:
-        stage.placeholders = overwritten & {stage.path}
+        return placeholders.removable_names(stage.projection, after_changes=after_changes)
+    if isinstance(stage, UnwindStage) and stage.preserve and "." not in stage.path:
+        return frozenset((stage.path,))
+    if isinstance(stage, ReplaceRootStage) and type(stage.spec) is dict:
+        return frozenset(
+            name
+            for name, spec in stage.spec.items()
+            if not name.startswith("$") and placeholders.may_be_missing(spec)
+        )
+    return NOTHING
+
+
+def _is_set_unread(name: str, stages: list[Stage]) -> bool:
+    """Return whether a stage replaces a top-level field before any could tell null from missing."""
+    for stage in paced(stages, 5):
+        if stage.name not in _PASS_FIELDS or stage.reads_exhaustive:
+            return False
+        if isinstance(stage, Transform) and stage.checks_expansion:
+            return False
+        if _touches(_distinguishing_reads(stage), name):
+            return False
+        if _touches(stage.modified().paths, name):
+            if isinstance(stage, ProjectionStage):
+                return name in placeholders.computed_names(stage.projection)
+            return stage.name == _WINDOWS and name in cast("SetWindowFieldsStage", stage).always_set
+    return False
+
+
+def _distinguishing_reads(stage: Stage) -> frozenset[str]:
+    """Return the paths that a stage reads, except those where null is the same as missing."""
+    if stage.name == _WINDOWS:
+        return cast("SetWindowFieldsStage", stage).reads_except_gaps
+    return stage.reads
+
+
+def _touches(paths: frozenset[str], name: str) -> bool:
+    return any(path.partition(".")[0] in ("", name) for path in paths)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Mapping
 from functools import partial
+from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final
 
 from msgspec import Struct, field
@@ -119,8 +120,8 @@ class Stage:
             inclusion projection. No other input field reaches later stages.
         sets_metadata: Whether a `$sort` or `$sample` records its key for `$meta`. That is costly,
             so the compiler enables it only if the pipeline reads the key.
-        placeholders: The top-level fields that it sets to MISSING instead of removing them,
-            because the next stage sets them again; see `psdb_query.stages.field_order`.
+        placeholders: The top-level fields that it sets to a value instead of removing them,
+            because a later stage sets them again; see `psdb_query.stages.field_order`.
         binds_variables: Whether it may define variables for the later stages. Such a stage comes
             first, and implements `begin` instead of `run`.
     """
@@ -129,7 +130,7 @@ class Stage:
     reads: frozenset[str] = NOTHING
     reads_exhaustive: bool = False
     sets_metadata: bool = False
-    placeholders: frozenset[str] = NOTHING
+    placeholders: Mapping[str, Any] = MappingProxyType({})
     binds_variables: bool = False
 
     def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from psdb_base.errors import MongoError
@@ -14,7 +14,7 @@ from psdb_query.describe import text_of, type_name
 from psdb_query.expressions.core import Expr, compile_expression
 from psdb_query.projection import Projection, compile_add_fields, compile_project, compile_unset
 from psdb_query.projections import tree
-from psdb_query.projections.placeholders import with_placeholders
+from psdb_query.projections.placeholders import in_order, with_placeholders
 from psdb_query.stages.model import (
     EVERYTHING,
     NOTHING,
@@ -54,12 +54,11 @@ class ProjectionStage(Transform):
         self._modified = _modified(projection, leaves)
         self._top_level_projection = _top_level_projection(projection, leaves)
 
-    def leave_placeholders(self, names: frozenset[str]) -> None:
+    def leave_placeholders(self, placeholders: Mapping[str, Any]) -> None:
         """Set `placeholders`. Only the compiler may call this method."""
-        if names:
-            apply = with_placeholders(self.projection, names)
-            self.placeholders = names
-            self._top_level_projection = lambda batch, env: [apply(doc, env) for doc in batch]
+        apply = with_placeholders(self.projection, placeholders)
+        self.placeholders = placeholders
+        self._top_level_projection = lambda batch, env: [apply(doc, env) for doc in batch]
 
     def transform(self, batch: Batch, env: Env) -> Batch:
         for name in self.appended:
@@ -177,6 +176,8 @@ class ReplaceRootStage(Transform):
                     f"{_value_text(new_root)}. Type of resulting value: '{type_name(new_root)}'. "
                     f"Input document: {text_of(doc)}",
                 )
+        if self.placeholders:  # of an object literal
+            return [in_order({**self.placeholders, **doc}, self.spec) for doc in result]
         return result
 
     def modified(self) -> ModifiedPaths:

@@ -23,13 +23,13 @@ _CLASSIC_ONLY_EXPRESSIONS: Final = frozenset(
     (
         "$allElementsTrue", "$arrayElemAt", "$avg", "$binarySize", "$bitAnd", "$bitNot", "$bitOr",
         "$bitXor", "$convert", "$createObjectId", "$createUUID", "$deserializeEJSON", "$filter",
-        "$first", "$firstN", "$function", "$getField", "$hash", "$hexHash", "$in", "$indexOfArray",
+        "$first", "$firstN", "$function", "$getField", "$hash", "$hexHash", "$indexOfArray",
         "$last", "$lastN", "$log", "$map", "$max", "$maxN", "$median", "$mergeObjects", "$meta",
-        "$min", "$minN", "$percentile", "$rand", "$reduce", "$replaceAll", "$replaceOne",
-        "$serializeEJSON", "$setField", "$size", "$slice", "$split", "$stdDevPop", "$stdDevSamp",
-        "$strcasecmp", "$substr", "$substrBytes", "$substrCP", "$subtype", "$sum", "$toArray",
-        "$toBool", "$toDate", "$toDecimal", "$toDouble", "$toHashedIndexKey", "$toInt", "$toLong",
-        "$toObject", "$toObjectId", "$toString", "$toUUID", "$type", "$unsetField",
+        "$min", "$minN", "$percentile", "$reduce", "$replaceAll", "$replaceOne", "$serializeEJSON",
+        "$setField", "$similarityCosine", "$similarityDotProduct", "$similarityEuclidean", "$size",
+        "$slice", "$split", "$stdDevPop", "$stdDevSamp", "$subtype", "$sum", "$toArray", "$toBool",
+        "$toDate", "$toDecimal", "$toDouble", "$toHashedIndexKey", "$toInt", "$toLong", "$toObject",
+        "$toObjectId", "$toString", "$toUUID", "$type", "$unsetField",
     )
 )  # fmt: skip
 """Expressions that SBE does not support. A `$group` that uses one runs in the classic engine."""

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+_BYTES: Final = "$substr $substrBytes"
+_INTEGRAL: Final = "numeric type representable as a 32-bit integral value"
 SBE_ERRORS: Final = (
     (2, "$divide", 4848401, "can't {name} by zero"),
     (9, "$dateAdd $dateSubtract", 7157906, "{name} expects a valid time unit"),
@@ -40,6 +42,11 @@ SBE_ERRORS: Final = (
     ),
     (16006, "$dateToParts", 7157915, "{name} date must have the format of a date"),
     (16007, "$toLower $toUpper", 7158200, "{name} input type is not supported"),
+    (16007, "$strcasecmp", 7158200, "$toUpper input type is not supported"),
+    (16007, _BYTES, 5155608, "$substrBytes: string expression could not be resolved to a string"),
+    (16007, "$substrCP", 5155708, "{name}: string expression could not be resolved to a string"),
+    (16034, _BYTES, 5155603, "Starting index must be non-negative numeric type"),
+    (16035, _BYTES, 5155602, "Length must be a numeric type"),
     (16610, "$mod", 4848403, "can't {name} by zero"),
     (16611, "$mod", 7157718, "{name} only supports numeric types"),
     (16612, "$add", 7157722, "only one date allowed in an {name} expression"),
@@ -53,6 +60,8 @@ SBE_ERRORS: Final = (
     (17048, "$setDifference", 7158100, "All operands of {name} must be arrays."),
     (17049, "$setDifference", 7158100, "All operands of {name} must be arrays."),
     (18533, "$dateToString", 4997903, "{name} parameter 'format' must be a string"),
+    (28656, _BYTES, 5155604, "Invalid range: starting index is a UTF-8 continuation byte"),
+    (28657, _BYTES, 5155605, "Invalid range: ending index is a UTF-8 continuation character"),
     (28664, "$concatArrays", 7158000, "{name} only supports arrays"),
     (28680, "$abs", 7157701, "{text}"),
     (28714, "$sqrt", 7157710, "{name}'s argument must be greater than or equal to 0"),
@@ -97,6 +106,12 @@ SBE_ERRORS: Final = (
     (34447, "$range", 7157713, "{name} only supports numeric types for step"),
     (34448, "$range", 7157716, "{name} step argument cannot be represented as a 32-bit integer"),
     (34449, "$range", 7157717, "{name} requires a non-zero step value"),
+    (34450, "$substrCP", 5155700, "{name}: starting index must be " + _INTEGRAL),
+    (34451, "$substrCP", 5155700, "{name}: starting index must be " + _INTEGRAL),
+    (34452, "$substrCP", 5155702, "{name}: length must be " + _INTEGRAL),
+    (34453, "$substrCP", 5155702, "{name}: length must be " + _INTEGRAL),
+    (34454, "$substrCP", 5155703, "{name}: length must be a non-negative integer"),
+    (34455, "$substrCP", 5155701, "{name}: starting index must be a non-negative integer"),
     (34468, "$zip", 5156500, "All operands of {name} must be array expressions."),
     (34471, "$strLenCP", 5155900, "{name} requires a string argument"),
     (34473, "$strLenBytes", 5155800, "{name} requires a string argument"),
@@ -106,6 +121,7 @@ SBE_ERRORS: Final = (
         7158303,
         "{name} could not find a matching branch for an input, and no default was specified.",
     ),
+    (40081, "$in", 5153700, "{name} requires an array as a second argument"),
     (40091, "$indexOfBytes", 7158007, "{name} string must resolve to a string or null"),
     (40092, "$indexOfBytes", 7158009, "{name} substring must resolve to a string"),
     (40093, "$indexOfCP", 7158007, "{name} string must resolve to a string or null"),
@@ -163,6 +179,7 @@ SBE_ERRORS: Final = (
     (40684, "$dateFromString", 4997803, "{name} requires that 'format' be a string"),
     (50699, "$ltrim $rtrim $trim", 5156302, "{name} input expression must be a string"),
     (50700, "$ltrim $rtrim $trim", 5156303, "{name} chars expression must be a string if provided"),
+    (50752, _BYTES, 5155603, "Starting index must be non-negative numeric type"),
     (50989, "$cos $sin", 7157803, "Cannot apply {name}, value must be in (-inf, inf)"),
     (50989, "$acos $asin $atanh", 7157803, "Cannot apply {name}, value must be in [-1, 1]"),
     (50989, "$acosh", 7157803, "Cannot apply {name}, value must be in [1, inf]"),

@@ -13,6 +13,7 @@ from psdb_query.accumulators.keys import key_of
 from psdb_query.context import CompileContext, Env
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import Expr, compile_expression, split_path
+from psdb_query.projections.placeholders import may_be_missing
 from psdb_query.sizes import sizes_of
 from psdb_query.sorting import Sorter, SortPart, compile_sort
 from psdb_query.stages.meta import META, MetaBatch, envs
@@ -30,6 +31,8 @@ from psdb_query.stages.specs import read_object
 from psdb_query.stages.spilling import DocumentBuffer
 from psdb_query.windows.core import Partition, WindowFunction, compile_window_function
 
+_FILLS: Final = ("$linearFill", "$locf")
+
 
 class SetWindowFieldsStage(Stage):
     """Adds the results of window functions to input that is sorted by partition and `sortBy`.
@@ -40,6 +43,11 @@ class SetWindowFieldsStage(Stage):
         sorter: The order within a partition, or None.
         sort_path: The expression for the first `sortBy` path.
         output: The window function of each dotted output path.
+
+    Attributes:
+        reads_except_gaps: `reads` without the fields that are only filled where they are null or
+            missing.
+        always_set: The output paths that get a value in every document.
     """
 
     name = "$setWindowFields"
@@ -64,9 +72,17 @@ class SetWindowFieldsStage(Stage):
         reads = set() if partition_by is None else set(partition_by.paths)
         if sorter is not None:
             reads |= sorter.paths
-        for function in output.values():
-            reads |= function.reads
-        self.reads = frozenset(reads)
+        gaps: set[str] = set()
+        for path, function in output.items():
+            is_fill = any(spec["output"][path].get(name) == f"${path}" for name in _FILLS)
+            (gaps if is_fill else reads).update(function.reads)
+        self.reads = frozenset(reads | gaps)
+        self.reads_except_gaps = frozenset(reads)
+        self.always_set = frozenset(
+            path
+            for path, operand in spec["output"].items()
+            if not may_be_missing(operand.get("$shift", {}).get("default"))
+        )
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
         """Buffer, evaluate and output one partition at a time."""

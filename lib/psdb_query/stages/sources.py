@@ -19,7 +19,7 @@ from psdb_query.stages.model import (
     rechunk,
 )
 from psdb_query.stages.ports import Batch
-from psdb_query.stages.specs import check_object
+from psdb_query.stages.specs import check_object, read_object
 
 
 class DocumentsStage(Stage):
@@ -100,15 +100,19 @@ def _empty(name: str, code: int, message: str) -> Callable[[Any, StageContext], 
 
 
 def _with_fields(
-    name: str, fields: Mapping[str, tuple[str, ...]], code: int = Code.FAILED_TO_PARSE
+    name: str,
+    fields: Mapping[str, tuple[str, ...]],
+    code: int = Code.FAILED_TO_PARSE,
+    *,
+    nullable: bool = False,
 ) -> Callable[[Any, StageContext], list[Stage]]:
     """Return the parser for a stage with typed options. A non-object raises error `code`."""
 
     def parse(spec: Any, context: StageContext) -> list[Stage]:
         if type(spec) is not dict:
             raise MongoError(code, f"{name} value must be an object. Found: {type_name(spec)}")
-        check_object(name, spec, fields)
-        return [ServerStage(name, spec, context)]
+        options = (read_object if nullable else check_object)(name, spec, fields)
+        return [ServerStage(name, options, context)]
 
     return parse
 
@@ -123,7 +127,9 @@ PARSERS: Final = {
         dict.fromkeys(("balancingConfiguration", "shards", "tracked"), ("bool",)),
         9621302,
     ),
-    "$listSampledQueries": _with_fields("$listSampledQueries", {"namespace": ("string",)}, 6876000),
+    "$listSampledQueries": _with_fields(
+        "$listSampledQueries", {"namespace": ("string",)}, 6876000, nullable=True
+    ),
     "$queryStats": _with_fields("$queryStats", {"transformIdentifiers": ("object",)}),
     "$shardedDataDistribution": _empty(
         "$shardedDataDistribution",

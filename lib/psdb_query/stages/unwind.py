@@ -64,7 +64,7 @@ class UnwindStage(Transform):
                 if value:
                     result += [{**doc, name: element} for element in paced(value)]
                 elif self.placeholders:
-                    result.append({**doc, name: MISSING})
+                    result.append({**doc, **self.placeholders})
                 elif self.preserve:
                     result.append({key: kept for key, kept in doc.items() if key != name})
             elif value is None or value is MISSING or value is UNDEFINED:

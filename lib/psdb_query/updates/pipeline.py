@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 from msgspec.structs import replace
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
+from psdb_base.values import MISSING, Document
 from psdb_query.context import CompileContext, Env
 from psdb_query.describe import type_name, value_text
 from psdb_query.expressions.core import compile_expression
@@ -60,7 +60,9 @@ def _function_of(stages: list[Stage | Projection], at: int) -> Stage:
     after_changes = any(callable(each) or each.kind != "exclusion" for each in stages[:at])
     names = placeholders.removable_names(stage, after_changes=after_changes)
     names &= placeholders.overwritten_names(following)
-    return placeholders.with_placeholders(stage, names) if names else stage.apply
+    if not names:
+        return stage.apply
+    return placeholders.with_placeholders(stage, dict.fromkeys(names, MISSING))
 
 
 def _stage_error(name: str) -> MongoError:

@@ -12,6 +12,7 @@ from pymongo import DeleteOne, InsertOne, UpdateOne
 from pymongo.errors import OperationFailure
 
 from psdb_router.commands.admin.sharding import differences
+from support.errors import code_of
 from support.servers import RawClient
 from support.waiting import wait_until
 
@@ -495,3 +496,13 @@ def test_a_bulk_write_over_shards_reports_its_write_concern_error(client, db):
         writeConcern={"w": 2},
     )
     assert (reply["nInserted"], reply["writeConcernError"]["code"]) == (4, 100)
+
+
+def test_null_options_of_diagnostic_stages(client: pymongo.MongoClient) -> None:
+    def rows(stage: str, option: str) -> list:
+        return list(client.admin.aggregate([{stage: {option: None}}, {"$match": {"x": 1}}]))
+
+    assert rows("$listSampledQueries", "namespace") == []
+    assert rows("$listLocalSessions", "users") == rows("$listLocalSessions", "allUsers") == []
+    for option in ("allUsers", "localOps", "targetAllNodes"):
+        assert code_of(rows, "$currentOp", option) == 14

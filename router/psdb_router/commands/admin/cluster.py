@@ -203,7 +203,8 @@ async def aggregate_on_shards(request: Request[Router]) -> Reply:
         CompileContext(),
         database=db,
         collection=target if type(target) is str else None,
-    ).stages
+    ).stages[0]
+    options = source.spec
     check_read_concern(pipeline, request.generic.read_concern.get("level"))
     if name == "$shardedDataDistribution":
         from psdb_router.commands.admin.sharding import data_distribution
@@ -212,20 +213,19 @@ async def aggregate_on_shards(request: Request[Router]) -> Reply:
     elif name == "$listClusterCatalog":
         from psdb_router.catalog.listing import cluster_catalog
 
-        rows = await cluster_catalog(router.routing, db, pipeline[0][name])
+        rows = await cluster_catalog(router.routing, db, options)
     elif name == "$querySettings":
         command = {"aggregate": 1, "pipeline": [pipeline[0]], "cursor": {"batchSize": 10_000}}
         rows = (await router.routing.config.command("admin", command))["cursor"]["firstBatch"]
     elif name == "$listSampledQueries":
-        ns = pipeline[0][name].get("namespace")
+        ns = options.get("namespace")
         rows = await router.sampler.saved({} if ns is None else {"ns": ns})
     elif name == "$currentOp":
-        rows = await _operations(router, pipeline[0][name])
+        rows = await _operations(router, options)
     else:  # $listLocalSessions
-        rows = session_rows(router, source[0].spec)
+        rows = session_rows(router, options)
     if name in ("$currentOp", "$listLocalSessions"):
-        spec = pipeline[0][name]
-        all_users = spec.get("allUsers") or spec.get("users")
+        all_users = options.get("allUsers") or options.get("users")
         rows = own_rows(request.op.grants, rows, all_users=all_users)
     rest: Any = compile_pipeline(
         pipeline[1:], CompileContext(), database=db, collection="operations"
