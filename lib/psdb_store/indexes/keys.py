@@ -185,7 +185,7 @@ class _Expansion:
                 fixed[at], found[at] = value, True
                 continue
             if by_position and not left:
-                fixed[at], found[at] = value, True  # a nested array is a single value
+                fixed[at], found[at] = value or UNDEFINED, True  # a nested array is a single value
                 continue
             if array is not None and value is not array:
                 first, second = self._array_name(fields[0], rest), self._array_name(at, rest)

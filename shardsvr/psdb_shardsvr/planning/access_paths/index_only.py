@@ -10,6 +10,7 @@ from psdb_shardsvr.planning import nodes
 from psdb_shardsvr.planning.access_paths.enumeration import Candidate
 from psdb_shardsvr.planning.indexes import GEO_KINDS, Access, access_of, fields_of, usable_indexes
 from psdb_shardsvr.planning.query import Query
+from psdb_store.indexes.index import Index
 
 
 def is_simple(projection: Projection) -> bool:
@@ -54,12 +55,18 @@ def candidate(query: Query, predicates: Predicates) -> Candidate | None:
     """Return a COUNT_SCAN or DISTINCT_SCAN plan, or None if no index supports one."""
     for index in usable_indexes(query):
         if query.distinct is None or query.distinct in index.key_pattern:
-            access = access_of(query, index, predicates)
+            access = access_of(query, index, predicates, forced=_has_every_value(query, index))
             if access is not None and (access.is_useful or not query.count):
                 found = of_access(query, access)
                 if found is not None:
                     return found
     return None
+
+
+def _has_every_value(query: Query, index: Index) -> bool:
+    """Return whether a sparse index can answer a `distinct` without a filter."""
+    is_leading = query.distinct == next(iter(index.key_pattern))
+    return is_leading and index.sparse and index.kind == "btree" and not query.filter.spec
 
 
 def of_access(query: Query, access: Access) -> Candidate | None:
@@ -83,6 +90,8 @@ def _distinct(query: Query, access: Access) -> nodes.Node | None:
     position = list(index.key_pattern).index(query.distinct)
     if access.columns[position].point_key is not None:
         return None
+    if any(part.isdigit() for part in query.distinct.split(".")[1:]):
+        return None  # as in MongoDB, which fetches the documents for a possible array position
     # With a filter, a skipped document could have further array elements that are needed.
     is_unfiltered = query.filter.is_trivial or not query.filter.spec
     is_whole_field = is_unfiltered and "." not in query.distinct
@@ -95,8 +104,7 @@ def _distinct(query: Query, access: Access) -> nodes.Node | None:
         return None
     if access.ranges.check is not None or index.collation is not None:
         return None
-    leading = access.bounds.fields[:position]
-    if not all(part.is_points and len(part.intervals) == 1 for part in leading):
+    if position and access.bounds.fields[0].is_full:
         return None
     descending = tuple(column.descending for column in access.columns[: position + 1])
     scan = nodes.DistinctScan(index, access.bounds, access.ranges, descending)
