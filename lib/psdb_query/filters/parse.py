@@ -307,8 +307,8 @@ def _field_not(path: str, _spec: Document, value: Any, scope: Scope) -> tree.Nod
     return tree.Not(all_of(parse_operators(path, value, scope.deeper(near=False))))
 
 
-def _field_exists(path: str, _spec: Document, value: Any, _scope: Scope) -> tree.Node:
-    node = tree.Exists(path)
+def _field_exists(path: str, _spec: Document, value: Any, scope: Scope) -> tree.Node:
+    node = tree.Exists(path, value if scope.literal else True)
     return node if operands.is_true(value) else tree.Not(node, "$exists")
 
 

@@ -90,9 +90,10 @@ class In(Struct, frozen=True):
 
 
 class Exists(Struct, frozen=True):
-    """The field exists, even if it is null."""
+    """The field exists, even if it is null. In a literal parse, `written` holds the operand."""
 
     path: str
+    written: Any = True
 
 
 class Type(Struct, frozen=True):

@@ -124,9 +124,7 @@ def _write_not(node: tree.Not, subject: _Subject, inverted: bool) -> Document:
     if node.written == "$not":
         return {"operatorName": "$not", "details": details}
     assert isinstance(node.child, (tree.Compare, tree.Exists, tree.In))
-    operand: Any = False
-    if not isinstance(node.child, tree.Exists):
-        operand = next(iter(_OPERANDS[type(node.child)](node.child).values()))
+    operand = next(iter(_OPERANDS[type(node.child)](node.child).values()))
     return {
         **details,
         "operatorName": node.written,
@@ -346,7 +344,7 @@ _OPERANDS: Final[dict[type, Callable[[Any], Document]]] = {
     tree.Compare: lambda node: {node.op: node.value},
     tree.ElemMatchObject: _elem_match_operand,
     tree.ElemMatchValue: _elem_match_operand,
-    tree.Exists: lambda _node: {"$exists": True},
+    tree.Exists: lambda node: {"$exists": node.written},
     tree.GeoIntersects: _geo_operand,
     tree.GeoWithin: _geo_operand,
     tree.In: lambda node: {"$in": list(node.written)},
