@@ -42,18 +42,30 @@ _WRAPPER_BYTES: Final = 7
 
 
 class Appended(NamedTuple):
-    """An append to an array: `number` elements, or None if only absent ones were added."""
+    """An insert into an array: `number` elements, or None if only absent ones were added.
+
+    With a `position`, it is an append only to an array that ends before it.
+    """
 
     number: int | None
+    position: int | None = None
+
+
+class Rewritten(NamedTuple):
+    """A write that is logged, even though it changes nothing, if `test` accepts the old value."""
+
+    test: Callable[[Any], bool]
 
 
 class EachElement(NamedTuple):
-    """A write to the elements that `$[]` or `$[identifier]` selects, at `paths` within them."""
+    """A write to the elements that `$[]` or `$[identifier]` `selects`, at `paths` within them."""
 
-    paths: WrittenPaths | Appended | EachElement | None
+    paths: Written
+    selects: Callable[[Any], bool]
 
 
-WrittenPaths: TypeAlias = Mapping[str, "WrittenPaths | Appended | EachElement | None"]
+Written: TypeAlias = "WrittenPaths | Appended | Rewritten | EachElement | None"
+WrittenPaths: TypeAlias = Mapping[str, Written]
 """A tree of the paths that an update wrote. None marks a value that was replaced whole."""
 WrittenPathsGetter: TypeAlias = Callable[[], WrittenPaths]
 
@@ -177,10 +189,10 @@ def _diff_arrays(
     """Diff two arrays. The result is empty if they are identical."""
     updated: Document = {}
     inner: Document = {}
+    written = {} if along is None else along()
     for index, (value, other) in enumerate(zip(paced(old, 2), new, strict=False)):
-        if value is not other:
+        if value is not other or (value is None and str(index) in written):
             _diff_values(str(index), value, other, updated, inner, levels, along)
-    written = along() if along is not None and len(old) < len(new) else {}
     for index in paced(range(len(old), len(new))):
         # Null padding is implied by the new length.
         if new[index] is not None or not written or str(index) in written:
@@ -191,25 +203,48 @@ def _diff_arrays(
     return {part: content for part, content in parts.items() if content or part == "l"}
 
 
-def _has_grown(old: list[Any], new: list[Any], count: int | None) -> bool:
-    """Return whether `new` is `old` plus `count` (or, if None, any) new elements.
+def _has_grown(old: list[Any], new: list[Any], added: Appended) -> bool:
+    """Return whether `new` is `old` plus the appended elements.
 
     As in MongoDB, `$push` replaces an empty array whole, but `$addToSet` does not.
     """
-    appended = len(new) - len(old)
+    count, appended = added.number, len(new) - len(old)
     if (not old and count is not None) or appended <= 0 or count not in (None, appended):
+        return False
+    if added.position is not None and added.position <= len(old):
         return False
     return order.identical(old, new[: len(old)])
 
 
+def _is_rewritten(value: Any, written: Written) -> bool:
+    """Return whether a write that left `value` unchanged is logged nevertheless."""
+    if isinstance(written, Rewritten):
+        return written.test(value)
+    if isinstance(written, Appended):  # a `$slice` has removed the new elements
+        return bool(written.number)
+    if isinstance(written, EachElement):
+        selected = filter(written.selects, paced(value)) if type(value) is list else ()
+        return any(_is_rewritten(element, written.paths) for element in selected)
+    if type(written) is not dict or type(value) not in (dict, list):
+        return False
+    fields = value.items() if type(value) is dict else enumerate(value)
+    return any(_is_rewritten(field, written.get(str(name))) for name, field in paced(fields))
+
+
 def _only_element(old: list[Any], new: list[Any], each: EachElement) -> WrittenPaths | None:
-    """Return the paths written if one element changed. MongoDB logs several as the whole array."""
-    changed = [
+    """Return the paths written if one element was modified, or None to log the whole array.
+
+    MongoDB logs the paths within the element only if no other element was selected.
+    """
+    selected = [at for at, element in enumerate(paced(old)) if each.selects(element)]
+    modified = [
         at
-        for at, pair in enumerate(zip(paced(old), new, strict=True))
-        if not order.identical(*pair)
+        for at in paced(selected)
+        if not order.identical(old[at], new[at]) or _is_rewritten(old[at], each.paths)
     ]
-    return {str(changed[0]): each.paths} if len(changed) == 1 else None
+    if len(modified) != 1:
+        return None
+    return {str(modified[0]): each.paths if len(selected) == 1 else Rewritten(lambda _old: True)}
 
 
 def _diff_values(
@@ -226,16 +261,18 @@ def _diff_values(
     if kind is type(new) and (kind is dict or kind is list) and levels:
         compare: Any = _diff_objects if kind is dict else _diff_arrays
         written = {} if along is None else along()
+        # Most values are unchanged, and comparing their BSON in C detects that quickly.
+        if name not in written and order.identical(old, new):
+            return
         subpaths = written[name] if name in written else written.get(POSITION, _NOT_WRITTEN)
         if type(subpaths) is dict:
             if delta := compare(old, new, levels - 1, lambda: subpaths):
                 inner[name] = delta
             return
-        # Most values are unchanged, and comparing their BSON in C detects that quickly.
-        if order.identical(old, new):
+        if name in written and order.identical(old, new) and not _is_rewritten(old, subpaths):
             return
         if subpaths is not _NOT_WRITTEN:
-            if type(subpaths) is Appended and _has_grown(old, new, subpaths.number):
+            if type(subpaths) is Appended and _has_grown(old, new, subpaths):
                 inner[name] = compare(old, new, levels - 1, dict)
             elif type(subpaths) is EachElement and (only := _only_element(old, new, subpaths)):
                 inner[name] = compare(old, new, levels - 1, lambda: only)
@@ -246,6 +283,6 @@ def _diff_values(
         if oplog_size(delta) < len(encode({"": new})) - _WRAPPER_BYTES:
             inner[name] = delta
             return
-    elif order.identical(old, new):
+    elif order.identical(old, new) and not (along and _is_rewritten(old, along().get(name))):
         return
     updated[name] = new

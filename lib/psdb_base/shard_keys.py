@@ -293,3 +293,13 @@ class Ranges:
     def within(self, other: Ranges) -> Ranges:
         """Return the intersection."""
         return self.minus(self.minus(other))
+
+
+def cross_shard_upsert_error() -> MongoError:
+    """Return the error for an upsert that may not insert its document on another shard."""
+    return MongoError(
+        Code.ILLEGAL_OPERATION,
+        "The upsert document could not be inserted onto the shard targeted by the query, since its "
+        "shard key belongs on a different shard. Cross-shard upserts are only allowed when running "
+        "in a transaction or with retryWrites: true.",
+    )

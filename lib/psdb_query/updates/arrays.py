@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any, Final, TypeAlias
 
 from psdb_base import order
-from psdb_base.diff import Appended
+from psdb_base.diff import Appended, Rewritten
 from psdb_base.errors import Code, MongoError
 from psdb_base.paced_sort import paced_sorted
 from psdb_base.pausing import paced
@@ -28,12 +28,14 @@ from psdb_query.updates.state import UpdateState, dotted
 
 Sorter: TypeAlias = Callable[[list[Any]], list[Any]]
 Test: TypeAlias = Callable[[Any, Env], bool]
+_SORTED: Final = Rewritten(bool)
+"""Sorting counts as a modification of any array that is not empty."""
 
 
 class Push(Leaf):
     """`$push`: inserts values, then applies `$sort`, then `$slice`."""
 
-    __slots__ = ("added", "position", "slice", "sort", "values")
+    __slots__ = ("logged", "position", "slice", "sort", "values")
 
     def __init__(
         self, values: list[Any], position: int | None, sort: Sorter | None, slice_: int | None
@@ -42,7 +44,7 @@ class Push(Leaf):
         self.position = position
         self.sort = sort
         self.slice = slice_
-        self.added = Appended(len(values)) if position is None and sort is None else None
+        self.logged = Appended(len(values), position) if sort is None else _SORTED
 
     def change(self, old: Any, state: UpdateState, path: Path) -> Any:
         if old.__class__ is not list:
@@ -77,7 +79,7 @@ class AddToSet(Leaf):
     """`$addToSet`: appends the values that are not yet in the array."""
 
     __slots__ = ("collation", "keys", "values")
-    added = Appended(None)
+    logged = Appended(None)
 
     def __init__(self, values: list[Any], collation: Collation | None) -> None:
         keyed: dict[bytes, Any] = {}

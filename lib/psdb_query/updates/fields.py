@@ -13,6 +13,7 @@ from bson.int64 import Int64
 from bson.timestamp import Timestamp
 
 from psdb_base import order
+from psdb_base.diff import Rewritten
 from psdb_base.errors import Code, MongoError
 from psdb_base.paths import array_index
 from psdb_base.values import MISSING
@@ -74,6 +75,7 @@ class Unset(Leaf):
     __slots__ = ()
     creates = False
     tolerant = True
+    logged = Rewritten(lambda old: old is None)
 
     def change(self, _old: Any, _state: UpdateState, _path: Path) -> Any:
         return REMOVED
@@ -83,6 +85,7 @@ class Arithmetic(Leaf):
     """`$inc` and `$mul`. A missing field is set to `initial`."""
 
     __slots__ = ("compute", "initial", "name", "operand")
+    logged = Rewritten(is_nan)
 
     def __init__(
         self, name: str, operand: Any, compute: Callable[[Any, Any], Any], initial: Any

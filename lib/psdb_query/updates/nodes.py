@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any, Final, TypeAlias
 
-from psdb_base.diff import POSITION, Appended, EachElement, WrittenPaths
+from psdb_base.diff import POSITION, Appended, EachElement, Rewritten, Written, WrittenPaths
 from psdb_base.errors import Code, MongoError
 from psdb_base.paced_sort import paced_sorted
 from psdb_base.paths import array_index
@@ -37,13 +37,13 @@ class Leaf:
     Attributes:
         creates: Whether it creates a missing field.
         tolerant: Whether it ignores a path that a scalar or an array blocks, instead of failing.
-        added: If it normally just appends to an array, the number of elements; a hint for diffs.
+        logged: How a diff shows the write, unless that is the new value if it differs.
     """
 
     __slots__ = ()
     creates = True
     tolerant = False
-    added: Appended | None = None
+    logged: Appended | Rewritten | None = None
 
     def apply(self, old: Any, state: UpdateState, path: Path) -> Any:
         if old is MISSING:
@@ -216,6 +216,10 @@ class ArrayNode:
                 new[index] = None if after is REMOVED else after
         return old if new is None else new
 
+    def selects(self, element: Any) -> bool:
+        """Return whether any child applies to an element. An array filter reads no variables."""
+        return any(not name or self.tests[name](element, {}) for name in self.children)
+
     def _node_for(self, element: Any, env: Env, path: Path, index: int) -> Node | None:
         items = self._items
         if items is None:
@@ -314,13 +318,14 @@ def places(node: ObjectNode) -> WrittenPaths:
     }
 
 
-def _places_below(node: Node) -> WrittenPaths | Appended | EachElement | None:
+def _places_below(node: Node) -> Written:
     if isinstance(node, ObjectNode):
         return places(node)
     if isinstance(node, Leaf):
-        return node.added
+        return node.logged
     below = [_places_below(child) for child in paced(node.children.values())]
     objects = [paths for paths in below if type(paths) is dict]
     if len(objects) < len(below):
-        return EachElement(below[0] if len(below) == 1 else None)
-    return EachElement({name: inner for paths in objects for name, inner in paths.items()})
+        return EachElement(below[0] if len(below) == 1 else None, node.selects)
+    merged = {name: inner for paths in objects for name, inner in paths.items()}
+    return EachElement(merged, node.selects)

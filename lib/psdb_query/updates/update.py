@@ -109,7 +109,7 @@ class OperatorUpdate(Update):
         node: Any = self._root
         for name in path[:-1]:
             node = node.children[name]
-        if leaf.added is not None or node.children[path[-1]].added is not None:
+        if leaf.logged != node.children[path[-1]].logged:
             self._places = None
         node.children[path[-1]] = leaf
 

@@ -52,8 +52,6 @@ def update_batch(
     if not all(modified):
         records, raws = list(compress(records, modified)), list(compress(raws, modified))
         docs, old_docs = list(compress(docs, modified)), list(compress(old_docs, modified))
-    if any(raw == record.raw for raw, record in zip(raws, records, strict=True)):
-        return None  # it counts as modified but is not logged, as with `$inc` of a decimal NaN
     if not unit.update_all(collection, records, raws, docs, old_docs, names, update.along):
         return None
     return len(records)

@@ -45,8 +45,8 @@ class UpdateResult(Struct):
     """The result of one update statement.
 
     Attributes:
-        leaving: A document that was deleted here because its new shard key belongs to another
-            shard.
+        leaving: A document that was deleted or not inserted here, because its new shard key
+            belongs to another shard.
     """
 
     matched: int = 0
@@ -278,9 +278,6 @@ class _Updater:
             return old, old
         if large is None:
             raw, new = documents.prepare_update(new, self.update.kind)
-        if raw == record.raw and self.update.kind == "operators":
-            self.result.modified += 1  # such as `$inc` of NaN; there is nothing to write
-            return old, old
         leaves = shard_key_change.moves_to_other_shard(
             selection.scope, old, new, multi=self.multi, writer=self.writer
         )
@@ -466,6 +463,7 @@ class UpdateExecutor:
             result,
             writer,
             index,
+            multi=multi,
             validate=validate,
             keep_images=keep_images,
         )
@@ -481,6 +479,7 @@ class UpdateExecutor:
         writer: Writer,
         index: int,
         *,
+        multi: bool,
         validate: bool,
         keep_images: bool,
     ) -> None:
@@ -509,6 +508,7 @@ class UpdateExecutor:
                     result,
                     writer,
                     index,
+                    multi=multi,
                     validate=validate,
                     keep_images=keep_images,
                 )
@@ -543,6 +543,7 @@ class UpdateExecutor:
         writer: Writer,
         index: int,
         *,
+        multi: bool,
         validate: bool,
         keep_images: bool,
     ) -> None:
@@ -553,12 +554,12 @@ class UpdateExecutor:
         if validate and large is None:
             self._validators.check(collection, document, selection.env)
         selection.scope.check()
-        owned = selection.scope.ownership
-        if owned is not None and not owned.owns(document):
-            raise MongoError(
-                Code.WOULD_CHANGE_OWNING_SHARD,
-                f"the document that an upsert on {owned.ns} makes belongs to another shard",
-            )
+        if shard_key_change.upserts_on_other_shard(
+            selection.scope, selection.spec, document, multi=multi, writer=writer
+        ):
+            result.upserted_id = document["_id"]
+            result.after = result.leaving = document
+            return
         with writer.unit() as unit:
             if large is None or not large.apply(unit, collection):
                 if validate and large is not None:

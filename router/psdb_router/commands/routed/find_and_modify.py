@@ -110,9 +110,9 @@ async def _run_on_one(
         elif upsert:
             statement = {"u": body["update"], "arrayFilters": body.get("arrayFilters")}
             shard, routed = await attempt.upsert(statement, body)
-        else:  # No match: let a shard produce the reply, with a filter that matches nothing.
+        else:
             shard, routed = chunk_map.owners[0], attempt.routed(chunk_map.owners[0])
-            command["query"] = {"$alwaysFalse": 1}
+            command = _without_effect(command)
         try:
             reply = await passthrough.run(
                 await router.routing.shard(shard), request.db, command, routed
@@ -128,3 +128,19 @@ async def _run_on_one(
         if result or reply.get("value") is not None:
             return reply
     raise MongoError(Code.WRITE_CONFLICT, "the target document kept changing during the write")
+
+
+def _without_effect(command: Document) -> Document:
+    """Return a command that matches nothing, so that a shard only checks its options.
+
+    As in MongoDB, the update and the projection are not parsed if no document matches.
+    """
+    command = command | {"query": {"$alwaysFalse": 1}}
+    if type(command.get("fields")) is dict:
+        del command["fields"]
+    if type(command.get("update")) is list:
+        command["update"] = []
+    elif type(command.get("update")) is dict:
+        command["update"] = {}
+        command.pop("arrayFilters", None)
+    return command
