@@ -34,6 +34,7 @@ from psdb_router.query_sampler import QuerySampler
 from psdb_router.servers.pools import pool_counts
 from psdb_router.servers.shards import Shard
 from psdb_router.session_refresh import SessionRefresher
+from psdb_router.transactions.history import ShardHistory
 from psdb_router.transactions.sessions import RoutedTransactions
 from psdb_router.writes.document_moves import DocumentMover
 from psdb_router.writes.keyless_writes import KeylessWriter
@@ -84,7 +85,8 @@ class Router(Node):
         self.contexts = QueryContexts(world.random, self.scripts, self.moment)
         self.owners = CursorOwners(world.clock)
         self.forwarder = Forwarder(routing, self.owners)
-        self.transactions = RoutedTransactions(routing, clock)
+        history = ShardHistory(routing, world.clock, clock)
+        self.transactions = RoutedTransactions(routing, clock, history)
         self.writer = ShardedWriter(
             routing,
             self.contexts,

@@ -30,7 +30,7 @@ from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Request
 
 
-def _find(request: Request[Router]) -> RoutedTransaction | None:
+async def _find(request: Request[Router]) -> RoutedTransaction | None:
     """Return the transaction to end, or None if this router has not served it."""
     if request.generic.autocommit is None:
         raise MongoError(
@@ -38,13 +38,14 @@ def _find(request: Request[Router]) -> RoutedTransaction | None:
         )
     transaction = request.node.transactions.find(request)
     if transaction is not None and transaction.abort_cause is not None:
+        await request.node.transactions.abort(transaction)  # on shards that joined since
         raise aborted(transaction)
     return transaction
 
 
 async def abort(request: Request[Router]) -> Any:
     """Abort a transaction on all its shards."""
-    transaction = _find(request)
+    transaction = await _find(request)
     if transaction is None:
         await _recover(request)
     if transaction is None or transaction.committed:
@@ -59,7 +60,7 @@ async def abort(request: Request[Router]) -> Any:
 
 async def commit(request: Request[Router]) -> Any:
     """Commit a transaction; a repeated commit gets the same answer."""
-    transaction = _find(request)
+    transaction = await _find(request)
     if transaction is None:
         if "recoveryToken" not in request.args:
             raise MongoError(

@@ -24,6 +24,7 @@ from psdb_router.foreign.database import ForeignDatabase
 from psdb_router.foreign.transactions import ForeignTransaction, moved_during_transaction
 from psdb_router.servers.messages import is_error, observe_cluster_time
 from psdb_router.servers.shards import Shard
+from psdb_router.transactions.history import ShardHistory
 from psdb_server.dispatch.command import RawReply, Request
 from psdb_wire.connection import Connection
 from psdb_wire.frames import BODY_AT, Message, append_fields, build_op_msg
@@ -40,15 +41,17 @@ class Participant:
     Attributes:
         shard: The shard's name.
         begun: Whether the shard has started the transaction.
+        starting: Set once the latest command that may start the transaction there has ended.
         writes: Whether a write command has been sent to the shard.
     """
 
-    __slots__ = ("begun", "channel", "shard", "writes")
+    __slots__ = ("begun", "channel", "shard", "starting", "writes")
 
     def __init__(self, channel: Shard, shard: str) -> None:
         self.channel = channel
         self.shard = shard
         self.begun = self.writes = False
+        self.starting: asyncio.Event | None = None
 
 
 class RoutedTransaction:
@@ -60,6 +63,7 @@ class RoutedTransaction:
         read_concern: The read concern of the first statement.
 
     Attributes:
+        chooses_time: Whether the router may choose the time of its snapshot, or choose it again.
         participants: The participants by channel, in the order in which they were contacted.
         foreign: The channel to the only participant, if that is a shard of another engine.
         ended: Whether a commit or abort has been started.
@@ -83,7 +87,7 @@ class RoutedTransaction:
         self.number = number
         self._session = session
         self._read_concern = read_concern
-        self._chooses_time = (
+        self.chooses_time = (
             self._read_concern.get("level") == "snapshot"
             and "atClusterTime" not in self._read_concern
         )
@@ -92,8 +96,8 @@ class RoutedTransaction:
         self._native_databases: set[str] = set()
         self.ended = self.committed = self.reads_confirmed = False
         self.abort_cause: MongoError | None = None
-        if self._chooses_time:
-            self._choose_time()
+        if self.chooses_time:
+            self.choose_time()
 
     async def forward(
         self, connection: Connection, channel: Shard, message: Message
@@ -110,7 +114,15 @@ class RoutedTransaction:
             shard = self.foreign.shard if self.foreign else self._routing.name_of(channel)
             participant = self.participants[channel] = Participant(channel, shard)
         participant.writes = participant.writes or next(iter(body)) in _WRITING
-        reply = await channel.forward(connection, self._message(message, body, participant))
+        message = self._message(message, body, participant)
+        if participant.begun:
+            reply = await channel.forward(connection, message)
+        else:
+            started = participant.starting = asyncio.Event()
+            try:
+                reply = await channel.forward(connection, message)
+            finally:
+                started.set()
         if reply is not None:
             observe_cluster_time(self._clock, reply)
         if not participant.begun:
@@ -131,7 +143,7 @@ class RoutedTransaction:
             if self.foreign is None and not any(p.begun for p in self.participants.values()):
                 self.participants = {}
                 self.foreign = ForeignTransaction(
-                    channel, self.fields(), ignores_read_time=self._chooses_time
+                    channel, self.fields(), ignores_read_time=self.chooses_time
                 )
             if self.foreign is not None and self.foreign.shard == channel.shard:
                 self.foreign.add(channel)
@@ -152,7 +164,7 @@ class RoutedTransaction:
             "a transaction that uses a shard of another engine cannot use any other shard",
         )
 
-    def _choose_time(self) -> None:
+    def choose_time(self) -> None:
         """Choose the latest known cluster time as the snapshot time of all participants.
 
         No client has seen a later time through this router, so `afterClusterTime` is satisfied.
@@ -164,16 +176,16 @@ class RoutedTransaction:
     async def restart(self) -> bool:
         """Abort and choose a new snapshot time; return whether the first statement may be rerun.
 
-        This is allowed once. A shard starts to keep old versions only at its first snapshot read,
-        so the first choice can be too early.
+        This is allowed once. A shard that has restarted keeps no old versions, so the first choice
+        can be too early.
         """
-        if not self._chooses_time:
+        if not self.chooses_time:
             return False
-        self._chooses_time = False
+        self.chooses_time = False
         if not await abort_participants(self):
             return False  # a shard may still hold the effects of the first attempt
         self.foreign, self.participants = None, {}
-        self._choose_time()
+        self.choose_time()
         return True
 
     def _message(self, message: Message, body: Document, participant: Participant) -> Message:
@@ -251,7 +263,8 @@ def with_body(message: Message, body: Document) -> Message:
 class RoutedTransactions:
     """The latest transaction of each session that has used this router."""
 
-    def __init__(self, routing: RoutingTable, clock: HybridClock) -> None:
+    def __init__(self, routing: RoutingTable, clock: HybridClock, history: ShardHistory) -> None:
+        self._history = history
         self._routing = routing
         self._clock = clock
         self.latest: dict[SessionId, RoutedTransaction] = {}
@@ -265,7 +278,7 @@ class RoutedTransactions:
         """Return the transaction that a statement starts or continues.
 
         Raises TransactionTooOld (225) if the session has moved on to a higher number, and
-        NoSuchTransaction (251) if this router has not seen the transaction start or has aborted it.
+        NoSuchTransaction (251) if this router has not seen the transaction start.
         """
         current, generic = self.find(request), request.generic
         if generic.start_transaction:
@@ -281,11 +294,15 @@ class RoutedTransactions:
             self.latest[begun.lsid] = begun
             if earlier is not None:
                 await self.abort(earlier)
+            if begun.chooses_time and await self._history.enable():
+                begun.choose_time()
             return begun
         if current is None:
             raise unknown(request)
-        if current.abort_cause is not None and request.command.name != "getMore":
-            raise aborted(current)
+        if current.abort_cause is not None:
+            # As in MongoDB, only the aborted participants reject a statement. A new one starts the
+            # transaction, which can never commit and must therefore be aborted again.
+            current.ended = False
         if current.committed:
             raise already_committed(current.number)
         return current
@@ -363,7 +380,12 @@ async def abort_outcomes(transaction: RoutedTransaction) -> list[int]:
             return error.code
         return 0
 
-    begun = [participant for participant in transaction.participants.values() if participant.begun]
+    participants = list(transaction.participants.values())
+    for participant in participants:
+        # One shard's error ends a statement early, and the abort must not overtake the others.
+        if participant.starting is not None:
+            await participant.starting.wait()
+    begun = [participant for participant in participants if participant.begun]
     return await asyncio.gather(*map(end, begun))
 
 

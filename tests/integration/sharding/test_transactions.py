@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import closing
+from pathlib import Path
 from typing import Any
 
 import pymongo
@@ -58,6 +59,32 @@ def test_a_single_shard_transaction(accounts: Any, session: ClientSession) -> No
 
     assert session.with_transaction(transfer) == [5, 15]
     assert [row["money"] for row in accounts.find().sort("n")] == [10, 10, 10, 10, 5, 15]
+
+
+def test_a_shard_that_joins_after_an_error_is_aborted_too(
+    accounts: Any, session: ClientSession
+) -> None:
+    session.start_transaction()
+    assert code_of(accounts.distinct, "money", {"n": 1}, session=session) == 263
+    assert code_of(accounts.distinct, "money", {"n": 1}, session=session) == 251
+    add(accounts, -1, 5, session)  # as in MongoDB, a new participant knows nothing of the error
+    assert code_of(session.commit_transaction) == 251
+    update = {"q": {"n": -1}, "u": {"$inc": {"money": 1}}}
+    accounts.database.command("update", accounts.name, updates=[update], maxTimeMS=20_000)
+    assert accounts.find_one({"n": -1})["money"] == 11
+
+
+@pytest.mark.slow
+def test_a_snapshot_covers_a_shard_that_has_served_no_snapshot_read(tmp_path: Path) -> None:
+    with closing(Sharded(tmp_path / "data", 2, 1)) as cluster:
+        client = cluster.client
+        for name, shard in zip("ab", shards(cluster), strict=True):
+            client.admin.command("enableSharding", name, primaryShard=shard)
+            client[name].c.insert_one({"_id": 1, "v": "old"})
+        with client.start_session() as session, session.start_transaction(ReadConcern("snapshot")):
+            client.a.c.find_one(session=session)
+            client.b.c.update_one({}, {"$set": {"v": "new"}})
+            assert client.b.c.find_one(session=session)["v"] == "old"
 
 
 def test_a_cross_shard_transaction(accounts: Any, session: ClientSession) -> None:

@@ -114,16 +114,20 @@ async def _on_each(
 async def distinct(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Return the union of the shards' distinct values."""
     router, body = request.node, request.body
-    if request.generic.autocommit is not None:
+    shards = shards_for(router.contexts, chunk_map, body.get("query", {}), body)
+    in_transaction = request.generic.autocommit is not None
+    if len(shards) == 1 and not in_transaction:
+        return await router.forwarder.forward_to(request, shards[0], chunk_map)
+    passthrough = Passthrough.of(request)
+    command = passthrough.command_fields() | passthrough.for_read()
+    if in_transaction:
+        # MongoDB's shards reject the command, so they join the transaction or report its abort.
+        command["query"] = {"$alwaysFalse": 1}
+        await _on_each(passthrough, request, command, chunk_map, shards)
         raise not_supported(
             "Cannot run 'distinct' on a sharded collection in a multi-document transaction. Please "
             "see http://dochub.mongodb.org/core/transaction-distinct for a recommended alternative."
         )
-    shards = shards_for(router.contexts, chunk_map, body.get("query", {}), body)
-    if len(shards) == 1:
-        return await router.forwarder.forward_to(request, shards[0], chunk_map)
-    passthrough = Passthrough.of(request)
-    command = passthrough.command_fields() | passthrough.for_read()
     parts = await _on_each(passthrough, request, command, chunk_map, shards)
     context, _env = router.contexts.for_command(body)
     values: dict[bytes, Any] = {}
