@@ -115,7 +115,7 @@ def chunk_by(chunk_map: chunks.ChunkMap, args: Document) -> Document:
             raise MongoError(
                 Code.SHARD_KEY_NOT_FOUND, f"no shard key found in chunk query {text_of(by_find)}"
             )
-        return chunk_map.at(chunk_map.pattern.bound(by_find))
+        return chunk_map.at(chunk_map.pattern.bound(_nested(by_find)))
     assert bounds is not None
     if len(bounds) != 2 or any(type(bound) is not dict for bound in bounds):
         raise MongoError(Code.INVALID_OPTIONS, "bounds must be two documents")
@@ -127,6 +127,20 @@ def chunk_by(chunk_map: chunks.ChunkMap, args: Document) -> Document:
             f"{text_of(bounds[1])}",
         )
     return chunk
+
+
+def _nested(query: Document) -> Document:
+    """Return a query's equalities as a document: `{"a.b": 1}` becomes `{a: {b: 1}}`."""
+    document: Document = {}
+    for path, value in query.items():
+        *parents, name = path.split(".")
+        target = document
+        for parent in parents:
+            inner = target.get(parent)
+            target[parent] = dict(inner) if type(inner) is dict else {}
+            target = target[parent]
+        target[name] = value
+    return document
 
 
 def _has(document: Document, path: str) -> bool:

@@ -38,6 +38,10 @@ MOVED_FIELD_BYTES: Final = b"leaving\x00"
 """A raw reply that does not contain these bytes cannot have the field."""
 ATTEMPTS_MAX: Final = 12
 _PAUSE_SECONDS: Final = 0.002
+_BATCH_SIZE: Final = (
+    "Document shard key value updates that cause the doc to move shards must be sent with write "
+    "batch of size 1"
+)
 _CONVERTED: Final = (
     "Update operation was converted into a distributed transaction because the document being "
     "updated would move shards and that transaction failed."
@@ -51,11 +55,11 @@ def needs_transaction(error: MongoError) -> bool:
 
 def batch_size_error() -> MongoError:
     """Return the error for a document move in a batch of several statements."""
-    return MongoError(
-        Code.INVALID_OPTIONS,
-        "Document shard key value updates that cause the doc to move shards must be sent with "
-        "write batch of size 1",
-    )
+    return MongoError(Code.INVALID_OPTIONS, _BATCH_SIZE)
+
+
+def is_batch_size_error(error: MongoError) -> bool:
+    return error.message == _BATCH_SIZE
 
 
 class DocumentMover:

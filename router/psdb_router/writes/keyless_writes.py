@@ -21,10 +21,11 @@ from bson.binary import Binary
 from msgspec import Struct
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.shard_keys import KeyPattern
 from psdb_base.shard_versions import RoutingMetadata
 from psdb_base.values import MISSING, Document
 from psdb_query.context import CompileContext
-from psdb_query.updates import compile_update
+from psdb_query.updates import Update, compile_update
 from psdb_router.catalog import targeting
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import RoutingTable
@@ -36,6 +37,7 @@ from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import Random
 
 ATTEMPTS_MAX: Final = 12
+_BY_ID: Final = KeyPattern({"_id": 1})
 
 
 class KeylessWriter(Struct, frozen=True):
@@ -141,13 +143,7 @@ class WriteAttempt:
         update = update_with_current_time(update, options, self._writer.clock)
         constants = update.get("c") or {}
         context, env = self._writer.contexts.for_command(self._statement, self._passthrough.op)
-        compiled = compile_update(
-            update["u"],
-            context.binding(*constants),
-            array_filters=update.get("arrayFilters"),
-            constants=update.get("c"),
-            upsert_supplied=bool(update.get("upsertSupplied")),
-        )
+        compiled = _compile(update, context)
         new_id = self._writer.random.object_id()
         document = await self._evaluated(
             context,
@@ -158,12 +154,32 @@ class WriteAttempt:
         shard = self._chunk_map.shard_of(self._chunk_map.pattern.key(document))
         return shard, self.routed(shard, document)
 
+    def check_unmatched(self, statement: Document) -> None:
+        """Raise the parse error of an update that matches nothing, if it selects by `_id`.
+
+        MongoDB sends such an update to every shard. Any other is parsed only if it has a match.
+        """
+        spec = self._statement["filter"]
+        if "u" in statement and targeting.exact_key(_BY_ID, spec, None) is not None:
+            contexts = self._writer.contexts
+            _compile(statement, contexts.for_command(self._statement, self._passthrough.op)[0])
+
     async def _evaluated(self, context: CompileContext, work: Callable[[], Document]) -> Document:
         """Run `work`, on the script thread if it calls JavaScript."""
         engine = context.javascript
         if not isinstance(engine, Scripts) or not engine.used:
             return work()
         return await engine.run(self._passthrough.op, work)
+
+
+def _compile(update: Document, context: CompileContext) -> Update:
+    return compile_update(
+        update["u"],
+        context.binding(*update.get("c") or ()),
+        array_filters=update.get("arrayFilters"),
+        constants=update.get("c"),
+        upsert_supplied=bool(update.get("upsertSupplied")),
+    )
 
 
 def is_superseded(error: MongoError) -> bool:
@@ -176,14 +192,4 @@ def missing_shard_key_error() -> MongoError:
     return MongoError(
         Code.SHARD_KEY_NOT_FOUND,
         "Failed to target upsert by query :: could not extract exact shard key",
-    )
-
-
-def cross_shard_upsert_error() -> MongoError:
-    """Return the error for a multi-document upsert whose document belongs to another shard."""
-    return MongoError(
-        Code.ILLEGAL_OPERATION,
-        "The upsert document could not be inserted onto the shard targeted by the query, since its "
-        "shard key belongs on a different shard. Cross-shard upserts are only allowed when running "
-        "in a transaction or with retryWrites: true.",
     )

@@ -27,7 +27,7 @@ from msgspec.structs import replace
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.pausing import pace, paced, pausable
-from psdb_base.shard_keys import Range
+from psdb_base.shard_keys import cross_shard_upsert_error
 from psdb_base.shard_versions import RoutingMetadata, original_uuid
 from psdb_base.values import Document
 from psdb_router.catalog import targeting
@@ -41,13 +41,13 @@ from psdb_router.writes.document_moves import (
     MOVED_FIELD,
     DocumentMover,
     batch_size_error,
+    is_batch_size_error,
     needs_transaction,
 )
 from psdb_router.writes.keyless_writes import (
     ATTEMPTS_MAX,
     KeylessWriter,
     WriteAttempt,
-    cross_shard_upsert_error,
     is_superseded,
     missing_shard_key_error,
 )
@@ -209,9 +209,8 @@ class WriteBatch:
             return [placement.shard_of(key)]
         pace(30)
         ranges = targeting.key_ranges(pattern, spec, context, env)
-        if write.document.get("upsert"):
-            return self._upsert_shards(placement, ranges)
-        return placement.shards_of(ranges) or placement.owners[:1]
+        shards = placement.shards_of(ranges) or placement.owners[:1]
+        return placement.owners if write.document.get("upsert") and shards[1:] else shards
 
     def _follow_resharding(self, placement: ChunkMap | Target, write: Write) -> None:
         """Carry a multi-write's remaining ranges over a resharding.
@@ -231,13 +230,6 @@ class WriteBatch:
                 piece for shard in current.owners for piece in current.ranges_of(shard)
             ]
             write.collection = current.row
-
-    def _upsert_shards(self, chunk_map: ChunkMap, ranges: list[Range]) -> list[str]:
-        """Return the one shard of a filter that fixes the whole key, otherwise all shards."""
-        is_point = len(ranges) == 1 and ranges[0][1] == targeting.after_prefix(ranges[0][0])
-        if is_point and not chunk_map.shards_of(ranges)[1:]:
-            return chunk_map.shards_of(ranges)
-        return chunk_map.owners
 
     # -- one shard -------------------------------------------------------------------------------
 
@@ -359,7 +351,8 @@ class WriteBatch:
             write.changes_shard = needs_transaction(error)
             if write.changes_shard or self._routing.invalidate_for(error, self.ns):
                 return error
-            if error.code in INTERRUPTION_CODES:
+            fails_transaction = is_batch_size_error(error) and self.passthrough.op.transaction
+            if error.code in INTERRUPTION_CODES or fails_transaction:
                 raise
             self.result.errors.append((write.index, error))
             return None
@@ -466,6 +459,7 @@ class WriteBatch:
             elif document.get("upsert"):
                 shard, routed = await attempt.upsert(document, self.options)
             else:
+                attempt.check_unmatched(document)
                 return
             statement = (
                 document

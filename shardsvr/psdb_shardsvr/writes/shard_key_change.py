@@ -1,4 +1,4 @@
-"""Updates that change a document's shard key, and upserts that change their filter's.
+"""Updates that change a document's shard key, and upserts whose document belongs elsewhere.
 
 If the new key belongs to another shard, the update becomes a delete here and an insert there, in
 one transaction. This shard deletes the document and returns it to the router, which inserts it
@@ -8,12 +8,11 @@ router reruns it as a transaction.
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_keys import cross_shard_upsert_error
-from psdb_base.values import MISSING, Document
-from psdb_query.filters.operands import is_regex
+from psdb_base.shard_keys import KeyPattern, cross_shard_upsert_error
+from psdb_base.values import Document
 from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.writes.writer import TransactionWriter, Writer
 
@@ -29,12 +28,12 @@ def moves_to_other_shard(
     Raises:
         MongoError: InvalidOptions (72) for a multi-update, IllegalOperation (20) if the update is
             neither retryable nor in a transaction, WouldChangeOwningShard (283) if it must be rerun
-            as a transaction, or ShardKeyNotFound (61) for an array in the new key.
+            as a transaction, or NotSingleValueField (54) for an array in the new key.
     """
     owned = scope.ownership
     if owned is None:
         return False
-    key = owned.pattern.key(new)
+    key = _new_key(owned.pattern, new)
     if key == owned.pattern.key(old):
         return False
     if multi:
@@ -55,29 +54,16 @@ def moves_to_other_shard(
 
 
 def upserts_on_other_shard(
-    scope: Scope, spec: Document, document: Document, *, multi: bool, writer: Writer
+    scope: Scope, document: Document, *, multi: bool, writer: Writer
 ) -> bool:
-    """Return whether the document that an upsert with the filter `spec` builds must be handed over.
+    """Return whether the document that an upsert has built must be inserted on another shard.
 
-    Raises:
-        MongoError: The errors of a move, if the filter has the shard key, and NotSingleValueField
-            (54) for an array in the key. Otherwise WouldChangeOwningShard (283), after which the
-            router chooses the shard by the document.
+    Raises the errors of `moves_to_other_shard`.
     """
     owned = scope.ownership
-    if owned is None:
+    if owned is None or owned.ranges.contains(_new_key(owned.pattern, document)):
         return False
-    is_targeted = scope.supplied is None and all(
-        _is_equality(spec.get(name, MISSING)) for name in owned.pattern.names
-    )
-    try:
-        if owned.owns(document):
-            return False
-    except MongoError as error:
-        if not is_targeted:
-            raise
-        raise MongoError(Code.NOT_SINGLE_VALUE_FIELD, error.message) from error
-    if multi or not is_targeted or scope.routed is None:
+    if multi or scope.supplied is not None or scope.routed is None:
         raise MongoError(
             Code.WOULD_CHANGE_OWNING_SHARD,
             f"the document that an upsert on {owned.ns} makes belongs to another shard",
@@ -88,10 +74,11 @@ def upserts_on_other_shard(
     return True
 
 
-def _is_equality(condition: Any) -> bool:
-    if type(condition) is dict:
-        return "$eq" in condition or not next(iter(condition), "").startswith("$")
-    return condition is not MISSING and not is_regex(condition)
+def _new_key(pattern: KeyPattern, document: Document) -> bytes:
+    try:
+        return pattern.key(document)
+    except MongoError as error:  # an insert reports the array with another code
+        raise MongoError(Code.NOT_SINGLE_VALUE_FIELD, error.message) from error
 
 
 def _may_change_shard(writer: Writer) -> bool:

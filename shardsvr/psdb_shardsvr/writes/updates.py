@@ -555,7 +555,7 @@ class UpdateExecutor:
             self._validators.check(collection, document, selection.env)
         selection.scope.check()
         if shard_key_change.upserts_on_other_shard(
-            selection.scope, selection.spec, document, multi=multi, writer=writer
+            selection.scope, document, multi=multi, writer=writer
         ):
             result.upserted_id = document["_id"]
             result.after = result.leaving = document

@@ -506,3 +506,14 @@ def test_null_options_of_diagnostic_stages(client: pymongo.MongoClient) -> None:
     assert rows("$listLocalSessions", "users") == rows("$listLocalSessions", "allUsers") == []
     for option in ("allUsers", "localOps", "targetAllNodes"):
         assert code_of(rows, "$currentOp", option) == 14
+
+
+def test_move_chunk_finds_a_dotted_key(db: Any) -> None:
+    admin, ns = db.client.admin, f"{db.name}.c"
+    admin.command("enableSharding", db.name, primaryShard="shard0")
+    admin.command("shardCollection", ns, key={"o.x": 1})
+    admin.command("split", ns, middle={"o.x": 4})
+    admin.command("moveChunk", ns, find={"o.x": 4}, to="shard1")
+    uuid = db.client.config.collections.find_one({"_id": ns})["uuid"]
+    moved = db.client.config.chunks.find_one({"uuid": uuid, "shard": "shard1"})
+    assert moved["min"] == {"o.x": 4}

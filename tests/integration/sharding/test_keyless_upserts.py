@@ -10,12 +10,13 @@ from typing import Any
 import pytest
 from bson import Binary, Int64
 from pymongo import ReturnDocument, UpdateOne
-from pymongo.errors import DuplicateKeyError, OperationFailure
+from pymongo.errors import BulkWriteError, DuplicateKeyError, OperationFailure
 
 from psdb.launch.cluster import LocalCluster
 from psdb_router.servers.shards import LocalShard
 from psdb_router.writes.keyless_writes import WriteAttempt
 from psdb_world.real import real_world
+from support.errors import code_of
 
 
 @pytest.fixture
@@ -65,6 +66,37 @@ def test_an_upsert_may_change_the_shard_key_of_its_filter(c: Any) -> None:
         {"k": 5, "x": 2}, [{"$set": {"k": 16}}], upsert=True, return_document=ReturnDocument.AFTER
     )
     assert (found["k"], found["x"]) == (16, 2)
+
+
+def test_an_upsert_changes_shard_only_as_a_document_move_does(c: Any) -> None:
+    def upsert(x: int) -> dict:
+        return {"q": {"k": 5, "x": x}, "u": {"$set": {"k": 15}}, "upsert": True}
+
+    db = c.database
+    not_retryable = db.command({"update": "c", "updates": [upsert(1)]})
+    assert [error["code"] for error in not_retryable["writeErrors"]] == [20]
+    with pytest.raises(BulkWriteError) as caught:
+        c.bulk_write([UpdateOne({"k": 5}, {"$set": {"k": 15}}, upsert=True)] * 2)
+    assert [error["code"] for error in caught.value.details["writeErrors"]] == [72]
+    with db.client.start_session() as session:
+        with session.start_transaction():
+            reply = db.command({"update": "c", "updates": [upsert(2)]}, session=session)
+        assert (reply["n"], len(reply["upserted"])) == (1, 1)
+        session.start_transaction()
+        assert (
+            code_of(db.command, {"update": "c", "updates": [upsert(3)] * 2}, session=session) == 72
+        )
+    assert list(c.find({}, {"_id": 0})) == [{"k": 15, "x": 2}]
+    assert code_of(c.update_one, {"k": 5}, {"$set": {"k": [1]}}, upsert=True) == 54
+    assert code_of(c.update_one, {"x": 2}, {"$set": {"k": [1]}}) == 54
+
+
+def test_an_update_without_a_match_is_parsed_only_where_mongodb_does(c: Any) -> None:
+    conflict = {"$set": {"a": 1}, "$inc": {"a": 1}}
+    assert c.find_one_and_update({"x": 1}, conflict, {"a": 1, "b": 0}) is None
+    assert c.update_one({"x": 1}, conflict).matched_count == 0
+    assert code_of(c.update_one, {"_id": 1}, conflict) == 40
+    assert code_of(c.database.command, {"findAndModify": "c", "query": {"x": 1}}) == 9
 
 
 def test_find_and_modify(c: Any) -> None:

@@ -7,7 +7,6 @@ from typing import Any
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
-from psdb_router.catalog import targeting
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.stale_retry import retry_on_stale
 from psdb_router.catalog.targeting import shards_for
@@ -67,12 +66,7 @@ async def _run(request: Request[Router], chunk_map: ChunkMap) -> Any:
     spec = body.get("query", {})
     shards = shards_for(router.contexts, chunk_map, spec, body)
     upsert = bool(body.get("upsert")) and "update" in body and not body.get("remove")
-    targeted = (
-        not upsert
-        or len(chunk_map.owners) == 1
-        or (targeting.exact_key(chunk_map.pattern, spec, body.get("collation")) is not None)
-    )
-    if len(shards) == 1 and targeted:
+    if len(shards) == 1:
         reply = await router.forwarder.forward_to(request, shards[0], chunk_map)
         if not upsert or reply is None or not is_error(reply[BODY_AT:]):
             return reply
