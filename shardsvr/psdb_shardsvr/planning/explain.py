@@ -50,6 +50,7 @@ def planner_section(
 
 def statistics_section(winner: Node, execution: Execution) -> Document:
     """Return the `executionStats` section. The caller fills in the execution time."""
+    execution.root.examine_range_ends()
     return {
         "executionSuccess": True,
         "nReturned": execution.returned,

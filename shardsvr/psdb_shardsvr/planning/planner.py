@@ -219,7 +219,11 @@ def _skip_project_limit(query: Query, node: Node) -> Node:
 
 
 def _with_skip(query: Query, node: Node) -> Node:
-    return nodes.Skip(node, query.skip) if query.skip else node
+    if not query.skip:
+        return node
+    if isinstance(node, nodes.Fetch) and not node.checked:  # skipped entries need no fetch
+        return nodes.Fetch(nodes.Skip(node.child, query.skip), None, node.indexes, checked=False)
+    return nodes.Skip(node, query.skip)
 
 
 def _with_limit(query: Query, node: Node) -> Node:

@@ -110,9 +110,9 @@ STAGES: list[tuple[Document, dict[str, Any], list[str]]] = [
     ({}, {"distinct": "a"}, ["PROJECTION_COVERED", "DISTINCT_SCAN"]),
     ({"a": 5}, {"distinct": "b"}, ["PROJECTION_COVERED", "DISTINCT_SCAN"]),
     ({"a": {"$gt": 5}}, {"distinct": "a"}, ["PROJECTION_COVERED", "DISTINCT_SCAN"]),
-    ({"a": {"$gt": 5}}, {"distinct": "b"}, IXSCAN),
+    ({"a": {"$gt": 5}}, {"distinct": "b"}, ["PROJECTION_COVERED", "DISTINCT_SCAN"]),
     ({}, {"distinct": "c"}, ["PROJECTION_COVERED", "DISTINCT_SCAN"]),
-    ({}, {"distinct": "p"}, COLLSCAN),
+    ({}, {"distinct": "p"}, ["PROJECTION_COVERED", "DISTINCT_SCAN"]),
     ({"x": 1}, {"hint": {"b": -1}}, IXSCAN),
     ({"x": 1}, {"hint": "b_-1"}, IXSCAN),
     ({"a": 1}, {"hint": {"$natural": 1}}, COLLSCAN),
@@ -154,9 +154,12 @@ def test_keys_and_documents_examined(kit: Kit) -> None:
     assert examined({"a": 5, "b": {"$lt": 100}}) == (10, 10, 10)
     assert examined({"a": 5, "x": 1}) == (0, 100, 100)
     assert examined({"x": 1}) == (0, 0, 1000)
-    assert examined({"c": {"$in": [5, 6]}}) == (3, 4, 3)
+    assert examined({"c": {"$in": [5, 6]}}) == (3, 5, 3)
+    assert examined({"a": {"$in": [1, 5, 9]}}) == (300, 302, 300)  # no key follows the last range
+    assert examined({"a": {"$in": [1.2, 1.5, 7]}}) == (100, 102, 100)
+    assert examined({}, sort={"b": 1}, skip=20, limit=10) == (10, 30, 10)
     assert examined({"a": 5}, projection={"a": 1, "b": 1, "_id": 0}) == (100, 100, 0)
-    assert examined({"a": 5}, count=True) == (100, 100, 0)
+    assert examined({"a": 5}, count=True) == (100, 101, 0)
     assert examined({}, distinct="a") == (10, 10, 0)
     assert examined({"a": 5}, limit=3) == (3, 3, 3)
     assert examined({"a": 5}, limit=3, skip=20) == (3, 23, 23)

@@ -17,6 +17,13 @@ class CountKeys(IndexScan):
 
     __slots__ = ()
 
+    def examine_range_ends(self) -> None:
+        """Count the step past the only range, which MongoDB reports even if no key follows."""
+        if len(self._ranges.ranges) == 1:
+            self.keys_examined += self.done
+        else:
+            super().examine_range_ends()
+
 
 class DistinctKeys(Stage):
     """Returns one record for each distinct value of an index field.

@@ -11,11 +11,12 @@ A pull that filters or sorts large documents can pause, so a writer rechecks its
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from operator import itemgetter
 from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import pausable
+from psdb_base.pausing import paced, pausable
 from psdb_base.values import Document
 from psdb_query.bounds.ranges import KeyRanges
 from psdb_query.context import Env
@@ -26,6 +27,7 @@ from psdb_store.records.record import Record, documents_of
 from psdb_store.records.states import State
 
 rid_of_entry: Final = itemgetter(1)
+_AFTER_ALL_KEYS: Final = b"\xff" * 8
 
 
 class Stage:
@@ -56,6 +58,15 @@ class Stage:
     def counters(self) -> Document:
         """Return the `explain` counters specific to this type of stage."""
         return {}
+
+    @pausable
+    def examine_range_ends(self) -> None:
+        """Read and count the keys that end the scanned ranges, for `explain`.
+
+        MongoDB has to read such a key, and reports it. Other executions here never do.
+        """
+        for child in paced(self.children):
+            child.examine_range_ends()
 
     def meta(self, rid: int) -> dict[str, Any] | None:
         """Return the metadata of a record that this stage or a descendant produced."""
@@ -300,6 +311,28 @@ class IndexScan(Stage):
         if ended:
             self._leave_range()
         return pairs
+
+    @pausable
+    def examine_range_ends(self) -> None:
+        is_ordered = not isinstance(self._index, IdIndex) or self._index.is_built
+        # MongoDB's cursor stops at the end of a single range.
+        if is_ordered and len(self._ranges.ranges) > 1:
+            self.keys_examined += len(self._keys_after_ranges())
+
+    @pausable
+    def _keys_after_ranges(self) -> set[bytes]:
+        """Return the keys that follow the finished ranges and are in no range."""
+        ranges = self._ranges.ranges[::-1] if self._reverse else self._ranges.ranges
+        keys = set()
+        for low, high in paced(ranges[: self._range_index], 20):
+            rest = (b"", low) if self._reverse else (high, _AFTER_ALL_KEYS)
+            for key, _rid in self._collection.index_scan(
+                self._index, *rest, high_inclusive=False, after=None, reverse=self._reverse, limit=1
+            ):
+                at = bisect_right(self._ranges.ranges, key, key=itemgetter(0))
+                if not at or key >= self._ranges.ranges[at - 1][1]:
+                    keys.add(key)
+        return keys
 
     def _leave_range(self) -> None:
         self._after = self._bound = None
