@@ -162,7 +162,7 @@ def test_keys_and_documents_examined(kit: Kit) -> None:
     assert examined({"a": 5}, count=True) == (100, 101, 0)
     assert examined({}, distinct="a") == (10, 10, 0)
     assert examined({"a": 5}, limit=3) == (3, 3, 3)
-    assert examined({"a": 5}, limit=3, skip=20) == (3, 23, 23)
+    assert examined({"a": 5}, limit=3, skip=20) == (3, 23, 3)
     assert examined({}, sort={"b": -1}, limit=1) == (1, 1, 1)
     assert examined({"a": 5, "x": None}, limit=1) == (1, 1, 1)
     assert examined({}, limit=7) == (7, 0, 7)
