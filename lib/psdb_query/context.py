@@ -15,6 +15,7 @@ from bson.timestamp import Timestamp
 from msgspec import Struct
 from msgspec.structs import replace
 
+from psdb_base.pausing import paced
 from psdb_base.values import Document
 
 Env: TypeAlias = dict[str, Any]
@@ -116,11 +117,11 @@ class CompileContext(Struct, frozen=True):
 
     def binding(self, *names: str) -> CompileContext:
         """Return a copy of this context with additional variables in scope."""
-        return replace(self, variables=self.variables.union(names))
+        return replace(self, variables=self.variables.union(paced(names)))
 
     def rebinding_current(self, *names: str) -> CompileContext:
         """Return the context for a scope where `$$CURRENT` is bound; the Env must hold `ROOT`."""
-        return replace(self, variables=self.variables.union(names), current_rebound=True)
+        return replace(self, variables=self.variables.union(paced(names)), current_rebound=True)
 
 
 DEFAULT_CONTEXT: Final = CompileContext()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import sys
 from collections.abc import Iterable
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final, cast
@@ -42,6 +43,9 @@ _PLACE_ERRORS: Final = {
 _import_module: Final = cache(importlib.import_module)
 _METADATA_OF: Final = {"$sample": ("randVal", "sortKey"), "$sort": ("sortKey",)}
 
+_SHALLOW_STAGES_MAX: Final = 100
+_STAGE_FRAMES: Final = 3
+"""The stack frames of a running stage."""
 _CLASSIC_ENGINE_PLACES: Final = ("$facet", "$lookup", "update")
 """Kinds of pipeline that MongoDB never runs in its slot-based execution engine."""
 
@@ -100,6 +104,8 @@ def compile_pipeline(
         from psdb_query.stages import field_order
 
         field_order.emulate(stages)
+    if len(stages) > _SHALLOW_STAGES_MAX:  # each stage calls the previous one
+        sys.setrecursionlimit(max(sys.getrecursionlimit(), 1000 + _STAGE_FRAMES * len(stages)))
     return retain(Pipeline(tuple(stages), tuple(elements), needed_paths(stages), context))
 
 

@@ -59,8 +59,12 @@ class Projection:
         leaves = list(_leaves(parsed.root, ""))
         self.needs_position = any(isinstance(leaf, tree.Positional) for _, leaf in paced(leaves))
         self.is_identity = parsed.kind == "exclusion" and not leaves
-        self.added = frozenset(path for path, leaf in leaves if isinstance(leaf, tree.Compute))
-        self.removed = frozenset(path for path, leaf in leaves if isinstance(leaf, tree.Drop))
+        self.added = frozenset(
+            path for path, leaf in paced(leaves) if isinstance(leaf, tree.Compute)
+        )
+        self.removed = frozenset(
+            path for path, leaf in paced(leaves) if isinstance(leaf, tree.Drop)
+        )
         self.paths = _dependencies(parsed.kind, leaves, filter_ if self.needs_position else None)
         locate = None if filter_ is None else filter_.match_position
         self.apply: Apply = compile_parsed(parsed, ctx, locate)

@@ -307,7 +307,8 @@ class WriteUnit:
             self._check(c)
         if not plan.is_current or (not holds_intents and plan.changes.may_conflict()):
             return False
-        self._applied += plan.changes.publish(self._at)
+        published = plan.changes.publish(self._at)
+        self._applied = self._applied + published if self._applied else published
         self._effects += plan.effects
         return True
 
@@ -364,7 +365,8 @@ class WriteUnit:
         """Undo the writes made since a savepoint."""
         count, statements = mark
         undo_effects(self._applied[count:])
-        del self._applied[count:], self._effects[count:]
+        self._applied = self._applied[:count]
+        del self._effects[count:]
         self._statements = dict(statements)
 
     def abort(self) -> None:

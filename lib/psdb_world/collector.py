@@ -13,10 +13,12 @@ from __future__ import annotations
 
 import gc
 import sys
+from bisect import bisect_left
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from contextvars import Context
-from itertools import compress
+from itertools import accumulate, compress
+from time import thread_time
 from typing import Any, Final
 
 _THRESHOLDS: Final = (5000, 2, 2)
@@ -30,6 +32,11 @@ _LEAVES: Final = frozenset({bool, bytes, float, int, str, type(None)})
 """Common types whose objects refer to no others."""
 _SURVIVORS_MAX: Final = 20_000
 """The survivors of a full collection are frozen if there are more than this many."""
+_SECONDS_MAX: Final = 0.03
+"""They are also frozen if it took longer than this, as it does for a few huge containers."""
+_RELEASE_BYTES: Final = 4 * 1024 * 1024
+"""The total size of the containers that are dismantled in one slice, unless one is larger."""
+_began = [0.0]
 
 
 def gc_freeze() -> None:
@@ -51,9 +58,12 @@ def keep_pauses_short() -> None:
 
 
 def _on_collection(phase: str, info: dict[str, int]) -> None:
-    if phase == "stop" and info["generation"] == 2:
-        if len(gc.get_objects(generation=2)) > _SURVIVORS_MAX:
-            gc.freeze()
+    if info["generation"] != 2:
+        return
+    if phase == "start":
+        _began[0] = thread_time()
+    elif thread_time() - _began[0] > _SECONDS_MAX or len(gc.get_objects(2)) > _SURVIVORS_MAX:
+        gc.freeze()
 
 
 def release_later(objects: list[Any]) -> None:
@@ -83,7 +93,12 @@ def _release_slice(objects: list[Any]) -> None:
             continue
         batch = [object(), *dict(zip(map(id, batch), batch, strict=True)).values()]
         counts = list(map(sys.getrefcount, batch))  # the first shows the count of an unused object
-        objects += gc.get_referents(*compress(batch, map(counts[0].__eq__, counts)))
+        batch = list(compress(batch, map(counts[0].__eq__, counts)))
+        if sum(map(sys.getsizeof, filter(gc.is_tracked, batch))) > _RELEASE_BYTES:
+            fitting = bisect_left(list(accumulate(map(sys.getsizeof, batch))), _RELEASE_BYTES) + 1
+            objects += batch[fitting:]
+            batch, budget = batch[:fitting], 0
+        objects += gc.get_referents(*batch)
 
 
 @contextmanager

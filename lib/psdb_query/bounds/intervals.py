@@ -25,7 +25,7 @@ from msgspec import Struct
 
 from psdb_base import order
 from psdb_base.paced_sort import paced_sorted
-from psdb_base.pausing import paced
+from psdb_base.pausing import pace, paced
 from psdb_base.values import UNDEFINED, DBPointer, RawRegex
 from psdb_query.context import Collation
 from psdb_query.filters import tree
@@ -111,6 +111,7 @@ def intersect(left: Intervals, right: Intervals) -> Intervals:
     found: list[Interval] = []
     i = j = 0
     while i < len(left) and j < len(right):
+        pace(2)
         a, b = left[i], right[j]
         low = a if a.low >= b.low else b
         high = a if a.high <= b.high else b
@@ -146,7 +147,9 @@ def contains(intervals: Intervals, key: bytes) -> bool:
 def is_within(inner: Intervals, outer: Intervals) -> bool:
     """Return whether `inner` is a subset of `outer`."""
     shared = intersect(inner, outer)
-    return [(i.low, i.high) for i in shared] == [(i.low, i.high) for i in inner]
+    return len(shared) == len(inner) and all(
+        (a.low, a.high) == (b.low, b.high) for a, b in zip(paced(shared), inner, strict=True)
+    )
 
 
 # The range of each canonical type: (low, high, whether high is inclusive).

@@ -17,6 +17,7 @@ from typing import Any, Final, TypeAlias
 from msgspec import Struct
 
 from psdb_base import order
+from psdb_base.paced_sort import paced_sorted
 from psdb_base.pausing import paced
 from psdb_query.bounds.intervals import Cut, FieldBounds, Interval
 from psdb_query.bounds.keys import component_ends
@@ -84,7 +85,7 @@ def _byte_intervals(bounds: FieldBounds, column: FieldEncoding) -> list[Range]:
             return [(b"", PREFIX_END)]
         make = column.point_key
         keys = {make(interval.low_value) for interval in paced(bounds.intervals)}
-        return [(key, key + PREFIX_END) for key in sorted(keys)]
+        return [(key, key + PREFIX_END) for key in paced(paced_sorted(keys))]
     if column.descending:
         return [_inverted(interval) for interval in paced(reversed(bounds.intervals))]
     return [
@@ -125,7 +126,7 @@ class KeyCheck:
             (
                 number,
                 [low for low, _ in paced(fields[number])],
-                [high for _, high in fields[number]],
+                [high for _, high in paced(fields[number])],
             )
             for number in checked
         ]

@@ -11,7 +11,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from psdb_base.errors import MongoError
-from psdb_base.pausing import with_pause_points
+from psdb_base.pausing import paced, with_pause_points
 from psdb_query.context import CompileContext, Env
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import (
@@ -111,8 +111,8 @@ def _compile_switch(spec: Any, ctx: CompileContext) -> Expr:
                 "without a default.",
             )
         return default
-    cases = with_pause_points([case.evaluate for case, _ in branches])
-    pairs = [(case, then.evaluate) for case, (_, then) in zip(cases, branches, strict=True)]
+    cases = with_pause_points([case.evaluate for case, _ in paced(branches)])
+    pairs = [(case, then.evaluate) for case, (_, then) in zip(cases, paced(branches), strict=True)]
     otherwise = _no_branch if default is None else default.evaluate
 
     def evaluate(doc: Any, env: Env) -> Any:
@@ -121,7 +121,7 @@ def _compile_switch(spec: Any, ctx: CompileContext) -> Expr:
                 return then(doc, env)
         return otherwise(doc, env)
 
-    parts = [part for branch in branches for part in branch]
+    parts = [part for branch in paced(branches) for part in branch]
     return derive(evaluate, parts if default is None else [*parts, default])
 
 

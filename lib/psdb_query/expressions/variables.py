@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import paced
 from psdb_base.values import Document
 from psdb_query.context import CompileContext, Env
 from psdb_query.expressions.core import (
@@ -43,12 +44,14 @@ def _compile_let(spec: Any, ctx: CompileContext) -> Expr:
     for name, value in variables.items():
         check_user_variable(name)
         bound[name] = compile_expression(value, ctx)
-    names = [name for name in bound if name != "CURRENT"]
+    names = [name for name in paced(bound) if name != "CURRENT"]
     rebinds = "CURRENT" in bound
     inner = ctx.rebinding_current(*names) if rebinds else ctx.binding(*names)
     body = compile_expression(operands["in"], inner)
     # An unused variable is not evaluated, so it cannot fail.
-    bound = {name: v for name, v in bound.items() if name == "CURRENT" or name in body.variables}
+    bound = {
+        name: v for name, v in paced(bound.items()) if name == "CURRENT" or name in body.variables
+    }
     if rebinds:
         evaluate = _with_current(bound, body)
     else:
@@ -66,7 +69,7 @@ def _compile_let(spec: Any, ctx: CompileContext) -> Expr:
 
 
 def _with_variables(bound: dict[str, Expr], body: Expr) -> Any:
-    values = [(name, value.evaluate) for name, value in bound.items()]
+    values = [(name, value.evaluate) for name, value in paced(bound.items())]
     result = body.evaluate
 
     def evaluate(doc: Any, env: Env) -> Any:
@@ -80,7 +83,7 @@ def _with_variables(bound: dict[str, Expr], body: Expr) -> Any:
 
 def _with_current(bound: dict[str, Expr], body: Expr) -> Any:
     """Evaluate the body with `$$CURRENT` rebound, keeping `$$ROOT` in the environment."""
-    values = [(name, value.evaluate) for name, value in bound.items() if name != "CURRENT"]
+    values = [(name, value.evaluate) for name, value in paced(bound.items()) if name != "CURRENT"]
     current = bound["CURRENT"].evaluate
     result = body.evaluate
 

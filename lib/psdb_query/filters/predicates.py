@@ -205,7 +205,7 @@ def _in_strings(strings: frozenset[str], *, null: bool) -> Test:
 
 
 def _in_integers(integers: frozenset[int], *, null: bool) -> Test:
-    keys = frozenset(order.key(value) for value in sorted(integers))
+    keys = frozenset(map(order.key, paced(integers)))
     numbers = PLAIN_NUMBERS
 
     def test(value: Any) -> bool:

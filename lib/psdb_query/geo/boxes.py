@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, TypeAlias
 
+from psdb_base.pausing import CHUNK, chunks
 from psdb_query.geo.sphere import TOLERANCE, Vector
 
 Bounds: TypeAlias = tuple[float, float, float, float, float, float]
@@ -19,6 +20,9 @@ _LEAF_BOXES: Final = 8
 
 def around(points: Sequence[Vector], padding: float = MARGIN) -> Bounds:
     """Return the padded bounding box of one or more points."""
+    if len(points) > CHUNK:  # the corners of the boxes around its parts
+        boxes = [around(part, 0.0) for part in chunks(points)]
+        points = [corner for box in boxes for corner in (box[:3], box[3:])]
     xs, ys, zs = zip(*points, strict=True)
     return padded((min(xs), min(ys), min(zs), max(xs), max(ys), max(zs)), padding)
 

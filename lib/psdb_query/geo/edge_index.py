@@ -82,7 +82,7 @@ class _Node:
         self.bounds = around(points, bulge + self.margin)
         x, y, z, _ = table.planes[start + chords.index(longest)]
         self.normal = x, y, z
-        heights = [x * px + y * py + z * pz for px, py, pz in points]
+        heights = [x * px + y * py + z * pz for px, py, pz in paced(points)]
         scale = 1 / math.sqrt(1 - min(bulge, _SQUARED_CHORD_MAX / 4))
         self.low = min(0.0, *heights) * scale - self.margin
         self.high = max(0.0, *heights) * scale + self.margin

@@ -51,11 +51,13 @@ class _Compiler(Struct, frozen=True):
             kept = frozenset(n for n, c in paced(fields.children.items()) if _keeps(c))
             computed = frozenset(
                 name
-                for name, child in fields.children.items()
+                for name, child in paced(fields.children.items())
                 if isinstance(child, tree.Fields) and has_computed(child)
             )
             return _include(kept, nested, computed)
-        dropped = frozenset(n for n, c in fields.children.items() if isinstance(c, tree.Drop))
+        dropped = frozenset(
+            n for n, c in paced(fields.children.items()) if isinstance(c, tree.Drop)
+        )
         return _exclude(dropped, nested)
 
     def reshape_value(self, fields: tree.Fields) -> Callable[[Any], Any]:
@@ -200,7 +202,7 @@ def _set_nested(name: str, inner: Setter) -> Setter:
 
 def _trims(fields: tree.Fields, prefix: tuple[str, ...], locate: Locate | None) -> list[Trim]:
     out: list[Trim] = []
-    for name, child in fields.children.items():
+    for name, child in paced(fields.children.items()):
         path = (*prefix, name)
         if isinstance(child, tree.Fields):
             out.extend(_trims(child, path, locate))

@@ -38,14 +38,14 @@ def emulate(stages: list[Stage]) -> None:
     for at, stage in enumerate(paced(stages, len(stages))):  # each looks at all later ones
         is_source_query = is_source_query and stage.name in _KEEP_DOCUMENTS
         if not is_source_query:
-            read |= {path.partition(".")[0] for path in stage.reads}
+            read |= {path.partition(".")[0] for path in paced(stage.reads)}
         if stage is end:
             is_projected = False
         if is_projected and isinstance(stage, ProjectionStage):
             children = stage.projection.tree.children
             stage.appended = frozenset(
                 name
-                for name, child in children.items()
+                for name, child in paced(children.items())
                 if isinstance(child, tree.Compute) and name not in read and name != "_id"
             )
             read |= children.keys()

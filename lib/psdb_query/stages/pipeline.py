@@ -9,6 +9,7 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
+from psdb_base.pausing import paced
 from psdb_base.values import Document
 from psdb_query.stages.model import Run, Stage, StageContext, close
 from psdb_query.stages.ports import Batch
@@ -150,7 +151,7 @@ def needed_paths(stages: Iterable[Stage]) -> frozenset[str] | None:
     """Return the dotted paths that the stages read from their input, or None for all fields."""
     needed: set[str] = set()
     for stage in stages:
-        needed |= stage.reads
+        needed.update(paced(stage.reads))
         if "" in needed:
             return None
         if stage.reads_exhaustive:

@@ -86,7 +86,7 @@ def _without(document: Document, name: str) -> Document:
 def tree_leaves(fields: tree.Fields, prefix: str) -> list[tuple[str, tree.Leaf]]:
     """Return the leaves of a projection with their dotted paths."""
     found: list[tuple[str, tree.Leaf]] = []
-    for name, child in fields.children.items():
+    for name, child in paced(fields.children.items()):
         if isinstance(child, tree.Fields):
             found += tree_leaves(child, prefix + name + ".")
         else:
@@ -101,7 +101,7 @@ def _top_level_projection(
     kept: set[str] = set()
     dropped: set[str] = set()
     columns: list[tuple[str, Values]] = []
-    for path, leaf in leaves:
+    for path, leaf in paced(leaves):
         if "." in path:
             return None
         if isinstance(leaf, tree.Keep):
@@ -136,7 +136,7 @@ def _modified(projection: Projection, leaves: list[tuple[str, tree.Leaf]]) -> Mo
     renames: dict[str, str] = {}
     changed: set[str] = set()
     kept: set[str] = set()
-    for path, leaf in leaves:
+    for path, leaf in paced(leaves):
         if isinstance(leaf, tree.Compute):
             changed.add(path.partition(".")[0])
             source = leaf.expression.path

@@ -100,7 +100,7 @@ class ObjectNode:
         if items is None:
             # A view, so that it reflects the children that `UpdateTemplates` replaces.
             if len(self.children) > 1:
-                self.children = dict(in_order(self.children))
+                self.children = dict(paced(in_order(self.children)))
             items = self._items = self.children.items()
         if self.positional is None:
             return items

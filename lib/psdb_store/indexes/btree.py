@@ -68,6 +68,14 @@ class BTree:
         self._leaves[number : number + 1], self._sizes[number : number + 1] = leaves, sizes
         self._fences[number:number] = fences[1:]
 
+    def copy(self) -> BTree:
+        """Return an independent tree. The packed leaves are immutable, so they are shared."""
+        tree = BTree([])
+        tree._leaves = [leaf[:] for leaf in self._leaves]
+        tree._fences, tree._sizes = self._fences[:], self._sizes[:]
+        tree.count, tree.size_bytes = self.count, self.size_bytes
+        return tree
+
     def _read(self, number: int) -> list[bytes]:
         leaf = self._leaves[number]
         return leaf if isinstance(leaf, list) else _decode(leaf)

@@ -20,7 +20,7 @@ from psdb_store.indexes.index import Index, duplicate_key_error
 from psdb_store.indexes.keys import MultikeyPaths
 from psdb_store.indexes.restrictions import restriction_error
 from psdb_store.records.collection import Collection
-from psdb_store.records.mvcc import Applied
+from psdb_store.records.mvcc import Applied, PlannedEffects
 from psdb_store.records.record import NOT_PLAIN, Record
 
 
@@ -103,8 +103,9 @@ class _IndexChanges:
         """Return whether an entry with this key is added."""
         return self._added.between(key, key + b"\xff") > 0
 
-    def publish(self) -> None:
+    def publish(self, applied: PlannedEffects) -> None:
         index = self.index
+        applied.entries.append((index, self._removed.copy(), self._added.copy()))
         for paths in self._paths:
             index.note_paths(paths)
         if index.conflicts is not None:  # the build checks them
@@ -134,6 +135,7 @@ class CollectionChanges:
         self.collection = c
         self.rids: list[int] = []
         self._id_keys: list[bytes] = []
+        self._step_keys: list[bytes] = []  # see `PlannedEffects.id_keys`
         self._known = c.secondary
         self._indexes = list(map(_IndexChanges, c.secondary))
         self._steps: list[_Inserts | Record | tuple[int, bytes]] = []
@@ -146,16 +148,19 @@ class CollectionChanges:
         self.rids.append(rid)
         if new is None:
             assert old is not None
-            steps.append((rid, c.key_of(old, rid)))
+            self._step_keys.append(c.key_of(old, rid))
+            steps.append((rid, self._step_keys[-1]))
             return
         record = Record(rid, new.raw, 0, doc=None if new.is_plain else NOT_PLAIN)
         if old is not None:
+            self._step_keys.append(b"")
             steps.append(record)
             return
         inserts = steps[-1] if steps else None
         if not isinstance(inserts, _Inserts) or rid < inserts.records[-1].rid:
             steps.append(inserts := _Inserts())
         self._id_keys.append(c.key_of(new.document, rid))
+        self._step_keys.append(self._id_keys[-1])
         inserts.ids[self._id_keys[-1]] = rid
         inserts.records.append(record)
         inserts.unsaved.append(new.line or record)
@@ -214,8 +219,10 @@ class CollectionChanges:
         for changes in self._indexes:
             changes.index = c.indexes[changes.index.name]
 
-    def publish(self, at: int, applied: list[Applied]) -> None:
+    def publish(self, at: int, applied: PlannedEffects) -> None:
         c = self.collection
+        applied.index_lists.append((c, c.secondary))
+        applied.id_keys += self._step_keys
         for step in self._steps:
             if isinstance(step, Record):
                 old = c.records[step.rid]
@@ -233,7 +240,7 @@ class CollectionChanges:
                 is_moved = step.applied[0][0] is not c
                 applied += zip(repeat(c), step.records, repeat(None)) if is_moved else step.applied
         for changes in self._indexes:
-            changes.publish()
+            changes.publish(applied)
 
 
 class ChangeSet:
@@ -284,7 +291,7 @@ class ChangeSet:
 
     def publish(self, at: int) -> list[Applied]:
         """Apply the changes, once, with timestamp `at`. The set must be finished and current."""
-        applied: list[Applied] = []
+        applied = PlannedEffects()
         for part in self:
             part.publish(at, applied)
         return applied

@@ -20,6 +20,8 @@ from msgspec import Struct, field
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.session_id import SessionId
+from psdb_store.indexes.btree import BTree
+from psdb_store.indexes.index import Index
 from psdb_store.log.segments import Position
 from psdb_store.records.collection import Collection
 from psdb_store.records.past_entries import PastEntries, version_keys
@@ -36,6 +38,33 @@ COLLECT_VERSIONS: Final = 2048
 """The most superseded versions that one call of `MvccStore.collect` discards."""
 _VERSION_OVERHEAD_BYTES: Final = 350
 """Memory per retained version in addition to its document: record, tombstone and queue slot."""
+
+
+class PlannedEffects(list[Applied]):
+    """The effects of a change set, which can be undone without computing any key again.
+
+    Attributes:
+        id_keys: The `_id` key of each insert and delete, and b"" for each update.
+        index_lists: Each collection with its secondary indexes at the time.
+        entries: Each index with the entries that were removed from it and added to it.
+    """
+
+    def __init__(self) -> None:
+        self.id_keys: list[bytes] = []
+        self.index_lists: list[tuple[Collection, list[Index]]] = []
+        self.entries: list[tuple[Index, BTree, BTree]] = []
+
+    def try_undo(self) -> bool:
+        """Undo the effects. Return False, changing nothing, if they or the indexes have changed."""
+        if len(self) != len(self.id_keys) or any(
+            c.building or c.secondary is not known for c, known in self.index_lists
+        ):
+            return False
+        for (c, new, old), id_key in zip(reversed(self), reversed(self.id_keys), strict=True):
+            _undo_record(c, new, old, id_key)
+        for index, removed, added in self.entries:
+            index.change(added, removed)
+        return True
 
 
 class TailEntry(Struct):
@@ -280,19 +309,27 @@ def purge_superseded(applied: list[Applied]) -> None:
 
 def undo_effects(applied: list[Applied]) -> None:
     """Undo effects on records and indexes, in reverse order."""
+    if type(applied) is PlannedEffects and applied.try_undo():
+        return
     for c, new, old in reversed(applied):
-        if new is None:
-            assert old is not None
-            c.undo_delete(old, c.id_key_of(old))
-        elif old is None:
-            c.undo_put(new, c.id_key_of(new))
-        else:
-            c.replace(old, new)
+        _undo_record(c, new, old)
         for index in c.secondary:
             if new is not None:
                 index.discard(version_keys(index, new), new.rid)
             if old is not None:
                 index.add(version_keys(index, old), old.rid)
+
+
+def _undo_record(
+    c: Collection, new: Record | None, old: Record | None, id_key: bytes = b""
+) -> None:
+    if new is None:
+        assert old is not None
+        c.undo_delete(old, id_key or c.id_key_of(old))
+    elif old is None:
+        c.undo_put(new, id_key or c.id_key_of(new))
+    else:
+        c.replace(old, new)
 
 
 _THROTTLE_FACTOR: Final = 4

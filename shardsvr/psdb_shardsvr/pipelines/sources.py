@@ -40,8 +40,8 @@ def _inclusion(needed: frozenset[str]) -> Projection | None:
         part.isdigit() or part.startswith("$") for path in paced(paths) for part in path.split(".")
     ):
         return None
-    spec: dict[str, Any] = dict.fromkeys(paths, 1)
-    if not any(path.partition(".")[0] == "_id" for path in paths):
+    spec: dict[str, Any] = dict.fromkeys(paced(paths), 1)
+    if not any(path.partition(".")[0] == "_id" for path in paced(paths)):
         spec["_id"] = 0  # with a subfield of `_id` included, this would be a path collision
     return compile_projection(spec, DEFAULT_CONTEXT)
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from psdb_base.pausing import paced, pausable
 from psdb_query.bounds.expr import ExprComparison
 from psdb_query.bounds.index import IndexField, Predicates
 from psdb_query.filters import tree
@@ -17,6 +18,7 @@ from psdb_store.indexes.index import Index
 _COLLATABLE: Final = (str, dict, list)
 
 
+@pausable
 def is_eligible(
     predicates: Predicates, index: Index, field: IndexField, *, same_collation: bool
 ) -> bool:
@@ -97,12 +99,13 @@ def _has_null(values: tuple[Any, ...]) -> bool:
     return any(value is None for value in values)
 
 
+@pausable
 def _compares_strings(node: tree.Node | ExprComparison) -> bool:
     match node:
         case tree.Compare(value=value) | ExprComparison(value=value):
             return type(value) in _COLLATABLE
         case tree.In(values=values):
-            return any(type(value) in _COLLATABLE for value in values)
+            return any(type(value) in _COLLATABLE for value in paced(values))
         case tree.Not(child=child):
             return _compares_strings(child)
         case tree.ElemMatchValue(children=children):

@@ -54,6 +54,13 @@ async def test_retained_objects_are_freed_in_slices(monkeypatch: pytest.MonkeyPa
     assert len(in_use) == 1
 
 
+def test_huge_containers_are_dismantled_one_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(collector, "_RELEASE_BYTES", 500)
+    objects: list[Any] = [[Leaf() for _ in range(100)] for _ in range(3)]
+    collector._release_slice(objects)
+    assert list(map(type, objects)) == [list] * 2 + [Leaf] * 100
+
+
 def test_a_small_request_retains_nothing() -> None:
     leaf = weakref.ref(retain(Leaf()))
     assert leaf() is None

@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import asyncio
 import math
+import sys
 from collections.abc import Callable
 from typing import Any
 
 import pytest
 
 from psdb_base import paced_sort, pausing
+from psdb_base.limits import PIPELINE_STAGES_MAX
 from psdb_base.pausing import LargeDocuments
 from psdb_query.stages import lookup_plans
 from support.slices import sample
@@ -80,6 +82,11 @@ REQUESTS: dict[str, Callable[[int], Doc]] = {
         {"$lookup": {"from": "c", "localField": "a", "foreignField": "_id", "as": "r"}},
         {"$match": {"r": {"$size": 0}}},
     ),
+    "$nin": lambda n: find({"n": {"$nin": list(range(n))}}),
+    "$let": lambda n: value({"$let": {"vars": {f"v{v}": "$n" for v in range(n // 2)}, "in": 1}}),
+    "$switch": lambda n: value(
+        {"$switch": {"branches": [{"case": "$f", "then": 1}] * (n // 4), "default": 1}}
+    ),
     "$redact": lambda _: aggregate({"$redact": "$$DESCEND"}),
 }
 
@@ -120,6 +127,21 @@ def test_a_time_limit_ends_it_at_the_next_pause(name: str) -> None:
         assert reply.result()["code"] == 50
 
     on_deployment(scenario)
+
+
+@pytest.mark.long
+def test_a_pipeline_may_have_as_many_stages_as_the_limit() -> None:
+    async def scenario(server: Deployment) -> None:
+        await load(server, 0)
+        stages = [{"$set": {"n": {"$add": ["$n", 1]}}}] * PIPELINE_STAGES_MAX
+        reply = await server.run({"aggregate": "c", "pipeline": stages, "cursor": {}})
+        assert reply["cursor"]["firstBatch"] == [{"_id": 0, "n": PIPELINE_STAGES_MAX, "a": []}]
+
+    limit = sys.getrecursionlimit()
+    try:
+        on_deployment(scenario)
+    finally:
+        sys.setrecursionlimit(limit)
 
 
 def test_logging_a_slow_query_does_not_read_its_filter() -> None:

@@ -237,6 +237,25 @@ def test_a_follower_that_is_elected_abandons_its_plan() -> None:
     run(main, SimDisk())
 
 
+@pytest.mark.parametrize("seed", sample(range(6), 1))
+def test_a_planned_commit_is_undone_without_computing_keys(seed: int) -> None:
+    async def main(world: World) -> None:
+        engine, c = await indexed(world)
+        before, transaction = state_of(engine), stage(engine, c, random.Random(seed), 60)
+        transaction.commit("commitTransaction", SESSION, 1, await transaction.plan_commit())
+        if seed % 2:  # a later write changes the entries that are still being merged
+            with engine.unit() as unit:
+                unit.delete(c, c.scan(None, 1)[0])
+                unit.commit()
+        with LoopWork(frozenset({"_bson_to_dict"})) as decoding:
+            engine.state.undo_to(engine.commit_index)
+        assert decoding.total <= seed % 2
+        assert state_of(engine) == before
+        check_consistent(engine)
+
+    run(main, SimDisk())
+
+
 def test_an_abort_during_planning_changes_nothing() -> None:
     async def main(world: World) -> None:
         engine, c = await indexed(world)

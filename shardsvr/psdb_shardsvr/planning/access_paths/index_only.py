@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from psdb_base.pausing import pausable
+from psdb_base.pausing import paced, pausable
 from psdb_query.bounds import intervals
 from psdb_query.bounds.index import Predicates, conjuncts
 from psdb_query.projection import Projection
@@ -13,12 +13,13 @@ from psdb_shardsvr.planning.query import Query
 from psdb_store.indexes.index import Index
 
 
+@pausable
 def is_simple(projection: Projection) -> bool:
     """Return whether a projection only includes or excludes whole top-level fields."""
     if projection.added or projection.needs_meta or projection.needs_position:
         return False
     paths = projection.paths if projection.kind == "inclusion" else projection.removed
-    return paths is not None and all("." not in path for path in paths)
+    return paths is not None and all("." not in path for path in paced(paths))
 
 
 def covered(query: Query, candidate: Candidate) -> nodes.Node | None:
