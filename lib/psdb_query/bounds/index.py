@@ -13,7 +13,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from psdb_base.paths import array_index
-from psdb_base.pausing import paced
+from psdb_base.pausing import pace, paced
 from psdb_query.bounds.expr import ExprComparison, comparison_bounds, comparisons
 from psdb_query.bounds.intervals import (
     UNBOUNDED,
@@ -104,8 +104,8 @@ class Predicates:
             for child in paced(node.children, 4):
                 self._collect(child, number, prefix, scopes, whole=False)
         else:
-            for path in _paths(node):
-                part = project(node, path)
+            for path, part in _projections(node):
+                pace(2)
                 if part is not None:
                     covers = whole and part is node
                     self._add(prefix + path, _Predicate(part, number, scopes, covers))
@@ -133,6 +133,18 @@ def conjuncts(node: tree.Node) -> list[tree.Node]:
     if not isinstance(node, tree.And):
         return [node]
     return [part for child in paced(node.children) for part in conjuncts(child)]
+
+
+def _projections(node: tree.Node) -> list[tuple[str, tree.Node | None]]:
+    """Return the result of `project` for each path. A `$nor` is traversed only once for all."""
+    paths = _paths(node)
+    if not isinstance(node, tree.Nor) or len(paths) < 2:
+        return [(path, project(node, path)) for path in paths]
+    kept: dict[frozenset[str], list[tree.Node]] = {}
+    for child in paced(node.children, 4):
+        kept.setdefault(frozenset(_whole_paths(child)), []).append(child)
+    found = ((path, kept.get(frozenset((path,)))) for path in paced(paths, 2))
+    return [(path, tree.Nor(tuple(children))) for path, children in found if children]
 
 
 def _paths(node: tree.Node) -> list[str]:
@@ -197,9 +209,12 @@ def project(node: tree.Node, path: str) -> tree.Node | None:
             return node
         return tree.Nor(tuple(kept)) if kept else None
     if isinstance(node, tree.Or):
-        parts = [project(child, path) for child in paced(node.children, 2)]
-        if any(part is None for part in parts):
-            return None
+        parts = []
+        for child in node.children:  # stop early, because each branch may have its own path
+            pace(2)
+            if (part := project(child, path)) is None:
+                return None
+            parts.append(part)
         return _rebuilt(node, parts, tree.Or)
     return None
 
@@ -209,7 +224,7 @@ def _rebuilt(
 ) -> tree.Node | None:
     if all(part is child for part, child in zip(paced(parts), node.children, strict=True)):
         return node
-    kept = tuple(part for part in parts if part is not None)
+    kept = tuple(part for part in paced(parts) if part is not None)
     return make(kept) if kept else None
 
 

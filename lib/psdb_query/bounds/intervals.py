@@ -24,8 +24,9 @@ from bson.timestamp import Timestamp
 from msgspec import Struct
 
 from psdb_base import order
+from psdb_base.large_requests import retain
 from psdb_base.paced_sort import paced_sorted
-from psdb_base.pausing import pace, paced
+from psdb_base.pausing import CHUNK, pace, paced
 from psdb_base.values import UNDEFINED, DBPointer, RawRegex
 from psdb_query.context import Collation
 from psdb_query.filters import tree
@@ -126,6 +127,8 @@ def intersect(left: Intervals, right: Intervals) -> Intervals:
 
 def complement(intervals: Intervals) -> Intervals:
     """Return the intervals between MinKey and MaxKey that the given ones do not cover."""
+    if len(intervals) > CHUNK:
+        retain(intervals)
     whole = ALL[0]
     low, low_value = whole.low, whole.low_value
     found: list[Interval] = []
@@ -304,10 +307,12 @@ def _in(node: tree.In, scope: Scope) -> FieldBounds:
 
 
 def _any_of(parts: list[FieldBounds]) -> FieldBounds:
+    if len(parts) > CHUNK:
+        retain(parts)
     return FieldBounds(
         union(interval for part in paced(parts) for interval in part.intervals),
-        exact=all(part.exact for part in parts),
-        present=all(part.present for part in parts),
+        exact=all(part.exact for part in paced(parts)),
+        present=all(part.present for part in paced(parts)),
     )
 
 
@@ -409,6 +414,8 @@ def all_of(parts: Iterable[FieldBounds]) -> FieldBounds:
     """Intersect the bounds of predicates that one value must satisfy together."""
     intervals, exact, present = ALL, True, False
     for part in paced(parts, 4):
+        if len(part.intervals) > CHUNK:
+            retain(part)
         intervals = intersect(intervals, part.intervals)
         exact = exact and part.exact
         present = present or part.present

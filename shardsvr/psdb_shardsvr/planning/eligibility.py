@@ -9,16 +9,17 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from psdb_base.pausing import paced, pausable
+from psdb_base.pausing import declare_pure, paced
 from psdb_query.bounds.expr import ExprComparison
 from psdb_query.bounds.index import IndexField, Predicates
 from psdb_query.filters import tree
 from psdb_store.indexes.index import Index
 
+declare_pure(__name__)
+
 _COLLATABLE: Final = (str, dict, list)
 
 
-@pausable
 def is_eligible(
     predicates: Predicates, index: Index, field: IndexField, *, same_collation: bool
 ) -> bool:
@@ -45,7 +46,7 @@ def _needs_whole_value(node: tree.Node | ExprComparison) -> bool:
         case tree.Compare(value=value):
             return type(value) in (dict, list) and bool(value)
         case tree.In(values=values):
-            return any(type(value) in (dict, list) and value for value in values)
+            return any(type(value) in (dict, list) and value for value in paced(values))
     return False
 
 
@@ -54,9 +55,9 @@ def _is_indexable(node: tree.Node | ExprComparison, field: IndexField, *, sparse
         case tree.ElemMatchValue() if field.points_only:
             return False
         case tree.And(children=children) | tree.ElemMatchValue(children=children):
-            return any(_is_indexable(child, field, sparse=sparse) for child in children)
+            return any(_is_indexable(child, field, sparse=sparse) for child in paced(children, 4))
         case tree.Or(children=children):
-            return all(_is_indexable(child, field, sparse=sparse) for child in children)
+            return all(_is_indexable(child, field, sparse=sparse) for child in paced(children, 4))
         case tree.Not(child=child) | tree.Nor(children=(child,)):
             return _is_negatable(child, field, sparse=sparse)
         case tree.Bits() | tree.ElemMatchObject() | tree.Nor() | tree.Size():
@@ -88,7 +89,7 @@ def _is_negatable(node: tree.Node, field: IndexField, *, sparse: bool) -> bool:
         case _:
             return False
     if field.points_only or any(
-        type(each) is list and (each or len(operands) == 1) for each in operands
+        type(each) is list and (each or len(operands) == 1) for each in paced(operands)
     ):
         return False
     # A sparse index omits the documents that lack the field, which only `$ne: null` excludes.
@@ -96,10 +97,9 @@ def _is_negatable(node: tree.Node, field: IndexField, *, sparse: bool) -> bool:
 
 
 def _has_null(values: tuple[Any, ...]) -> bool:
-    return any(value is None for value in values)
+    return any(value is None for value in paced(values))
 
 
-@pausable
 def _compares_strings(node: tree.Node | ExprComparison) -> bool:
     match node:
         case tree.Compare(value=value) | ExprComparison(value=value):
@@ -109,7 +109,7 @@ def _compares_strings(node: tree.Node | ExprComparison) -> bool:
         case tree.Not(child=child):
             return _compares_strings(child)
         case tree.ElemMatchValue(children=children):
-            return all(map(_compares_strings, children))
+            return all(map(_compares_strings, paced(children)))
         case tree.Or(children=children) | tree.Nor(children=children):
-            return any(map(_compares_strings, children))
+            return any(map(_compares_strings, paced(children)))
     return False

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from psdb_base import order
 from psdb_base.errors import Code, MongoError
+from psdb_base.large_requests import retain
 from psdb_base.pausing import pausable
 from psdb_query.bounds import intervals as bounds
 from psdb_query.bounds.index import IndexBounds, IndexField, Predicates, index_bounds
@@ -145,7 +146,7 @@ def access_of(
     columns = layout_of(index).columns
     exact = len(found.answered) == len(predicates.conjuncts)
     ranges = key_ranges(found.fields, columns)
-    return Access(index, found, ranges, columns, exact, same, index.key_pattern, eligible)
+    return retain(Access(index, found, ranges, columns, exact, same, index.key_pattern, eligible))
 
 
 def _indexes_all_matches(fields: Sequence[IndexField], found: IndexBounds) -> bool:

@@ -7,7 +7,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import pausable
+from psdb_base.large_requests import retain
+from psdb_base.pausing import paced, pausable
 from psdb_base.values import SCALAR_TYPES
 from psdb_query.bounds.index import Predicates
 from psdb_query.filters import tree
@@ -51,7 +52,7 @@ def plan_query(query: Query) -> Plan:
         if _is_express(query):
             return Plan(query, nodes.IdLookup(key, express_stage(query)))
         return Plan(query, _finish(query, Candidate(nodes.IdLookup(key), sorted=True)))
-    predicates = Predicates(query.filter.tree, query.env, _deciding_conjunct(query))
+    predicates = retain(Predicates(query.filter.tree, query.env, _deciding_conjunct(query)))
     found, may_skip = _candidates(query, predicates)
     plans = [_finish(query, candidate) for candidate in found]
     if len(plans) == 1 and not may_skip:
@@ -148,7 +149,9 @@ def _candidates(query: Query, predicates: Predicates) -> tuple[list[Candidate], 
         if isinstance(forced[0].node, nodes.CollectionScan) and _forbids_table_scan(query):
             raise _table_scan_error()
         return forced, False
-    if any(isinstance(node, tree.Always) and not node.value for node in predicates.conjuncts):
+    if any(
+        isinstance(node, tree.Always) and not node.value for node in paced(predicates.conjuncts)
+    ):
         return [Candidate(nodes.Eof(), sorted=True)], False
     if query.count or query.distinct is not None:
         index_only_plan = index_only.candidate(query, predicates)

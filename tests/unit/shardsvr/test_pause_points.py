@@ -83,6 +83,8 @@ REQUESTS: dict[str, Callable[[int], Doc]] = {
         {"$match": {"r": {"$size": 0}}},
     ),
     "$nin": lambda n: find({"n": {"$nin": list(range(n))}}),
+    "$or of many fields": lambda n: find({"$or": [{f"f{v}": 1} for v in range(n // 8)]}),
+    "$nor of many fields": lambda n: find({"$nor": [{f"f{v}": 1} for v in range(n // 8)]}),
     "$let": lambda n: value({"$let": {"vars": {f"v{v}": "$n" for v in range(n // 2)}, "in": 1}}),
     "$switch": lambda n: value(
         {"$switch": {"branches": [{"case": "$f", "then": 1}] * (n // 4), "default": 1}}
