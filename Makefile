@@ -29,7 +29,7 @@ help:
 	@echo "make compat       run PyMongo's own test suite against PSDB"
 	@echo "make parity       send generated work to PSDB and MongoDB, and show the differences"
 	@echo "make tools        install mongosh and the MongoDB database tools for the tests"
-	@echo "make lint         check style, import layers and types"
+	@echo "make lint         check style, import layers, types and the coding rules"
 	@echo "make format       format the code and apply safe lint fixes"
 	@echo "make docs         regenerate the reference pages and build the manual in site/"
 	@echo "make bench        compare with MongoDB, or with another checkout (AGAINST=PATH)"
@@ -70,7 +70,7 @@ test-external: install
 test-slice: install
 	$(PYTEST) --long-slice $(SEED) $(ARGS)
 
-test-all: install tools
+test-all: lint tools
 	PSDB_WHOLE=1 $(PYTEST) --directory-times $(ARGS)
 
 test-windows: install
@@ -98,6 +98,7 @@ lint: install
 	$(BIN)/ruff format --check .
 	$(BIN)/lint-imports
 	$(BIN)/mypy
+	$(BIN)/python -m pytest -q tests/lint
 
 bench: install
 	$(BIN)/python $(if $(AGAINST),bench/against.py $(AGAINST),bench/versus.py) $(ARGS)

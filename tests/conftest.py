@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import os
+import random
 from collections.abc import Generator, Iterator
 from pathlib import Path
 from unittest import mock
@@ -35,8 +36,11 @@ if settings().derandomize:
     # depend on the tests that ran earlier. No setting disables this.
     mock.patch.object(providers, "_get_local_constants", providers.Constants).start()
 
-GROUP_ORDER = ("e2e", "sim", "integration", "unit")
-"""Long files run first: one that starts last keeps its worker busy after the others finish."""
+GROUP_ORDER = ("sim", "unit/query", "unit/aggregation", "e2e", "integration", "unit")
+"""The largest groups without servers run first, because shared servers use CPU time until the end.
+
+Short files run last: a long one would keep its worker busy after the others finish.
+"""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -63,7 +67,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     if not WHOLE and MemoryScratch.is_available():
         config.pluginmanager.register(MemoryScratch())
-    config.pluginmanager.register(Summary(show_times=config.option.directory_times))
+    if not is_worker(config):
+        config.pluginmanager.register(Summary(show_times=config.option.directory_times))
     if config.option.quick:
         config.pluginmanager.register(Budget())
 
@@ -89,10 +94,33 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     for item in items:
         (selected if is_selected(item) else deselected).append(item)
     config.hook.pytest_deselected(items=deselected)
-    ranks = {group: rank for rank, group in enumerate(GROUP_ORDER)}
-    items[:] = sorted(
-        selected, key=lambda item: ranks.get(item.nodeid.removeprefix("tests/").split("/")[0], 0)
-    )
+    if is_worker(config):  # undo the shuffle: all workers must arrive at the same order
+        selected.sort(key=lambda item: item.nodeid.partition("::")[0].split("/"))
+    items[:] = sorted(selected, key=group_rank)
+
+
+def group_rank(item: pytest.Item) -> int:
+    path = item.nodeid.removeprefix("tests/")
+    return next((rank for rank, group in enumerate(GROUP_ORDER) if path.startswith(group)), 0)
+
+
+def is_worker(config: pytest.Config) -> bool:
+    return hasattr(config, "workerinput")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(
+    collector: pytest.Collector,
+) -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
+    """Make each worker import the test files in another order.
+
+    In a fresh checkout they then share the bytecode cache. In the same order, every worker would
+    compile every file at the same moment.
+    """
+    report = yield
+    if isinstance(collector, pytest.Directory) and is_worker(collector.config):
+        random.Random(collector.config.workerinput["workerid"]).shuffle(report.result)
+    return report
 
 
 @pytest.hookimpl(wrapper=True)

@@ -12,6 +12,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from sim.cluster import SimCluster
 from sim.script import play
+from support.slices import sample
 
 LSID = {"id": Binary(bytes(16), 4)}
 MINUTE = 60.0
@@ -26,7 +27,7 @@ async def opened(cluster: SimCluster, sharded: bool, **session: Any) -> Document
     return {"getMore": reply["cursor"]["id"], "collection": "c", "batchSize": 1, **session}
 
 
-@pytest.mark.parametrize("sharded", [False, True])
+@pytest.mark.parametrize("sharded", sample([True, False]))
 def test_a_cursor_lives_as_long_as_its_session(sharded: bool) -> None:
     async def script(cluster: SimCluster) -> None:
         more = await opened(cluster, sharded, lsid=LSID)
@@ -40,7 +41,7 @@ def test_a_cursor_lives_as_long_as_its_session(sharded: bool) -> None:
     play(script)
 
 
-@pytest.mark.parametrize("sharded", [False, True])
+@pytest.mark.parametrize("sharded", sample([True, False]))
 def test_a_cursor_ends_with_its_session(sharded: bool) -> None:
     async def script(cluster: SimCluster) -> None:
         more = await opened(cluster, sharded, lsid=LSID, noCursorTimeout=True)

@@ -20,6 +20,7 @@ from sim.replica_scenario import PORT
 from sim.script import play
 from sim.sharded import CONFIG, ITEMS, ROUTER_PORT, Plan, ShardedScenario
 from sim.workload import DB
+from support.slices import sample
 
 
 class Scripted(ShardedScenario):
@@ -242,7 +243,7 @@ def test_a_recipient_that_missed_the_outcome_requests_it(monkeypatch: pytest.Mon
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("how", [{}, {"sort": {"n": 1, "k": -1}}, {"sort": {"k": 1}}])
+@pytest.mark.parametrize("how", sample([{"sort": {"n": 1, "k": -1}}, {}, {"sort": {"k": 1}}]))
 def test_a_secondary_cursor_is_killed_before_its_range_is_deleted(how: Document) -> None:
     async def script(trial: Scripted) -> None:
         client = trial.router_client().inner

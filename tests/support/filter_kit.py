@@ -24,12 +24,14 @@ from psdb_store.columns.reader import ColumnReader
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import NOT_PLAIN, Record
 from support.expression_kit import Err, exactly
+from support.slices import size
 
 FilterCase = tuple[str, Sequence[Any], dict[str, Any], Any]
 ProjectionCase = tuple[str, dict[str, Any], dict[str, Any], Any]
 
 CTX = CompileContext(random=lambda: 0.5)
 ENV = make_env(DatetimeMS(1_700_000_000_000))
+_PAIRS_MAX = 10
 
 
 def with_ids(docs: Sequence[Any]) -> list[dict[str, Any]]:
@@ -66,10 +68,15 @@ def selected(filter_: Any, batch: Column, docs: list[Any], env: Any = ENV) -> li
 
 
 def scanned(filter_: Any, docs: list[Any]) -> list[Any]:
-    """Run the vectorized filter on all documents, and on pairs of equal ones (a single type)."""
+    """Run the vectorized filter on all documents, and on pairs of equal ones (a single type).
+
+    From a long list, `make test` pairs a sample, which varies with the number of matches.
+    """
     found = selected(filter_, batch_of(docs), docs)
-    twice = [one for doc in docs for one in selected(filter_, batch_of([doc, doc]), [doc, doc])]
-    assert list(map(id, twice)) == [id(doc) for doc in found for _ in range(2)]
+    stride = size(1 + len(docs) // _PAIRS_MAX, 1)
+    for doc in docs[len(found) % stride :: stride]:
+        expected = [id(doc)] * 2 * any(match is doc for match in found)
+        assert list(map(id, selected(filter_, batch_of([doc, doc]), [doc, doc]))) == expected
     return found
 
 

@@ -12,8 +12,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 _BUG = re.compile(
-    rb'.*"id":(?:20436|20883|23000),.*'
-    rb"|(?:Task exception was never retrieved|Traceback \(most recent).*"
+    rb'(?:"id":(?:20436|20883|23000),|Task exception was never retrieved|Traceback \(most recent).*'
 )
 """Matches an internal error, a missing grant, an unretrieved exception, or a traceback."""
 _SHOWN_BYTES = 4000
@@ -49,10 +48,8 @@ class Logs:
             file.seek(start if start < size else 0)  # a rotated log starts at 0
             text = file.read()
         self._read[path] = size
-        return [
-            f"{path.name}: {text[match.start() : match.start() + _SHOWN_BYTES].decode()}"
-            for match in _BUG.finditer(text)
-        ]
+        lines = [text.rfind(b"\n", 0, match.start()) + 1 for match in _BUG.finditer(text)]
+        return [f"{path.name}: {text[line : line + _SHOWN_BYTES].decode()}" for line in lines]
 
 
 LOGS = Logs()

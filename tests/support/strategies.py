@@ -6,6 +6,7 @@ omits the values that Extended JSON cannot represent exactly.
 
 from __future__ import annotations
 
+import functools
 import struct
 from typing import Any
 
@@ -173,6 +174,7 @@ def _nested(scalars: st.SearchStrategy[Any], field_names: st.SearchStrategy[str]
     )
 
 
+@functools.cache  # Hypothesis takes a second to validate a recursive strategy
 def bson_values() -> st.SearchStrategy[Any]:
     """Any BSON value of `psdb_base.values`, nested ones included."""
     return _nested(plain_scalars() | rare_scalars(), names())
@@ -182,6 +184,7 @@ def bson_documents(max_size: int = 6) -> st.SearchStrategy[dict[str, Any]]:
     return st.dictionaries(names(), bson_values(), max_size=max_size)
 
 
+@functools.cache
 def plain_values() -> st.SearchStrategy[Any]:
     """Values that the readable JSON format represents exactly."""
     return _nested(plain_scalars(), plain_names())

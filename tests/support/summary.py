@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import posixpath
 import re
 from collections import Counter
 from collections.abc import Iterable
-from pathlib import PurePosixPath
 
 import pytest
 
@@ -31,7 +31,7 @@ class Summary:
         self._seconds: Counter[str] = Counter()
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        directory = str(PurePosixPath(report.nodeid.partition("::")[0]).parent)
+        directory = posixpath.dirname(report.nodeid.partition("::")[0])
         self._seconds[directory] += report.duration
         self._tests[directory] += report.when == "setup"
 

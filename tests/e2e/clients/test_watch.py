@@ -103,11 +103,13 @@ def printed(command: list[str]) -> Any:
 
 
 @pytest.mark.skipif(not (NODE_MODULES / "mongodb").exists(), reason="Node's driver is not there")
+@pytest.mark.external
 def test_node(server: Server) -> None:
     assert printed(["node", "-e", BY_NODE, server.uri]) == [1, 2, 3]
 
 
 @pytest.mark.skipif(not (NODE_MODULES / "mongosh").exists(), reason="mongosh is not there")
+@pytest.mark.external
 def test_mongosh(server: Server) -> None:
     shell = str(NODE_MODULES / ".bin/mongosh")
     uri = f"mongodb://127.0.0.1:{server.port}/watched_by_mongosh"

@@ -22,7 +22,7 @@ def browser() -> Iterator[Browser]:
         assert running.does("return errors") == []
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")  # it polls the server for as long as it runs
 def dashboard(server: Server) -> Iterator[Dashboard]:
     with Dashboard(server.uri) as running:
         yield running

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import importlib.util
 import re
 from collections import Counter, defaultdict
@@ -23,7 +24,7 @@ assert _spec.loader is not None
 example = importlib.util.module_from_spec(_spec)
 _spec.loader.exec_module(example)
 
-ZIPS = example.zip_documents()
+zip_documents = functools.cache(example.zip_documents)
 COUNTRIES = example.country_documents() or []
 BY_CODE = {country["_id"]: country for country in COUNTRIES}
 
@@ -41,8 +42,8 @@ def db(world: Server) -> Iterator[Any]:
 
 def test_every_record_is_loaded_with_its_types(db: Any) -> None:
     stored = {document["_id"]: document for document in db.zips.find()}
-    assert len(ZIPS) > 40_000
-    assert stored == {document["_id"]: document for document in ZIPS}
+    assert len(zip_documents()) > 40_000
+    assert stored == {document["_id"]: document for document in zip_documents()}
     assert stored["90210"]["location"] == {"type": "Point", "coordinates": [-118.4065, 34.0901]}
     assert stored["90210"]["area_codes"][0] == 213
     assert list(db.countries.find()) == COUNTRIES
@@ -62,7 +63,7 @@ def test_states_with_most_zip_codes(db: Any) -> None:
             ]
         )
     )
-    counted = Counter(z["state"] for z in ZIPS)
+    counted = Counter(z["state"] for z in zip_documents())
     expected = sorted(counted.items(), key=lambda row: (-row[1], row[0]))[:10]
     assert [(row["_id"], row["zips"]) for row in rows] == expected
 
@@ -78,7 +79,7 @@ def test_cities_with_most_zip_codes(db: Any) -> None:
             ]
         )
     )
-    counted = Counter((z["city"], z["state"]) for z in ZIPS if z["type"] != "MILITARY")
+    counted = Counter((z["city"], z["state"]) for z in zip_documents() if z["type"] != "MILITARY")
     expected = sorted(counted.items(), key=lambda row: (-row[1], row[0]))[:20]
     assert [((r["_id"]["city"], r["_id"]["state"]), r["zips"]) for r in rows] == expected
 
@@ -89,7 +90,7 @@ def test_zip_codes_in_a_box(db: Any) -> None:
     found = sorted(z["_id"] for z in db.zips.find({"location": box}, {"_id": 1}))
     assert found == sorted(
         z["_id"]
-        for z in ZIPS
+        for z in zip_documents()
         if west <= z["location"]["coordinates"][0] <= east
         and south <= z["location"]["coordinates"][1] <= north
     )
@@ -98,19 +99,19 @@ def test_zip_codes_in_a_box(db: Any) -> None:
 
 @pytest.mark.parametrize("zone", ["America/Denver", "Pacific/Guam"])
 def test_zip_codes_in_a_time_zone(db: Any, zone: str) -> None:
-    expected = sum(z.get("time_zone") == zone for z in ZIPS)
+    expected = sum(z.get("time_zone") == zone for z in zip_documents())
     assert db.zips.count_documents({"time_zone": zone}) == expected > 0
 
 
 def test_missing_fields(db: Any) -> None:
-    expected = sum("time_zone" not in z for z in ZIPS)
+    expected = sum("time_zone" not in z for z in zip_documents())
     assert db.zips.count_documents({"time_zone": {"$exists": False}}) == expected > 0
     assert db.zips.count_documents({"time_zone": None}) == expected
 
 
 def test_distinct(db: Any) -> None:
-    assert db.zips.distinct("state") == sorted({z["state"] for z in ZIPS})
-    codes = {code for z in ZIPS for code in z["area_codes"]}
+    assert db.zips.distinct("state") == sorted({z["state"] for z in zip_documents()})
+    codes = {code for z in zip_documents() for code in z["area_codes"]}
     # As in MongoDB, the index has an undefined key for the empty arrays.
     assert db.zips.distinct("area_codes") == [None, *sorted(codes)]
 
@@ -123,7 +124,7 @@ def test_cities_by_regular_expression(db: Any, pattern: str, options: str) -> No
     query = {"city": {"$regex": pattern, "$options": options}}
     found = [z["_id"] for z in db.zips.find(query, {"_id": 1})]
     compiled = re.compile(pattern, re.IGNORECASE if options else 0)
-    assert sorted(found) == sorted(z["_id"] for z in ZIPS if compiled.search(z["city"]))
+    assert sorted(found) == sorted(z["_id"] for z in zip_documents() if compiled.search(z["city"]))
     assert found
 
 
@@ -132,13 +133,15 @@ def test_an_index_is_used_and_gives_the_same_result(db: Any) -> None:
     plan = db.zips.find(query).explain()["queryPlanner"]["winningPlan"]
     assert "'indexName': 'state_1_city_1'" in str(plan)
     found = sorted(z["_id"] for z in db.zips.find(query))
-    assert found == sorted(z["_id"] for z in ZIPS if z["state"] == "NM" and "T" <= z["city"] < "U")
+    assert found == sorted(
+        z["_id"] for z in zip_documents() if z["state"] == "NM" and "T" <= z["city"] < "U"
+    )
     assert sorted(z["_id"] for z in db.zips.find(query).hint({"$natural": 1})) == found
 
 
 def test_area_codes_through_an_array_index(db: Any) -> None:
     query = {"area_codes": {"$all": [212, 646]}}
-    expected = [z["_id"] for z in ZIPS if {212, 646} <= set(z["area_codes"])]
+    expected = [z["_id"] for z in zip_documents() if {212, 646} <= set(z["area_codes"])]
     assert sorted(z["_id"] for z in db.zips.find(query)) == sorted(expected)
 
 
@@ -273,7 +276,7 @@ def test_zip_codes_abroad_by_country(db: Any) -> None:
     names = {c["cca2"]: c["name"]["common"] for c in COUNTRIES}
     counted = Counter(
         names[z["country"]]
-        for z in ZIPS
+        for z in zip_documents()
         if z.get("country", "US") != "US" and z["country"] in names
     )
     assert {row["_id"]: row["zips"] for row in rows} == counted
@@ -283,13 +286,13 @@ def test_a_second_run_changes_nothing_and_missing_countries_are_named(
     server: Server, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(example, "COUNTRIES_FILE", Path("nowhere.json"))
-    monkeypatch.setattr(example, "zip_documents", lambda: ZIPS[:10])
+    monkeypatch.setattr(example, "zip_documents", lambda: zip_documents()[:10])
     with MongoClient(server.uri) as client:
         indexes = []
         for _ in range(2):
             assert example.main(["--uri", server.uri, "--db", "example_short"]) == 0
             assert "no countries are loaded" in capsys.readouterr().out
-            assert list(client.example_short.zips.find()) == ZIPS[:10]
+            assert list(client.example_short.zips.find()) == zip_documents()[:10]
             assert client.example_short.list_collection_names() == ["zips"]
             indexes.append(client.example_short.zips.index_information())
         assert indexes[0] == indexes[1]

@@ -12,6 +12,7 @@ from pymongo.errors import OperationFailure
 
 from support.errors import code_of
 from support.servers import Server
+from support.slices import size
 
 Db = Database[dict[str, Any]]
 
@@ -193,7 +194,8 @@ def test_a_build_shows_its_progress_and_lets_others_work(
     client: MongoClient[dict[str, Any]], db: Db
 ) -> None:
     words = " ".join(f"word{n}" for n in range(40))
-    db.big.insert_many([{"_id": n, "text": f"{words} {n}", "n": n} for n in range(4000)])
+    count = size(1500, 4000)
+    db.big.insert_many([{"_id": n, "text": f"{words} {n}", "n": n} for n in range(count)])
     failed: list[Exception] = []
 
     def build() -> None:
@@ -217,7 +219,7 @@ def test_a_build_shows_its_progress_and_lets_others_work(
     assert all(op["progress"]["done"] <= op["progress"]["total"] for op in seen)
     assert "Index Build" in seen[0]["msg"]
     assert db.big.count_documents({"$text": {"$search": "later"}}) == written
-    assert db.big.count_documents({"$text": {"$search": "word7"}}) == 4000
+    assert db.big.count_documents({"$text": {"$search": "word7"}}) == count
     assert db.command("validate", "big")["valid"]
 
 

@@ -235,6 +235,7 @@ def tool(name: str) -> str:
     return found
 
 
+@pytest.mark.external
 def test_a_dump_with_oplog_is_restored_as_of_its_end(
     source: Client, target: Client, tmp_path: Path
 ) -> None:

@@ -16,6 +16,7 @@ from hypothesis import strategies as st
 
 from support.agg_cluster import LAYOUTS, CannotBeStored, Cluster, Layout, check_on, check_random
 from support.agg_kit import Case, Fails
+from support.slices import size
 from unit.aggregation import (
     test_agg_buckets,
     test_agg_group,
@@ -34,7 +35,7 @@ CASES: list[Case] = [
     *test_agg_output.ERRORS, *test_agg_output.NEAREST, *test_agg_output.SOURCE_ERRORS,
     *test_agg_transformations.CASES, *test_agg_sort.CASES, *test_agg_windows.CASES,
 ]  # fmt: skip
-SLICE = 3
+SLICE = size(9, 3)
 EXAMPLES = int(os.environ.get("PSDB_PIPELINES", "40"))
 
 

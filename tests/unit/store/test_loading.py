@@ -6,6 +6,7 @@ import pytest
 from bson import Binary, DatetimeMS, Int64, ObjectId
 
 from support.simdisk import SimDisk
+from support.slices import long
 from support.store_kit import check_consistent, open_engine, put, run, state_of
 
 VALUES = {
@@ -31,7 +32,8 @@ VALUES = {
         ("int", 'a"b'),
         ("int", "é"),
         ("int", "$**"),
-        *((kind, None) for kind in VALUES),
+        *(long(kind, None) for kind in VALUES if kind != "int"),
+        ("int", None),
     ],
 )
 def test_a_large_collection(kind, field):

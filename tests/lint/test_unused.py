@@ -6,8 +6,6 @@ import ast
 from collections.abc import Iterator
 from pathlib import Path
 
-import pytest
-
 from support import sources
 from support.sources import ROOT
 
@@ -125,7 +123,6 @@ def named(node: ast.stmt) -> Iterator[tuple[int, str]]:
     yield from ((node.lineno, name.id) for name in targets if isinstance(name, ast.Name))
 
 
-@pytest.mark.slow
 def test_every_name_is_used() -> None:
     modules = [Module(path, name) for name, path in sources.modules().items()]
     modules += [Module(path) for directory in USERS for path in (ROOT / directory).rglob("*.py")]

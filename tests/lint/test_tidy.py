@@ -183,7 +183,6 @@ def test_files_and_lines_are_short() -> None:
     assert not wrong, "\n".join(wrong)
 
 
-@pytest.mark.slow
 def test_functions_fit_a_screen() -> None:
     wrong = []
     for name, text in sources():
@@ -203,7 +202,6 @@ def dotted(node: ast.expr) -> str:
     return ""
 
 
-@pytest.mark.slow
 def test_the_outside_is_reached_through_the_world_only() -> None:
     wrong = []
     for name, text in sources():
