@@ -13,12 +13,12 @@ from __future__ import annotations
 
 import gc
 import sys
+import time
 from bisect import bisect_left
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from contextvars import Context
 from itertools import accumulate, compress
-from time import thread_time
 from typing import Any, Final
 
 _THRESHOLDS: Final = (5000, 2, 2)
@@ -61,8 +61,8 @@ def _on_collection(phase: str, info: dict[str, int]) -> None:
     if info["generation"] != 2:
         return
     if phase == "start":
-        _began[0] = thread_time()
-    elif thread_time() - _began[0] > _SECONDS_MAX or len(gc.get_objects(2)) > _SURVIVORS_MAX:
+        _began[0] = time.thread_time()
+    elif time.thread_time() - _began[0] > _SECONDS_MAX or len(gc.get_objects(2)) > _SURVIVORS_MAX:
         gc.freeze()
 
 

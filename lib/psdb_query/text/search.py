@@ -77,7 +77,7 @@ def parse_search(
         else:
             _add(search, part)
     for found in (search.bounds, search.positive, search.negated):
-        found[:] = dict.fromkeys(found)
+        found[:] = dict.fromkeys(paced(found))
     return search
 
 

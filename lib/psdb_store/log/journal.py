@@ -464,8 +464,8 @@ class Journal:
         while self.failure is None:
             if self._writing is not None:
                 await self._write_done
-            elif self._sealing.task is not None:
-                await asyncio.wait([self._sealing.task])
+            elif self._sealing.stopped is not None:
+                await self._sealing.stopped
             elif self._pending:
                 self._flush()
             elif self._marked_index < self.durable.index:

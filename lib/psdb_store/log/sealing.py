@@ -16,6 +16,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, NamedTuple
 
+from psdb_store.latch import Latch
 from psdb_store.log.lines import line_hash, seal_parts
 from psdb_store.log.segments import Position
 from psdb_world.ports import Disk
@@ -45,7 +46,7 @@ class SealingQueue:
 
     Attributes:
         entries: The unsealed entries, which are the last ones of the log.
-        task: The task that seals them, while there are any.
+        stopped: While entries are being sealed, a latch that opens when that ends; otherwise None.
     """
 
     def __init__(
@@ -55,21 +56,28 @@ class SealingQueue:
         fail: Callable[[BaseException], object],
     ) -> None:
         self.entries: deque[Unsealed] = deque()
-        self.task: asyncio.Task[None] | None = None
+        self.stopped: Latch | None = None
+        self._task: asyncio.Task[None] | None = None
         self._disk = disk
         self._enqueue = enqueue
         self._fail = fail
 
     def add(self, entry: Unsealed) -> None:
         self.entries.append(entry)
-        if self.task is None:
-            self.task = asyncio.get_running_loop().create_task(self._seal_all())
+        if self.stopped is None:
+            self.stopped = Latch()
+            self._task = asyncio.get_running_loop().create_task(self._seal_all())
 
     def cancel(self) -> None:
         """Stop sealing. The entries remain listed."""
-        if self.task is not None:
-            self.task.cancel()
-            self.task = None
+        if self._task is not None:
+            self._task.cancel()
+        self._stop()
+
+    def _stop(self) -> None:
+        stopped, self.stopped, self._task = self.stopped, None, None
+        if stopped is not None:
+            stopped.open()
 
     async def _seal_all(self) -> None:
         while self.entries:
@@ -82,7 +90,7 @@ class SealingQueue:
             self.entries.popleft()
             self._enqueue(entry.end, line)
             entry.on_sealed(line)
-        self.task = None
+        self._stop()
 
 
 def _seal(entry: Unsealed) -> tuple[bytes, str]:

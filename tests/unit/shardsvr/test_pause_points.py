@@ -18,6 +18,7 @@ from psdb_base import paced_sort, pausing
 from psdb_base.limits import PIPELINE_STAGES_MAX
 from psdb_base.pausing import LargeDocuments
 from psdb_query.stages import lookup_plans
+from psdb_shardsvr.planning.access_paths import text
 from support.slices import sample
 from support.stall_kit import IN_TRANSACTION, Deployment, Doc, on_deployment
 from support.work import LoopWork
@@ -144,6 +145,27 @@ def test_a_pipeline_may_have_as_many_stages_as_the_limit() -> None:
         on_deployment(scenario)
     finally:
         sys.setrecursionlimit(limit)
+
+
+@pytest.mark.parametrize("is_scored", sample([True, False], 1))
+def test_many_search_terms_share_scans(is_scored: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    words = [f"w{n}" for n in range(20)]
+    request = find({"$text": {"$search": " ".join(words)}}, sort={"_id": 1})
+    request["projection"] |= {"score": {"$meta": "textScore"}} if is_scored else {}
+
+    async def scenario(server: Deployment) -> None:
+        await load(server, 0)
+        documents = [{"_id": n, "s": " ".join(words[n : 2 * n])} for n in range(1, 25)]
+        await server.run({"insert": "c", "documents": documents})
+        expected = (await server.run(request))["cursor"]["firstBatch"]
+        monkeypatch.setattr(text, "SCAN_TERMS", 5)
+        found = (await server.run(request))["cursor"]["firstBatch"]
+        assert len(found) == 19
+        assert found == list(map(pytest.approx, expected))
+        plan = (await server.run({"explain": request, "verbosity": "queryPlanner"}))["queryPlanner"]
+        assert str(plan).count("IXSCAN") == 4
+
+    on_deployment(scenario)
 
 
 def test_logging_a_slow_query_does_not_read_its_filter() -> None:

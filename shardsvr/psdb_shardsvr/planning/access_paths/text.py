@@ -8,16 +8,17 @@ are checked on the document.
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Final
 
 from msgspec import Struct
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.large_requests import retain
 from psdb_base.pausing import paced, pausable
 from psdb_base.values import Document
 from psdb_query.bounds import intervals
 from psdb_query.bounds.index import IndexField, Predicates, index_bounds
-from psdb_query.bounds.intervals import FieldBounds
+from psdb_query.bounds.intervals import FieldBounds, Interval, Intervals
 from psdb_query.bounds.ranges import key_ranges
 from psdb_query.filters import tree
 from psdb_query.filters.filter import walk
@@ -38,9 +39,12 @@ from psdb_shardsvr.planning.nodes import Node
 from psdb_shardsvr.planning.query import Query
 from psdb_shardsvr.planning.stages import scanning
 from psdb_shardsvr.planning.stages.scanning import Selector, Stage
-from psdb_shardsvr.planning.stages.text_scores import TextOr
+from psdb_shardsvr.planning.stages.text_scores import TermScan, TextOr
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.text import TERM, fields_of_text
+
+SCAN_TERMS: Final = 1000
+"""A search with more terms puts up to this many in one scan, to keep its plan small."""
 
 
 class TextMatch(Node, Struct, frozen=True):
@@ -111,7 +115,7 @@ class ScoredText(Node, Struct, frozen=True):
         return nodes.filter_field(self.filter)
 
     def open(self, query: Query) -> Stage:
-        scans = [scan.open(query) for scan in self.scans]
+        scans: list[Stage] = [TermScan(query.state, scan.index, scan.ranges) for scan in self.scans]
         prefixes = [scan.ranges.ranges[0][0] for scan in self.scans]
         selector = selector_of(query, is_plain=self.is_plain)
         return TextOr(query.state, scans, prefixes, selector)
@@ -144,7 +148,7 @@ def candidate(query: Query, predicates: Predicates) -> Candidate:
             PLANNER_ERROR_PREFIX + "the query does not imply the filter of the partial text index",
         )
     fields = fields_of_text(index.spec)
-    search = _search(node, fields)
+    search = retain(_search(node, fields))
     query.original_tree = query.filter.tree
     query.filter = query.filter.with_text(lambda document: fields.matches(document, search))
     if any(conjunct is node for conjunct in predicates.conjuncts):
@@ -214,7 +218,7 @@ def _text_node(
 def _scans(
     index: Index, search: Search, predicates: Predicates
 ) -> tuple[tuple[nodes.IndexScan, ...], Document]:
-    """Return one scan per term, and the equality values of the index's prefix fields."""
+    """Return the scans of the terms, and the equality values of the index's prefix fields."""
     names = list(index.key_pattern)
     prefix_fields = names[: names.index(TERM)]
     found = (
@@ -234,14 +238,29 @@ def _scans(
     }
     columns = layout_of(index).columns
     scans = []
-    for term in paced(search.bounds, 20):
-        fields = [*found, FieldBounds((intervals.point(term),))]
+    for terms in paced(_term_groups(search.bounds), 20):
+        fields = [*found, FieldBounds(terms)]
         fields += [intervals.UNBOUNDED] * (len(names) - len(fields))
         # Omit the fields after the term, so that the range's lower bound ends where scores begin.
         count = len(found) + 1
         ranges = key_ranges(fields[:count], columns[:count])
         scans.append(nodes.IndexScan(index, tuple(fields), ranges, index.key_pattern))
-    return tuple(scans), prefix
+    return retain(tuple(scans)), prefix
+
+
+@pausable
+def _term_groups(terms: list[str]) -> list[Intervals]:
+    """Return the terms of each scan. Their keys are equally long, so the scores begin alike."""
+    if len(terms) <= SCAN_TERMS:
+        return [(intervals.point(term),) for term in terms]
+    by_length: dict[int, list[Interval]] = {}
+    for point in map(intervals.point, paced(terms, 4)):
+        by_length.setdefault(len(point.low[0]), []).append(point)
+    return [
+        intervals.union(points[start : start + SCAN_TERMS])
+        for points in by_length.values()
+        for start in range(0, len(points), SCAN_TERMS)
+    ]
 
 
 def _union(query: Query, index: Index, search: Search, predicates: Predicates) -> Node:

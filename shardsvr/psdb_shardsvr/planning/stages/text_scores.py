@@ -6,11 +6,21 @@ import struct
 from typing import Any
 
 from psdb_base.values import Document
-from psdb_shardsvr.planning.stages.scanning import Selector, Stage
+from psdb_shardsvr.planning.stages.scanning import IndexScan, Selector, Stage
 from psdb_store.records.record import Record
 from psdb_store.records.states import State
 
 _SIGN: int = 0x80
+
+
+class TermScan(IndexScan):
+    """A scan of search terms that returns a record once for each term that it contains."""
+
+    __slots__ = ()
+
+    def _deduplicate(self, pairs: list[tuple[bytes, int]]) -> list[tuple[bytes, int]]:
+        super()._deduplicate(pairs)  # for the counters
+        return pairs
 
 
 class TextOr(Stage):
@@ -18,7 +28,7 @@ class TextOr(Stage):
 
     Args:
         collection: The source of the records.
-        scans: One index scan per term.
+        scans: The index scans of the terms.
         prefixes: For each scan, the key bytes that precede the score.
         selector: The residual filter, or None.
     """
