@@ -13,9 +13,8 @@ from __future__ import annotations
 
 import gc
 import sys
-import time
 from bisect import bisect_left
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import Context
 from itertools import accumulate, compress
@@ -32,11 +31,8 @@ _LEAVES: Final = frozenset({bool, bytes, float, int, str, type(None)})
 """Common types whose objects refer to no others."""
 _SURVIVORS_MAX: Final = 20_000
 """The survivors of a full collection are frozen if there are more than this many."""
-_SECONDS_MAX: Final = 0.03
-"""They are also frozen if it took longer than this, as it does for a few huge containers."""
-_RELEASE_BYTES: Final = 4 * 1024 * 1024
-"""The total size of the containers that are dismantled in one slice, unless one is larger."""
-_began = [0.0]
+_HUGE_BYTES: Final = 4 * 1024 * 1024
+"""Containers of this total size take long to visit or free, however few they are."""
 
 
 def gc_freeze() -> None:
@@ -58,12 +54,14 @@ def keep_pauses_short() -> None:
 
 
 def _on_collection(phase: str, info: dict[str, int]) -> None:
-    if info["generation"] != 2:
-        return
-    if phase == "start":
-        _began[0] = time.thread_time()
-    elif time.thread_time() - _began[0] > _SECONDS_MAX or len(gc.get_objects(2)) > _SURVIVORS_MAX:
-        gc.freeze()
+    if phase == "stop" and info["generation"] == 2:
+        survivors = gc.get_objects(generation=2)
+        if len(survivors) > _SURVIVORS_MAX or _are_huge(survivors):
+            gc.freeze()
+
+
+def _are_huge(objects: Iterable[Any]) -> bool:
+    return sum(map(sys.getsizeof, objects)) > _HUGE_BYTES
 
 
 def release_later(objects: list[Any]) -> None:
@@ -94,8 +92,8 @@ def _release_slice(objects: list[Any]) -> None:
         batch = [object(), *dict(zip(map(id, batch), batch, strict=True)).values()]
         counts = list(map(sys.getrefcount, batch))  # the first shows the count of an unused object
         batch = list(compress(batch, map(counts[0].__eq__, counts)))
-        if sum(map(sys.getsizeof, filter(gc.is_tracked, batch))) > _RELEASE_BYTES:
-            fitting = bisect_left(list(accumulate(map(sys.getsizeof, batch))), _RELEASE_BYTES) + 1
+        if _are_huge(filter(gc.is_tracked, batch)):
+            fitting = bisect_left(list(accumulate(map(sys.getsizeof, batch))), _HUGE_BYTES) + 1
             objects += batch[fitting:]
             batch, budget = batch[:fitting], 0
         objects += gc.get_referents(*batch)

@@ -44,7 +44,7 @@ from typing import Any, Final
 
 import orjson
 from bson.timestamp import Timestamp
-from msgspec import Raw, Struct, json
+from msgspec import DecodeError, Raw, Struct, json
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.extjson import EXACT, from_json, raw_from_line
@@ -54,6 +54,9 @@ from psdb_base.values import Document
 from psdb_store.records.sessions import Run, read_runs, runs_json, unpack_runs
 
 declare_pure(__name__)
+
+_EFFECTS: Final = b'"effects":['
+_NEXT_EFFECT: Final = b'},{"op":"'
 
 
 class Effect(Struct, frozen=True):
@@ -215,6 +218,22 @@ class LogEntry(Struct, frozen=True):
 
 def parse_in_slices(line: bytes) -> dict[str, Any]:
     """Parse a long line one effect at a time, so that no library call exceeds one document."""
+    start = line.index(_EFFECTS) + len(_EFFECTS)
+    body: dict[str, Any] = json.decode(line[:start] + b"]}")
+    effects, view = body["effects"], memoryview(line)
+    while end := line.find(_NEXT_EFFECT, start) + 1:
+        try:
+            effects.append(json.decode(view[start:end]))
+        except DecodeError:  # the text that looked like an effect is inside a document
+            break
+        pace(2 + (end - start) // BYTES_PER_STEP)
+        start = end + 1
+    rest = _parse_by_scanning(b"".join((b"{", _EFFECTS, view[start:])))
+    return body | rest | {"effects": effects + rest["effects"]}
+
+
+def _parse_by_scanning(line: bytes) -> dict[str, Any]:
+    """Like `parse_in_slices`, but let the library find the effects, in two passes over the line."""
     fields = json.decode(line, type=dict[str, Raw])
     pace(len(line) // BYTES_PER_STEP)
     parts = json.decode(fields.pop("effects"), type=list[Raw])

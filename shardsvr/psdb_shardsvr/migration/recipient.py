@@ -227,15 +227,16 @@ async def _put_large(
     document = await decoded(raw)
     id_key = collection.id_key(document["_id"])
     old = collection.by_id(id_key)
-    if old is not None and old.raw == raw:
-        return False
-    copy = await plan_copy(storage.engine, collection, old, (raw, document))
+    is_new = old is None or old.raw != raw
+    copy = await plan_copy(storage.engine, collection, old, (raw, document)) if is_new else None
     check()
-    own = sharding.ownership(collection.ns)
+    own, latest = sharding.ownership(collection.ns), collection.by_id(id_key)
+    if copy is None or (latest is not None and latest.raw == raw):  # the batch was sent again
+        return latest is not None and latest.raw == raw and (own is None or not own.owns(document))
     if old is not None and own is not None and own.owns(copy.old_document):
         return False
     with storage.engine.unit("migration") as unit:
-        is_applied = copy.apply(unit, collection.by_id(id_key))
+        is_applied = copy.apply(unit, latest)
         unit.commit()
     return is_applied
 

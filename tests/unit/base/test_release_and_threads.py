@@ -55,7 +55,7 @@ async def test_retained_objects_are_freed_in_slices(monkeypatch: pytest.MonkeyPa
 
 
 def test_huge_containers_are_dismantled_one_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(collector, "_RELEASE_BYTES", 500)
+    monkeypatch.setattr(collector, "_HUGE_BYTES", 500)
     objects: list[Any] = [[Leaf() for _ in range(100)] for _ in range(3)]
     collector._release_slice(objects)
     assert list(map(type, objects)) == [list] * 2 + [Leaf] * 100

@@ -6,12 +6,13 @@ from collections.abc import Callable
 from typing import Any
 
 import msgspec
+import orjson
 import pytest
 
 from psdb_base.bson_codec import encode
 from psdb_base.errors import Code, MongoError
 from psdb_store.engine import Engine
-from psdb_store.log import lines, log_writer, segment_reader
+from psdb_store.log import entry, lines, log_writer, segment_reader
 from psdb_store.records.collection import Collection
 from psdb_world.ports import World
 from support.simdisk import SimDisk
@@ -117,6 +118,22 @@ def test_a_stepdown_discards_the_unsealed_entries() -> None:
         await engine.journal.verify_chain()
 
     run(main, SimDisk())
+
+
+@pytest.mark.parametrize("lookalike", [None, 0, 2, 4])
+def test_a_line_is_parsed_one_effect_at_a_time(
+    lookalike: int | None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    effects = [
+        {"op": "i", "o": {"a": [{}, {"op": "i"}] if n == lookalike else []}} for n in range(5)
+    ]
+    body = {"index": 1, "effects": effects, "statements": [{}, {"op": "i"}], "previous": ""}
+    scanned, scan = [], entry._parse_by_scanning
+    monkeypatch.setattr(
+        entry, "_parse_by_scanning", lambda text: scanned.append(text) or scan(text)
+    )
+    assert entry.parse_in_slices(orjson.dumps(body)) == body
+    assert scanned[0].count(b'"o":') == (1 if lookalike is None else 5 - lookalike)
 
 
 def test_a_damaged_long_line_is_refused() -> None:
