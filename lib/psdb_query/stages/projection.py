@@ -78,6 +78,16 @@ class ProjectionStage(Transform):
     def serialize(self) -> Document:
         return {self.name: self.spec}
 
+    def wire(self) -> list[Document]:
+        """Compute the null placeholders explicitly, since a shard may not see the later stage."""
+        children = self.projection.tree.children
+        nulls = {
+            name: {"$ifNull": [self.spec[name], None]}
+            for name, value in self.placeholders.items()
+            if value is None and isinstance(children[name], tree.Compute)
+        }
+        return [{self.name: self.spec | nulls}] if nulls else super().wire()
+
 
 def _without(document: Document, name: str) -> Document:
     return {other: value for other, value in document.items() if other != name}

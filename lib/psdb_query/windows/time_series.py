@@ -316,6 +316,7 @@ def _interpolate(column: list[Any], times: list[Any]) -> Iterator[Any]:
         if before is None or next_position >= len(column):
             yield None
             continue
+        _check_point(column[next_position], times, next_position)
         yield _on_line(before, (times[next_position], column[next_position]), times[position])
 
 

@@ -214,6 +214,14 @@ async def read_all(ports: RouterPorts, db: str, name: str, spec: Document) -> As
             await stream.close()
 
 
+async def check_view_collations(ports: RouterPorts, pipeline: Pipeline) -> None:
+    """Raise OptionNotSupportedOnView (167) for a joined view even if no document will reach it."""
+    joins = (stage for stage in pipeline.stages if stage is not pipeline.writes)
+    for db, name in dict.fromkeys(pair for stage in joins for pair in stage.foreign):
+        async for _batch in read_all(ports, db, name, {"$alwaysFalse": 1}):
+            pass
+
+
 async def _open_anywhere(
     ports: RouterPorts, db: str, name: str, command: Document
 ) -> list[ShardCursor]:

@@ -56,3 +56,11 @@ def test_merge_on_the_router_keeps_the_field_order(db: Any, spread: Any) -> None
     db.source.insert_one({"_id": 99, "z": 1, "a": 2})
     db.source.aggregate([{"$merge": "spread"}])
     assert list(spread.find_one({"_id": 99})) == ["_id", "z", "a"]
+
+
+def test_a_view_rejects_another_collation_even_if_nothing_is_joined(db: Any, spread: Any) -> None:
+    db.create_collection("view", viewOn="spread", pipeline=[])
+    join = {"$lookup": {"from": "view", "localField": "a", "foreignField": "a", "as": "j"}}
+    stages = [{"$match": {"a": 1}}, join]
+    assert code_of(spread.aggregate, stages, collation={"locale": "en"}) == 167
+    assert list(spread.aggregate(stages, collation={"locale": "simple"})) == []

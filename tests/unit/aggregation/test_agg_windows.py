@@ -355,6 +355,7 @@ SERIES = [
     window({"$linearFill": "$v"}, [None, 1, 2.0, 3.0, 4, None], None, 1, "absent", None, 4, None),
     window({"$linearFill": "$v"}, [0, 1.5, 3.0, 4.5, 6], 0, None, None, None, 6),
     window({"$linearFill": "$v"}, Fails(14), "x"),
+    window({"$linearFill": "$v"}, Fails(14), 1, None, DatetimeMS(0)),
     window({"$linearFill": "$v"}, Fails(6050106), 1, 1, **V),
     window({"$linearFill": "$_id"}, Fails(14), "x", **V),
     window({"$linearFill": "$v"}, Fails(605001), 1, sort={"v": 1, "_id": 1}),

@@ -686,3 +686,8 @@ def test_large_descriptions_lose_their_values() -> None:
     found = compile_filter({"p": {"$eq": 1}}, CTX).explain_failure({"_id": 1, "p": big}, ENV)
     assert found["truncated"] is True
     assert found["details"] == {"operatorName": "$eq", "reason": FAILED}
+
+
+def test_the_operand_of_exists_is_repeated_as_written() -> None:
+    assert details_of({"p": {"$exists": 2.5}}, {})["specifiedAs"] == {"p": {"$exists": 2.5}}
+    assert details_of({"p": {"$exists": None}}, {"p": 1})["specifiedAs"] == {"p": {"$exists": None}}

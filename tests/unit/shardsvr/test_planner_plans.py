@@ -477,3 +477,10 @@ def test_a_cached_plan_that_does_not_fit_the_constants_is_not_used() -> None:
     assert kit.winning({"c": 1, "b": 10})["inputStage"]["indexName"] == "a_1_b_1"
     assert len(kit.find({"c": 1, "b": 1})) == 500
     assert kit.winning({"c": 1, "b": 1})["inputStage"]["indexName"] == "c_1"
+
+
+def test_an_empty_array_at_a_position_is_indexed_below_null() -> None:
+    kit = Kit([{"_id": 1, "v": [[], 2]}, {"_id": 2, "v": [[1]]}], [{"key": {"v.0": 1}}])
+    assert kit.ids({}, hint={"v.0": 1}, min={"v.0": None}) == [2]
+    assert kit.ids({"v.0": []}, hint={"v.0": 1}) == [1]
+    assert stages_of(kit.winning({}, distinct="v.0")) == COLLSCAN

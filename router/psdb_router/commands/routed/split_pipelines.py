@@ -14,7 +14,12 @@ from psdb_query.stages.output import check_output_read_concern
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import Target
 from psdb_router.passthrough import Passthrough
-from psdb_router.pipelines.execution import RoutedSource, open_pipeline, target_shards
+from psdb_router.pipelines.execution import (
+    RoutedSource,
+    check_view_collations,
+    open_pipeline,
+    target_shards,
+)
 from psdb_router.reads.batches import first_batch
 from psdb_router.reads.explain import server_info
 from psdb_router.server import Router
@@ -48,6 +53,8 @@ async def aggregate(request: Request[Router], placement: ChunkMap | Target) -> A
         )
     size = batch_size_of(body.get("cursor", {}))
     ports = router.pipeline_ports(passthrough)
+    if body.get("collation"):
+        await check_view_collations(ports, compiled)
     split = split_pipeline(compiled)
     scripts = context.javascript
     if isinstance(scripts, Scripts) and scripts.used and _calls_scripts(split.merger.spec):
