@@ -22,6 +22,7 @@ from psdb_store.indexes.restrictions import restriction_error
 from psdb_store.records.collection import Collection
 from psdb_store.records.mvcc import Applied, PlannedEffects
 from psdb_store.records.record import NOT_PLAIN, Record
+from psdb_world import collector
 
 
 class NotPlannableError(Exception):
@@ -64,6 +65,13 @@ class _IndexChanges:
                 counts[key + suffix] = counts.get(key + suffix, 0) + 1
 
     @pausable
+    def note_ids(self, ids: dict[bytes, int], sign: int) -> None:
+        """Note inserts (1) or deletes (-1) for the `_id` index."""
+        for key, rid in paced(ids.items()):
+            entry = key + rid.to_bytes(8, "big")
+            self._counts[entry] = self._counts.get(entry, 0) + sign
+
+    @pausable
     def finish(self) -> None:
         counts, self._counts = self._counts, {}
         for tree, sign in ((self._removed, -1), (self._added, 1)):
@@ -103,9 +111,12 @@ class _IndexChanges:
         """Return whether an entry with this key is added."""
         return self._added.between(key, key + b"\xff") > 0
 
-    def publish(self, applied: PlannedEffects) -> None:
+    def copy(self) -> tuple[Index, BTree, BTree]:
+        """Return the index and the entries to remove and to add, which `publish` consumes."""
+        return self.index, self._removed.copy(), self._added.copy()
+
+    def publish(self) -> None:
         index = self.index
-        applied.entries.append((index, self._removed.copy(), self._added.copy()))
         for paths in self._paths:
             index.note_paths(paths)
         if index.conflicts is not None:  # the build checks them
@@ -138,7 +149,9 @@ class CollectionChanges:
         self._step_keys: list[bytes] = []  # see `PlannedEffects.id_keys`
         self._known = c.secondary
         self._indexes = list(map(_IndexChanges, c.secondary))
-        self._steps: list[_Inserts | Record | tuple[int, bytes]] = []
+        # Consecutive inserts, an update's new version, or consecutive deletes by `_id` key.
+        self._steps: list[_Inserts | Record | dict[bytes, int]] = []
+        self._id_changes: _IndexChanges | None = None
 
     @pausable
     def add(self, rid: int, old: Document | None, new: Version | None) -> None:
@@ -149,7 +162,9 @@ class CollectionChanges:
         if new is None:
             assert old is not None
             self._step_keys.append(c.key_of(old, rid))
-            steps.append((rid, self._step_keys[-1]))
+            if not steps or not isinstance(deletes := steps[-1], dict):
+                steps.append(deletes := {})
+            deletes[self._step_keys[-1]] = rid
             return
         record = Record(rid, new.raw, 0, doc=None if new.is_plain else NOT_PLAIN)
         if old is not None:
@@ -171,6 +186,14 @@ class CollectionChanges:
     def finish(self) -> None:
         for changes in self._indexes:
             changes.finish()
+        index = self.collection.id_index
+        if index is not None and index.is_built:
+            changes = _IndexChanges(index)
+            for step in paced(self._steps):
+                if not isinstance(step, Record):
+                    changes.note_ids(*((step, -1) if isinstance(step, dict) else (step.ids, 1)))
+            changes.finish()
+            self._id_changes = changes
 
     @property
     def is_current(self) -> bool:
@@ -223,24 +246,34 @@ class CollectionChanges:
         c = self.collection
         applied.index_lists.append((c, c.secondary))
         applied.id_keys += self._step_keys
+        applied.entries += [changes.copy() for changes in self._indexes]
+        id_index, ids = c.id_index, self._id_changes
+        if ids is not None and ids.index is id_index and id_index.is_built:
+            c.id_index = None  # so that the collection does not maintain it entry by entry
+            ids.publish()
+        try:
+            self._publish_records(at, applied)
+        finally:
+            c.id_index = id_index
+        for changes in self._indexes:
+            changes.publish()
+
+    def _publish_records(self, at: int, applied: list[Applied]) -> None:
+        c = self.collection
         for step in self._steps:
             if isinstance(step, Record):
                 old = c.records[step.rid]
                 step.at, step.prev = at, old
                 c.replace(step, old)
                 applied.append((c, step, old))
-            elif isinstance(step, tuple):
-                old = c.records[step[0]]
-                c.mark_deleted(old, step[1], at)
-                applied.append((c, None, old))
+            elif isinstance(step, dict):
+                applied += zip(repeat(c), repeat(None), c.mark_all_deleted(step, at))
             else:
                 for record in step.records:
                     record.at = at
                 c.extend(step.ids, step.records, step.unsaved, step.size)
                 is_moved = step.applied[0][0] is not c
                 applied += zip(repeat(c), step.records, repeat(None)) if is_moved else step.applied
-        for changes in self._indexes:
-            changes.publish(applied)
 
 
 class ChangeSet:
@@ -292,6 +325,7 @@ class ChangeSet:
     def publish(self, at: int) -> list[Applied]:
         """Apply the changes, once, with timestamp `at`. The set must be finished and current."""
         applied = PlannedEffects()
-        for part in self:
-            part.publish(at, applied)
+        with collector.paused():  # one collection afterward is faster than many meanwhile
+            for part in self:
+                part.publish(at, applied)
         return applied

@@ -13,6 +13,7 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Awaitable, Callable, Iterator, MutableMapping, Sequence
 from contextlib import contextmanager
+from itertools import repeat
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import orjson
@@ -361,6 +362,30 @@ class Collection:
         self.dirty[rid] = None
         self.count -= 1
         self.data_size_bytes -= len(record.raw)
+
+    def mark_all_deleted(self, ids: dict[bytes, int], at: int) -> list[Record]:
+        """Delete records, given by `_id` key, and return them; like `mark_deleted` for each."""
+        rids = ids.values()
+        records = list(map(self.records.pop, rids))
+        for record in records:
+            if record.cached_file is not None:
+                record.cached_file.detach(record)
+        index = self.id_index
+        if (
+            self.observers
+            or self.column_cache is not None
+            or (index is not None and index.is_built)
+        ):
+            for id_key, rid in ids.items():
+                self._unlink(id_key, rid)
+        else:
+            for id_key in ids:
+                del self.ids[id_key]
+        self.tombstones.update(zip(rids, zip(repeat(at), records), strict=True))
+        self.dirty.update(zip(rids, repeat(None)))
+        self.count -= len(records)
+        self.data_size_bytes -= sum([len(record.raw) for record in records])
+        return records
 
     def _link(self, id_key: bytes, rid: int) -> None:
         self.ids[id_key] = rid

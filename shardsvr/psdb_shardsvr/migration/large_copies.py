@@ -11,7 +11,7 @@ from psdb_base.values import Document
 from psdb_store.records.change_set import NotPlannableError, Version
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
-from psdb_store.write_plan import WritePlan
+from psdb_store.write_plan import PLAN_ATTEMPTS_MAX, WritePlan
 
 if TYPE_CHECKING:
     from psdb_store.engine import Engine
@@ -51,7 +51,11 @@ async def plan_copy(
     engine: Engine, c: Collection, old: Record | None, new: tuple[bytes, Document] | None
 ) -> PlannedCopy:
     """Plan to replace a record with a document. Either may be None, for an insert or a delete."""
-    return await hosted_for_all(_plan(WritePlan(engine.writer), c, old, new))
+    for _ in range(PLAN_ATTEMPTS_MAX):
+        copy = await hosted_for_all(_plan(WritePlan(engine.writer), c, old, new))
+        if copy.plan is None or copy.plan.is_current or c.dropped:
+            break
+    return copy
 
 
 @pausable

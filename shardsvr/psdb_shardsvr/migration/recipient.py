@@ -7,6 +7,7 @@ it owns the range (`ShardingState.refresh`), and activated if the migration abor
 from __future__ import annotations
 
 import asyncio
+import math
 import contextlib
 from collections.abc import Callable
 from typing import Any, Final
@@ -156,8 +157,15 @@ async def take(migrations: Migrations, args: Document) -> None:
     found = migrations.incoming.get(bytes(args["id"]))
     if found is None:
         raise _unknown_migration()
+    found.seen = math.inf  # the donor is not silent while it waits for a large batch to be applied
+    try:
+        await _take(migrations, found, args)
+    finally:
+        found.seen = migrations.world.clock.monotonic()
+
+
+async def _take(migrations: Migrations, found: IncomingMigration, args: Document) -> None:
     db, _, name = found.ns.partition(".")
-    found.seen = migrations.world.clock.monotonic()
     collection = migrations.storage.engine.collection(db, name)
     if collection is None:
         raise MongoError(Code.NAMESPACE_NOT_FOUND, f"{found.ns} was dropped")

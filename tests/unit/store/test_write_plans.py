@@ -256,6 +256,30 @@ def test_a_planned_commit_is_undone_without_computing_keys(seed: int) -> None:
     run(main, SimDisk())
 
 
+@pytest.mark.parametrize("is_ordered", [False, True])
+def test_publishing_makes_no_call_per_insert_or_delete(is_ordered: bool) -> None:
+    async def main(world: World) -> None:
+        engine, c = await indexed(world)
+        await put(engine, c, *({"_id": n, "u": n} for n in range(10, 200)))
+        if is_ordered:
+            c.indexes["_id_"].scan(b"", b"", limit=1)
+        transaction = engine.transactions.begin()
+        for record in c.scan(None, 150):
+            transaction.delete(c, record)
+        for n in range(-50, 100):
+            transaction.insert(c, encode({"_id": n, "u": n}))
+        plan = await transaction.plan_commit()
+        with LoopWork() as work:
+            transaction.commit("commitTransaction", SESSION, 1, plan)
+        assert work.total < 600
+        found = [entry for entry, _ in c.indexes["_id_"].scan(b"", b"", limit=1000)]
+        assert found == [key(n) for n in (*range(-50, 100), *range(150, 200))]
+        await engine.committed(engine.log_end)
+        check_consistent(engine)
+
+    run(main, SimDisk())
+
+
 def test_an_abort_during_planning_changes_nothing() -> None:
     async def main(world: World) -> None:
         engine, c = await indexed(world)
