@@ -8,14 +8,8 @@ from typing import Any
 from psdb_base import paths
 from psdb_base.pausing import declare_pure, paced
 from psdb_base.values import MISSING, UNDEFINED, Document
-from psdb_shardsvr.planning import nodes
 
 declare_pure(__name__)
-
-
-def reads_index_keys(node: nodes.Node) -> bool:
-    """Return whether a plan contains a distinct scan."""
-    return isinstance(node, nodes.DistinctScan) or any(map(reads_index_keys, node.children))
 
 
 def values_at(document: Document, parts: tuple[str, ...], *, as_keys: bool) -> list[Any]:

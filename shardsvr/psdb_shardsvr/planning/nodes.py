@@ -423,12 +423,17 @@ class CountScan(Node, Struct, frozen=True):
 
 
 class DistinctScan(Node, Struct, frozen=True):
-    """An index scan that returns one entry for each distinct value of a field."""
+    """An index scan that returns one entry for each distinct value of a field.
+
+    `fetched` names that field if MongoDB takes its values from the documents and not from the keys.
+    It does so if the index lacks a field of the shard key.
+    """
 
     index: Index
     bounds: IndexBounds
     ranges: KeyRanges
     descending: tuple[bool, ...]
+    fetched: str | None = None
     stage = "DISTINCT_SCAN"
 
     def describe(self) -> Document:
@@ -441,5 +446,12 @@ class DistinctScan(Node, Struct, frozen=True):
 
     def open(self, query: Query) -> Stage:
         return count_distinct.DistinctKeys(
-            query.state, self.index, self.ranges, self.descending, query.filter.guard
+            query.state, self.index, self.ranges, self.descending, query.filter.guard, self.fetched
         )
+
+
+def reads_index_keys(node: Node) -> bool:
+    """Return whether a plan contains a distinct scan whose values are those of the index keys."""
+    if isinstance(node, DistinctScan):
+        return node.fetched is None
+    return any(map(reads_index_keys, node.children))

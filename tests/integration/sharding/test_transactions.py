@@ -275,6 +275,18 @@ def raw(port: int, command: dict[str, Any]) -> dict[str, Any]:
     return reply
 
 
+def test_distinct_has_null_for_a_missing_field_only_if_the_index_has_the_shard_key(
+    accounts: Any,
+) -> None:
+    accounts.insert_many([{"n": 5, "tags": []}, {"n": 6, "tags": [1, 2]}])
+    accounts.create_index("tags")
+    assert accounts.distinct("tags") == [1, 2]
+    accounts.insert_one({"n": 7, "tags": None})  # shares its key with the missing fields
+    assert accounts.distinct("tags") == [None, 1, 2]
+    accounts.create_index([("x", 1), ("n", 1)])
+    assert accounts.distinct("x") == [None]
+
+
 def test_a_distinct_scan_skips_orphans(sharded: Sharded, accounts: Any) -> None:
     accounts.create_index("money")
     accounts.update_one({"n": 1}, {"$set": {"money": 5}})

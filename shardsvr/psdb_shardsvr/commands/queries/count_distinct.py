@@ -23,8 +23,9 @@ from psdb_shardsvr.commands.targets import find_collection
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.pipelines.column_source import ColumnSource
 from psdb_shardsvr.planning import Plan, Query, next_records, plan_query
-from psdb_shardsvr.planning.distinct_values import reads_index_keys, values_at
+from psdb_shardsvr.planning.distinct_values import values_at
 from psdb_shardsvr.planning.indexes import natural_direction
+from psdb_shardsvr.planning.nodes import reads_index_keys
 from psdb_shardsvr.reads import buckets
 from psdb_shardsvr.replication.oplog.local_collections import is_log
 from psdb_shardsvr.transactions.snapshot_reads import time_of

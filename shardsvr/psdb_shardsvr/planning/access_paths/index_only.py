@@ -108,6 +108,8 @@ def _distinct(query: Query, access: Access) -> nodes.Node | None:
     if position and access.bounds.fields[0].is_full:
         return None
     descending = tuple(column.descending for column in access.columns[: position + 1])
-    scan = nodes.DistinctScan(index, access.bounds, access.ranges, descending)
+    guard = query.filter.guard
+    fetched = None if guard is None or guard.paths <= index.key_pattern.keys() else query.distinct
+    scan = nodes.DistinctScan(index, access.bounds, access.ranges, descending, fetched)
     projection_spec = {"_id": 0, query.distinct: 1} if query.distinct != "_id" else {"_id": 1}
     return nodes.Project(scan, projection_spec, "PROJECTION_COVERED")

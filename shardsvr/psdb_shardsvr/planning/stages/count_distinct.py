@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from psdb_base import paths
 from psdb_base.values import Document
 from psdb_query.bounds.keys import component_ends
 from psdb_query.bounds.ranges import PREFIX_END, KeyRanges
 from psdb_query.filters.tree import GuardRule
+from psdb_shardsvr.planning.distinct_values import values_at
 from psdb_shardsvr.planning.stages.scanning import IndexScan, Stage, check_index
 from psdb_store.indexes.index import Index
 from psdb_store.records.record import Record
@@ -34,6 +36,7 @@ class DistinctKeys(Stage):
         ranges: The key ranges. They must not need a check of later components.
         descending: The directions of the leading fields, up to and including the distinct field.
         guard: The shard filter. A value counts only if it accepts one of the value's documents.
+        fetched: The field, if a document that has no value there must not represent a key.
     """
 
     __slots__ = (
@@ -41,6 +44,7 @@ class DistinctKeys(Stage):
         "_bound",
         "_collection",
         "_descending",
+        "_fetched",
         "_guard",
         "_index",
         "_range_index",
@@ -55,6 +59,7 @@ class DistinctKeys(Stage):
         ranges: KeyRanges,
         descending: tuple[bool, ...],
         guard: GuardRule | None,
+        fetched: str | None,
     ) -> None:
         super().__init__()
         self._collection = collection
@@ -62,6 +67,7 @@ class DistinctKeys(Stage):
         self._ranges = ranges.ranges
         self._descending = descending
         self._guard = guard
+        self._fetched = None if fetched is None else paths.split(fetched)
         self._after: tuple[bytes, int] | None = None
         self._range_index = 0
         self._bound = b""
@@ -83,9 +89,7 @@ class DistinctKeys(Stage):
                 continue
             key, rid = entry
             record = self._collection.get(rid)
-            if record is None or not (
-                self._guard is None or self._guard.matches(record.document())
-            ):
+            if record is None or not self._represents_key(record):
                 self._after = entry
                 continue
             ends = component_ends(key, self._descending)
@@ -93,6 +97,13 @@ class DistinctKeys(Stage):
             found.append(record)
         self.advanced += len(found)
         return found
+
+    def _represents_key(self, record: Record) -> bool:
+        if self._guard is None:
+            return True
+        document = record.document()
+        has_value = self._fetched is None or values_at(document, self._fetched, as_keys=False)
+        return bool(has_value) and self._guard.matches(document)
 
     def _first(self, low: bytes, high: bytes) -> tuple[bytes, int] | None:
         self.works += 1
