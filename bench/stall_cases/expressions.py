@@ -114,7 +114,7 @@ _ON_STRING = {
     **_same("regexFind regexMatch", {"input": "$s", "regex": r"\w+\d"}),
     **_same("replaceAll replaceOne", {"input": "$s", "find": "ipsum", "replacement": "x"}),
     **_same("substr substrBytes substrCP", ["$s", 5, 10**8]),
-    "$regexFindAll": {"input": "$s", "regex": "(lorem ipsum dolor s ){10}"},
+    "$regexFindAll": {"input": "$s", "regex": r"(lorem ipsum dolor s ){10}\Klorem"},
     "$split": ["$s", " s "],
     "$strcasecmp": ["$s", "$s"],
 }

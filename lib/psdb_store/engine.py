@@ -156,7 +156,9 @@ class Engine:
             await self.member.advance(self.member.term + 1)
             await self.committed(self.raft_log.begin_term(self.member.term))
         if options.background:
-            self.schedule.begin(self._checkpoint_in_background)
+            self.schedule.begin(
+                self._checkpoint_in_background, self.state.prepared.large_ones_settled
+            )
             warming = warm_up(self.world, self.record_cache, self.catalog, options.slice_documents)
             self._warm_up_task = asyncio.get_running_loop().create_task(warming)
 

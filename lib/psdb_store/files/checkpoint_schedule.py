@@ -29,11 +29,17 @@ class CheckpointSchedule:
         self._seconds = options.checkpoint_seconds
         self._checkpoint: Callable[[], Coroutine[Any, Any, None]] | None = None
         self._running: asyncio.Task[None] | None = None
+        self._ready: Callable[[], Coroutine[Any, Any, None]] | None = None
+        self._is_waiting = False
         self._timer: asyncio.TimerHandle | None = None
 
-    def begin(self, checkpoint: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        """Enable background checkpoints. `checkpoint` must not raise."""
-        self._checkpoint = checkpoint
+    def begin(
+        self,
+        checkpoint: Callable[[], Coroutine[Any, Any, None]],
+        ready: Callable[[], Coroutine[Any, Any, None]],
+    ) -> None:
+        """Enable background checkpoints. Each first awaits `ready`. Neither function may raise."""
+        self._checkpoint, self._ready = checkpoint, ready
         self._start_timer()
 
     def start(self) -> None:
@@ -43,9 +49,13 @@ class CheckpointSchedule:
 
     async def _run(self, checkpoint: Callable[[], Coroutine[Any, Any, None]]) -> None:
         try:
+            if self._ready is not None:
+                self._is_waiting = True
+                await self._ready()
+                self._is_waiting = False
             await checkpoint()
         finally:
-            self._running = None
+            self._running, self._is_waiting = None, False
 
     def _start_timer(self) -> None:
         self._timer = asyncio.get_running_loop().call_later(self._seconds, self._on_timer)
@@ -57,7 +67,9 @@ class CheckpointSchedule:
 
     def stop(self) -> None:
         """Disable background checkpoints."""
-        self._checkpoint = None
+        self._checkpoint = self._ready = None
+        if self._is_waiting and self._running is not None:
+            self._running.cancel()
         if self._timer is not None:
             self._timer.cancel()
 

@@ -16,7 +16,9 @@ manifest stores it for restarts. Invariants:
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator
+from contextlib import suppress
 from itertools import filterfalse, repeat, takewhile
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
@@ -48,6 +50,7 @@ COMMITTED: Final[list[Run]] = pack_statements({OUTCOME: {"committed": True}})
 """The statement results of a committed transaction."""
 KINDS: Final = frozenset({"abort", "commit", "prepare"})
 """The kinds of log entries that belong to prepared transactions."""
+_DECISION_SECONDS: Final = 30.0
 
 Effects: TypeAlias = list[dict[str, Any]]
 """Log effects as parsed JSON."""
@@ -343,6 +346,14 @@ class PreparedTransactions:
         """Wait until `undecided(name, at)` finds no transaction."""
         while (prepared := self.undecided(name, at)) is not None:
             await prepared.ended
+
+    async def large_ones_settled(self) -> None:
+        """Wait briefly for large transactions to end, so that a manifest need not contain them."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_DECISION_SECONDS):
+                for prepared in self:
+                    if prepared.writes.changes is not None:
+                        await prepared.ended
 
 
 def _stamp(at: int) -> dict[str, Any]:

@@ -7,8 +7,8 @@ it owns the range (`ShardingState.refresh`), and activated if the migration abor
 from __future__ import annotations
 
 import asyncio
-import math
 import contextlib
+import math
 from collections.abc import Callable
 from typing import Any, Final
 

@@ -187,6 +187,16 @@ def test_large_documents_are_processed_one_at_a_time(command: Doc) -> None:
     on_deployment(scenario)
 
 
+@pytest.mark.long
+def test_apply_ops_yields_between_operations() -> None:
+    async def scenario(server: Deployment) -> None:
+        await server.run({"create": "c"})
+        operations = [{"op": "i", "ns": "d.c", "o": {"_id": n}} for n in range(200)]
+        assert is_sliced(await server.on_shard().work_of({"applyOps": operations, **ADMIN}))
+
+    on_deployment(scenario)
+
+
 @pytest.mark.parametrize("kind", sample(["insert", "update", "bulkWrite"], 1))
 def test_a_router_splits_a_large_batch_in_slices(
     kind: str, monkeypatch: pytest.MonkeyPatch

@@ -19,8 +19,10 @@ from psdb_base.pausing import hosted
 from psdb_base.session_id import SessionId
 from psdb_store.engine import Engine
 from psdb_store.indexes import index
+from psdb_store.log.entry import SessionPart
 from psdb_store.records.collection import Collection
 from psdb_store.transactions import transaction as transactions
+from psdb_store.transactions.prepared import Writes
 from psdb_store.transactions.transaction import Transaction
 from psdb_store.transactions.write_intents import IntentConflictError
 from psdb_store.write_plan import WritePlan
@@ -276,6 +278,28 @@ def test_publishing_makes_no_call_per_insert_or_delete(is_ordered: bool) -> None
         assert found == [key(n) for n in (*range(-50, 100), *range(150, 200))]
         await engine.committed(engine.log_end)
         check_consistent(engine)
+
+    run(main, SimDisk())
+
+
+@pytest.mark.parametrize("is_decided", [True, False])
+def test_a_checkpoint_waits_briefly_for_a_large_prepared_transaction(
+    is_decided: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(transactions, "_SMALL_STEPS", 0)
+
+    async def main(world: World) -> None:
+        engine, c = await indexed(world)
+        await stage(engine, c, random.Random(1), 5).prepare("commitTransaction", SESSION, 1)
+        before = engine.checkpointer.count
+        engine.schedule.begin(engine.checkpoint, engine.state.prepared.large_ones_settled)
+        engine.schedule.start()
+        await asyncio.sleep(5)
+        assert engine.checkpointer.count == before
+        if is_decided:
+            engine.writer.append_decision(SessionPart(SESSION, 1, []), Writes([]), "")
+        await asyncio.sleep(5 if is_decided else 30)
+        assert engine.checkpointer.count == before + 1
 
     run(main, SimDisk())
 

@@ -34,6 +34,8 @@ _KINDS: Final = ("c", "d", "i", "n", "u")
 _ACTIONS: Final = {"d": ("remove",), "i": ("insert",), "u": ("insert", "update")}
 """An update inserts the document if it is missing."""
 _VIEW_COMMANDS: Final = {"d": "drop", "i": "create", "u": "collMod"}
+_OPERATION_DOCUMENTS: Final = 8
+"""An operation runs as a command, which takes as long as scanning at least this many documents."""
 _BYPASS: Final = "bypassDocumentValidation"
 
 
@@ -52,6 +54,7 @@ async def apply_ops(request: Request[Member]) -> Reply:
                 error.code, error.message, extra={"applied": len(results), "results": results}
             ) from error
         results.append(True)
+        await request.op.checkpoint(_OPERATION_DOCUMENTS)
     return {"applied": len(results), "results": results}
 
 
