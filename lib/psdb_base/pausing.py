@@ -260,6 +260,7 @@ def _host(coroutine: Coroutine[Any, Any, T]) -> Generator[Any, Any, T]:
         return cast("T", (yield from cast("Any", coroutine)))
     resume: Callable[[Any], Any] = coroutine.send
     argument: Any = None
+    has_paused = False
     while True:
         host: Any = getcurrent()
         try:
@@ -274,6 +275,11 @@ def _host(coroutine: Coroutine[Any, Any, T]) -> Generator[Any, Any, T]:
             argument = None
             try:
                 if outcome is _PAUSED:
+                    if not has_paused:
+                        # A request begins while the loop handles I/O. The next slice would run
+                        # before the loop polls again, so others would wait for both.
+                        has_paused = True
+                        yield
                     yield  # what `asyncio.sleep(0)` does
                 else:
                     yield from _briefly(outcome).__await__()

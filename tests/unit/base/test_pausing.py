@@ -60,7 +60,7 @@ def iterations_of(work: Coroutine[Any, Any, Any]) -> int:
 
 
 def test_a_loop_pauses_after_a_count_of_steps() -> None:
-    assert iterations_of(hosted(tolerant(three_pauses))) == 3
+    assert iterations_of(hosted(tolerant(three_pauses))) == 3 + 1  # the first pause is longer
     assert asyncio.run(hosted(tolerant(three_pauses))) == three_pauses()
 
 
@@ -85,7 +85,7 @@ def test_an_awaiting_coroutine_needs_no_mark() -> None:
         await tolerant(three_pauses)
         await hosted(tolerant(three_pauses))
 
-    assert iterations_of(hosted(outer())) == 6
+    assert iterations_of(hosted(outer())) == 6 + 1
 
 
 def test_a_function_that_drives_a_coroutine_prevents_the_pause() -> None:
@@ -110,7 +110,7 @@ def test_a_large_document_is_remembered(monkeypatch: pytest.MonkeyPatch) -> None
         pace_bytes(PAUSE_STEPS * BYTES_PER_STEP)
 
     monkeypatch.setattr(LargeDocuments, "seen", False)
-    assert iterations_of(hosted(decode())) == 1
+    assert iterations_of(hosted(decode())) == 1 + 1
     assert LargeDocuments.seen
 
 
