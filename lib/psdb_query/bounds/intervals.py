@@ -414,9 +414,11 @@ def all_of(parts: Iterable[FieldBounds]) -> FieldBounds:
     """Intersect the bounds of predicates that one value must satisfy together."""
     intervals, exact, present = ALL, True, False
     for part in paced(parts, 4):
-        if len(part.intervals) > CHUNK:
-            retain(part)
-        intervals = intersect(intervals, part.intervals)
+        if len(part.intervals) <= CHUNK:
+            intervals = intersect(intervals, part.intervals)
+        else:  # avoid a copy, and free them in slices
+            many = retain(part.intervals)
+            intervals = many if intervals is ALL else intersect(intervals, many)
         exact = exact and part.exact
         present = present or part.present
     return FieldBounds(intervals, exact, present)

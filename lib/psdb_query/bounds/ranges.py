@@ -17,8 +17,9 @@ from typing import Any, Final, TypeAlias
 from msgspec import Struct
 
 from psdb_base import order
+from psdb_base.large_requests import retain
 from psdb_base.paced_sort import paced_sorted
-from psdb_base.pausing import paced
+from psdb_base.pausing import CHUNK, paced
 from psdb_query.bounds.intervals import Cut, FieldBounds, Interval
 from psdb_query.bounds.keys import component_ends
 
@@ -75,6 +76,8 @@ def key_ranges(bounds: Sequence[FieldBounds], columns: Sequence[FieldEncoding]) 
         ranges = [(prefix, prefix + PREFIX_END) for prefix in paced(prefixes)]
     rest = range(at, len(fields))
     checked = [number for number in rest if not bounds[number].is_full]
+    if checked and len(fields[checked[0]]) > CHUNK:
+        retain(fields)
     check = KeyCheck(fields, columns, checked) if checked else None
     return KeyRanges(tuple(ranges), check, points)
 

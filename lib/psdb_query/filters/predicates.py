@@ -205,16 +205,19 @@ def _in_strings(strings: frozenset[str], *, null: bool) -> Test:
 
 
 def _in_integers(integers: frozenset[int], *, null: bool) -> Test:
-    keys = frozenset(map(order.key, paced(integers)))
+    keys: frozenset[bytes] | None = None  # only a decimal needs them
     numbers = PLAIN_NUMBERS
 
     def test(value: Any) -> bool:
+        nonlocal keys
         kind = value.__class__
         if kind in numbers:
             return value in integers
-        if value is None or value is MISSING:
-            return null
-        return kind is Decimal128 and order.key(value) in keys
+        if kind is not Decimal128:
+            return null and (value is None or value is MISSING)
+        if keys is None:
+            keys = frozenset(map(order.key, paced(integers)))
+        return order.key(value) in keys
 
     return test
 
