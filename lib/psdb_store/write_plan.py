@@ -43,7 +43,8 @@ class WritePlan:
         self.changes = ChangeSet()
         self.effects: list[bytes] = []
         self._writer = writer
-        self._settings: dict[Collection, tuple[KeyPattern | None, Document, bytes]] = {}
+        self._settings: dict[Collection, tuple[object, Document, bytes]] = {}
+        self._shard_keys: dict[Collection, KeyPattern | None] = {}
         self._capped: dict[Collection, tuple[int, int, int]] = {}
         self._evicted: list[tuple[Collection, Record]] = []
 
@@ -144,10 +145,12 @@ class WritePlan:
             if self._writer.entry_format == 1 or c.virtual:
                 raise NotPlannableError
             self._settings[c] = self._settings_of(c)
-        return self._settings[c][0]
+            self._shard_keys[c] = self._writer.shard_key(c)
+        return self._shard_keys[c]
 
-    def _settings_of(self, c: Collection) -> tuple[KeyPattern | None, Document, bytes]:
-        return self._writer.shard_key(c), c.options, c.log_insert
+    def _settings_of(self, c: Collection) -> tuple[object, Document, bytes]:
+        pattern = self._writer.shard_key(c)  # possibly a new object each time
+        return None if pattern is None else list(pattern.spec.items()), c.options, c.log_insert
 
 
 def _extent(c: Collection) -> tuple[int, int, int]:

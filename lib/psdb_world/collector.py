@@ -31,6 +31,7 @@ _LEAVES: Final = frozenset({bool, bytes, float, int, str, type(None)})
 """Common types whose objects refer to no others."""
 _SURVIVORS_MAX: Final = 20_000
 """The survivors of a full collection are frozen if there are more than this many."""
+_FEW: Final = 64
 _HUGE_BYTES: Final = 4 * 1024 * 1024
 """Containers of this total size take long to visit or free, however few they are."""
 
@@ -80,7 +81,7 @@ def release_later(objects: list[Any]) -> None:
 def _release_slice(objects: list[Any]) -> None:
     """Drop some references, replacing each object that this frees with the objects it refers to.
 
-    No object is modified, so one that is still in use elsewhere is unaffected.
+    A huge container is emptied gradually. An object that is still in use elsewhere is unaffected.
     """
     budget = RELEASE_OBJECTS
     while objects and budget > 0:
@@ -92,10 +93,17 @@ def _release_slice(objects: list[Any]) -> None:
         batch = [object(), *dict(zip(map(id, batch), batch, strict=True)).values()]
         counts = list(map(sys.getrefcount, batch))  # the first shows the count of an unused object
         batch = list(compress(batch, map(counts[0].__eq__, counts)))
-        if _are_huge(filter(gc.is_tracked, batch)):
+        # A long batch is mostly strings and numbers, which need not be measured.
+        if _are_huge(batch if len(batch) < _FEW else filter(gc.is_tracked, batch)):
             fitting = bisect_left(list(accumulate(map(sys.getsizeof, batch))), _HUGE_BYTES) + 1
             objects += batch[fitting:]
-            batch, budget = batch[:fitting], 0
+            *batch, last = batch[:fitting]
+            if type(last) in (dict, list, set) and len(last) > RELEASE_OBJECTS:
+                pop = last.popitem if type(last) is dict else last.pop
+                objects += (last, *[pop() for _ in range(RELEASE_OBJECTS)])
+            else:
+                batch.append(last)
+            budget = 0
         objects += gc.get_referents(*batch)
 
 

@@ -59,6 +59,10 @@ def test_huge_containers_are_dismantled_one_at_a_time(monkeypatch: pytest.Monkey
     objects: list[Any] = [[Leaf() for _ in range(100)] for _ in range(3)]
     collector._release_slice(objects)
     assert list(map(type, objects)) == [list] * 2 + [Leaf] * 100
+    monkeypatch.setattr(collector, "RELEASE_OBJECTS", 10)
+    objects = [dict.fromkeys(range(100))]
+    collector._release_slice(objects)
+    assert list(map(len, objects)) == [90] + [2] * 10
 
 
 @on_loop

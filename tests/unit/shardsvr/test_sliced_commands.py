@@ -231,7 +231,7 @@ def test_a_large_document_is_migrated_in_slices(name: str) -> None:
         await server.run({"enableSharding": "d", "primaryShard": "shard0", **ADMIN})
         await server.run({**INDEX, "indexes": [{"key": {"a": 1}, "name": "a"}]})
         if name == "moveChunk":
-            await server.spread("_id")
+            await server.run({"shardCollection": "d.c", "key": {"_id": 1}, **ADMIN})
         await server.run(insert({**LARGE, "a": list(range(8 * COUNT))}))
         command = {"toShard": "shard1"}
         if name == "moveChunk":
