@@ -10,6 +10,7 @@ import math
 from collections.abc import Callable
 from typing import Any, Final
 
+from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 from msgspec.structs import replace
 
@@ -68,8 +69,10 @@ def _sum(values: list[Any], _ctx: CompileContext) -> Any:
 def _average(values: list[Any], _ctx: CompileContext) -> Any:
     total = Total()
     count = 0
-    for value in counted_if_long(values):  # unlike $group, this averages longs as doubles
-        count += total.add(float(value) if type(value) is Int64 else value)
+    # Unlike `$group`, this averages longs as doubles, unless there is a decimal.
+    inexact = None if Decimal128 in map(type, paced(values)) else Int64
+    for value in counted_if_long(values):
+        count += total.add(float(value) if type(value) is inexact else value)
     return total.average(count) if count else None
 
 

@@ -321,8 +321,9 @@ def _field_size(path: str, _spec: Document, value: Any, _scope: Scope) -> tree.N
     return operands.parse_size(path, value)
 
 
-def _field_mod(path: str, _spec: Document, value: Any, _scope: Scope) -> tree.Node:
-    return operands.parse_mod(path, value)
+def _field_mod(path: str, _spec: Document, value: Any, scope: Scope) -> tree.Node:
+    node = operands.parse_mod(path, value)
+    return tree.Mod(path, node.divisor, node.remainder, value) if scope.literal else node
 
 
 def _field_regex(path: str, spec: Document, _value: Any, _scope: Scope) -> tree.Node:

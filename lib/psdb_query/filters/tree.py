@@ -109,11 +109,15 @@ class Type(Struct, frozen=True):
 
 
 class Mod(Struct, frozen=True):
-    """Truncated to an integer, the value leaves `remainder` when divided by `divisor`."""
+    """Truncated to an integer, the value leaves `remainder` when divided by `divisor`.
+
+    In a literal parse, `written` holds the original operand.
+    """
 
     path: str
     divisor: int
     remainder: int
+    written: Any = None
 
 
 class Size(Struct, frozen=True):

@@ -348,7 +348,7 @@ _OPERANDS: Final[dict[type, Callable[[Any], Document]]] = {
     tree.GeoIntersects: _geo_operand,
     tree.GeoWithin: _geo_operand,
     tree.In: lambda node: {"$in": list(node.written)},
-    tree.Mod: lambda node: {"$mod": [node.divisor, node.remainder]},
+    tree.Mod: lambda node: {"$mod": node.written},
     tree.Regex: _regex_operand,
     tree.Size: lambda node: {"$size": node.count},
     tree.Type: lambda node: {"$type": node.written},

@@ -97,7 +97,7 @@ def limit_rule(spec: Document, keyword: str) -> Rule:
     )
     test = comparison(op, limit)
     specified = {keyword: limit}
-    if exclusive_name in spec:
+    if exclusive:
         specified[exclusive_name] = exclusive
 
     def check(value: Any) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from bson import Decimal128, Int64
 
 from support.agg_kit import Case, Fails, case, check
 
@@ -68,6 +69,7 @@ CASES = [
     ),
     value_of({"$setIsSubset": ["$v", {"$map": {"input": "$v", "in": 1}}]}, Fails(17046)),
     value_of({"$similarityDotProduct": [[True, 1.0], [2, "$v"]]}, 7.0),
+    value_of({"$avg": [Int64(2**63 - 1), Decimal128("0")]}, Decimal128("4611686018427387903.5")),
     group_fails({"$first": INVERSE}, 4848401),
     group_fails({"$firstN": {"input": INVERSE, "n": 1}}, 4848401),
     group_fails({"$last": INVERSE}, 2, {"$set": {"z": 1}}),

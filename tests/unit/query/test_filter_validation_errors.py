@@ -691,3 +691,14 @@ def test_large_descriptions_lose_their_values() -> None:
 def test_the_operand_of_exists_is_repeated_as_written() -> None:
     assert details_of({"p": {"$exists": 2.5}}, {})["specifiedAs"] == {"p": {"$exists": 2.5}}
     assert details_of({"p": {"$exists": None}}, {"p": 1})["specifiedAs"] == {"p": {"$exists": None}}
+
+
+def test_the_operand_of_mod_is_repeated_as_written() -> None:
+    spec = {"p": {"$mod": [2.5, 0]}}
+    assert details_of(spec, {"p": 1})["specifiedAs"] == spec
+
+
+def test_a_limit_that_is_not_exclusive_is_described_alone() -> None:
+    schema = {"properties": {"p": {"maximum": 5, "exclusiveMaximum": False}}}
+    (rule,) = details_of({"$jsonSchema": schema}, {"p": 6})["schemaRulesNotSatisfied"]
+    assert rule["propertiesNotSatisfied"][0]["details"][0]["specifiedAs"] == {"maximum": 5}
