@@ -1,8 +1,9 @@
 """Transcendental functions of decimals, rounded to match MongoDB digit for digit.
 
-MongoDB's decimal library computes them in quadruple precision (a 113-bit binary significand), with
-a few steps in decimal arithmetic. Each function here rounds after the same steps, which were
-determined by comparing results. A result has all 34 decimal digits, unless it is an integer.
+MongoDB uses Intel's decimal floating-point library, which computes them in quadruple precision (a
+113-bit binary significand), with a few steps in decimal arithmetic. The functions here follow that
+library's methods and round after the same steps, as far as comparison with MongoDB's results has
+confirmed them. A result has all 34 decimal digits, unless it is an integer.
 """
 
 from __future__ import annotations
