@@ -81,7 +81,6 @@ class Request(Struct, typing.Generic[NodeT_co]):
     parsed: dict[Any, Any] | None = None
 
     @pausable
-    @pausable
     def once(self, parser: Callable[[Self], T]) -> T:
         """Return the result of a parser of nested arguments, which runs at most once.
 

@@ -10,7 +10,7 @@ from psdb_base import bson_codec, order, paths
 from psdb_base.errors import MongoError
 from psdb_base.limits import DOCUMENT_BYTES_MAX, YIELD_DOCUMENTS
 from psdb_base.paced_sort import paced_sorted
-from psdb_base.pausing import paced, pausable
+from psdb_base.pausing import BYTES_PER_STEP, pace, paced, pausable
 from psdb_base.values import Document
 from psdb_query.filters import compile_filter
 from psdb_query.filters.restricted import reject_near
@@ -141,11 +141,17 @@ async def distinct(request: Request[Member]) -> Reply:
         records = await next_records(execution, request.op, YIELD_DOCUMENTS)
         _collect(found, documents_of(records), key, context.collation, as_keys=as_keys)
         await request.op.checkpoint(len(records) if execution.done else YIELD_DOCUMENTS)
-    values = [found[key] for key in paced(paced_sorted(found))]
-    if len(bson_codec.encode({"values": values})) > DOCUMENT_BYTES_MAX:
+    raw = bson_codec.encode({"values": _in_order(found)})
+    pace(len(raw) // BYTES_PER_STEP)
+    if len(raw) > DOCUMENT_BYTES_MAX:
         raise MongoError(17217, "distinct too big, 16mb cap")
     at = time_of(request.op)
-    return {"values": values} if at is None else {"values": values, "atClusterTime": at}
+    return RawReply(raw[4:-1] + (b"" if at is None else document_elements({"atClusterTime": at})))
+
+
+@pausable
+def _in_order(found: dict[bytes, Any]) -> list[Any]:
+    return [found[key] for key in paced(paced_sorted(found))]
 
 
 async def _collect_columns(
@@ -170,6 +176,7 @@ def _of_view(view: Collection, reply: Document) -> Reply:
     return RawReply(document_elements({**reply, "ok": 1}), has_ok=True)
 
 
+@pausable
 async def _distinct_on_view(request: Request[Member], view: Collection) -> list[Any]:
     from psdb_shardsvr.commands.queries import views
 
@@ -177,7 +184,7 @@ async def _distinct_on_view(request: Request[Member], view: Collection) -> list[
     collation = request.node.contexts.context(view.options.get("collation")).collation
     documents = await views.matching(request, view)
     _collect(found, documents, request.args["key"], collation)
-    return [found[key] for key in sorted(found)]
+    return _in_order(found)
 
 
 @pausable
