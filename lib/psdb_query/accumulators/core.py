@@ -38,6 +38,9 @@ class Column(ABC):
     bytes_per_slot: ClassVar[int] = 64
     """The approximate size of an empty state."""
 
+    def emulate_slot_based(self) -> None:  # noqa: B027 -- most results do not depend on it
+        """Produce the results of MongoDB's slot-based engine. Called before `open`."""
+
     @abstractmethod
     def open(self, ids: Sequence[Any]) -> None:
         """Create the states for new groups with the given ids."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable, Sequence
+from operator import ge, gt, le, lt
 from typing import Any, Final
 
 from bson.datetime_ms import DatetimeMS
@@ -13,11 +14,13 @@ from psdb_base import order
 from psdb_base.values import MISSING, Document
 from psdb_query.accumulators.core import Accumulator, Column, State, Values, null_if_missing, simple
 from psdb_query.accumulators.n_argument import compile_with_n
-from psdb_query.context import SLOT_BASED, Collation, CompileContext, Env
+from psdb_query.context import Collation, CompileContext, Env
 from psdb_query.expressions.core import compile_expression, is_nullish
 from psdb_query.sorting import may_hold_nan
 
 _NUMBERS: Final = {int, Int64, float}
+_BEATS: Final = {(1, False): lt, (1, True): le, (-1, False): gt, (-1, True): ge}
+"""Whether a value replaces the best one so far, by `sign` and `keeps_last`."""
 
 
 def _plain_kind(values: list[Any], collation: Collation | None) -> str:
@@ -33,9 +36,13 @@ def _plain_kind(values: list[Any], collation: Collation | None) -> str:
 
 
 class ExtremeColumn(Column):
-    """States of `$min` (`sign` 1) and `$max` (`sign` -1)."""
+    """States of `$min` (`sign` 1) and `$max` (`sign` -1).
 
-    __slots__ = ("_best", "_collation", "_keeps_last", "_kind", "_sign", "_values")
+    Attributes:
+        keeps_last: Of equal values, such as 2 and 2.0, the last one wins instead of the first.
+    """
+
+    __slots__ = ("_best", "_collation", "_kind", "_sign", "_values", "keeps_last")
 
     def __init__(self, values: Values, sign: int, collation: Collation | None) -> None:
         self._values = values
@@ -43,54 +50,34 @@ class ExtremeColumn(Column):
         self._collation = collation
         self._best: list[Any] = []
         self._kind: str | None = None
-        self._keeps_last = False
+        self.keeps_last = False
+
+    def emulate_slot_based(self) -> None:
+        self.keeps_last = True
 
     def open(self, ids: Sequence[Any]) -> None:
         self._best += [MISSING] * len(ids)
 
     def take(self, slots: Sequence[int], batch: list[Document], env: Env) -> None:
-        self._keeps_last = SLOT_BASED in env  # of equal values, such as 2 and 2.0
         self.add(slots, self._values(batch, env))
 
     def add(self, slots: Sequence[int], values: list[Any]) -> None:
         """Add values, using Python's comparison while all so far are of one simple kind."""
         kind = _plain_kind(values, self._collation)
-        if kind == "number" and self._keeps_last:
-            types = set(map(type, values))
-            kind = types.pop().__name__ if len(types) == 1 else ""
         if self._kind is None:
             self._kind = kind
         if not kind or kind != self._kind:
             self._kind = ""
             for slot, value in zip(slots, values, strict=True):
                 self._offer(slot, value)
-        elif self._sign > 0:
-            self._take_least(slots, values)
-        else:
-            self._take_greatest(slots, values)
-
-    def _take_least(self, slots: Sequence[int], values: list[Any]) -> None:
-        best = self._best
-        if len(best) == 1 and values:
-            least = min(values)
-            if best[0] is MISSING or least < best[0]:
-                best[0] = least
             return
+        best, beats = self._best, _BEATS[self._sign, self.keeps_last]
+        if len(best) == 1 and values:
+            extreme = min if self._sign > 0 else max
+            slots, values = [0], [extreme(reversed(values) if self.keeps_last else values)]
         for slot, value in zip(slots, values, strict=True):
             current = best[slot]
-            if current is MISSING or value < current:
-                best[slot] = value
-
-    def _take_greatest(self, slots: Sequence[int], values: list[Any]) -> None:
-        best = self._best
-        if len(best) == 1 and values:
-            greatest = max(values)
-            if best[0] is MISSING or greatest > best[0]:
-                best[0] = greatest
-            return
-        for slot, value in zip(slots, values, strict=True):
-            current = best[slot]
-            if current is MISSING or value > current:
+            if current is MISSING or beats(value, current):
                 best[slot] = value
 
     def _offer(self, slot: int, value: Any) -> None:
@@ -100,7 +87,7 @@ class ExtremeColumn(Column):
         comparison = -1
         if current is not MISSING:
             comparison = order.compare(value, current, self._collation) * self._sign
-        if comparison < 0 or (comparison == 0 and self._keeps_last):
+        if comparison < 0 or (comparison == 0 and self.keeps_last):
             self._best[slot] = value
 
     def finish(self, slot: int) -> Any:

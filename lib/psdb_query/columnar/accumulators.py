@@ -71,7 +71,10 @@ def _add_to_set(states: Any, values: Column, groups: Groups) -> None:
 
 
 def _extreme(states: Any, values: Column, groups: Groups, *, greatest: bool) -> None:
-    best = attempt(extremes, values, groups.of_rows, len(groups), greatest=greatest)
+    rows = np.arange(len(values))[::-1] if states.keeps_last else slice(None)
+    best = attempt(
+        extremes, values.take(rows), groups.of_rows[rows], len(groups), greatest=greatest
+    )
     if best is None:
         _add_each(states, values, groups)
     else:

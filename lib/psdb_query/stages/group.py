@@ -239,6 +239,9 @@ class GroupTable:
         self.columns: list[Column] = [
             accumulator.new_column() for accumulator in self.stage.accumulators.values()
         ]
+        if self.stage.slot_based:
+            for column in self.columns:
+                column.emulate_slot_based()
 
     async def take(self, batch: Batch) -> None:
         """Add a batch, off the event loop if JavaScript may run."""

@@ -10,7 +10,7 @@ import random
 from collections import Counter
 
 import pytest
-from bson import ObjectId
+from bson import Int64, ObjectId
 
 from psdb_base import order
 from psdb_base.bson_codec import encode
@@ -33,7 +33,8 @@ from psdb_query.projection import compile_projection
 from psdb_query.sorting import compile_sort
 from psdb_query.stages.model import Run
 from psdb_query.windows import table as window_table
-from support.agg_world import World
+from support.agg_kit import encoded
+from support.agg_world import World, run_compiled
 from support.analytic_queries import Generator, comparable
 
 CTX = CompileContext()
@@ -97,6 +98,19 @@ def test_sums_of_doubles_are_correctly_rounded():
     group = {"$group": {"_id": None, "sum": {"$sum": "$x"}}}
     (batch,) = vectorized([documents[:1000], documents[1000:]], [group])
     assert batch.values() == [{"_id": None, "sum": math.fsum(values)}]
+
+
+@pytest.mark.parametrize("name", ["$min", "$max"])
+@pytest.mark.parametrize("values", [[2, Int64(2), 2.0], [2.0, 2, 2], [0.0, 0.0, -0.0]], ids=str)
+@pytest.mark.parametrize("cut", [1, 3])
+def test_the_last_of_equal_extremes_wins_as_in_mongodb(name, values, cut):
+    documents = [{"k": key, "x": value} for value in values for key in (0, 1)]
+    for key, ids in ((None, [None]), ("$k", [0, 1])):
+        spec = [{"$group": {"_id": key, "x": {name: "$x"}}}]
+        expected = encoded([{"_id": each, "x": values[-1]} for each in ids])
+        (batch,) = vectorized(filter(None, (documents[: 2 * cut], documents[2 * cut :])), spec)
+        assert encoded(batch.values()) == expected
+        assert encoded(run_compiled(compile_pipeline(spec, CTX), documents)) == expected
 
 
 @pytest.mark.parametrize("digits", [0, 1, 2, 15])
