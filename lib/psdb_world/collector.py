@@ -32,6 +32,8 @@ _LEAVES: Final = frozenset({bool, bytes, float, int, str, type(None)})
 _SURVIVORS_MAX: Final = 20_000
 """The survivors of a full collection are frozen if there are more than this many."""
 _FEW: Final = 64
+_WHOLE_SLICES: Final = 32
+"""A container of up to this many slices is opened at once, which costs a fifth as much."""
 _HUGE_BYTES: Final = 4 * 1024 * 1024
 """Containers of this total size take long to visit or free, however few they are."""
 
@@ -98,7 +100,7 @@ def _release_slice(objects: list[Any]) -> None:
             fitting = bisect_left(list(accumulate(map(sys.getsizeof, batch))), _HUGE_BYTES) + 1
             objects += batch[fitting:]
             *batch, last = batch[:fitting]
-            if type(last) in (dict, list, set) and len(last) > RELEASE_OBJECTS:
+            if type(last) in (dict, list, set) and len(last) > _WHOLE_SLICES * RELEASE_OBJECTS:
                 pop = last.popitem if type(last) is dict else last.pop
                 objects += (last, *[pop() for _ in range(RELEASE_OBJECTS)])
             else:

@@ -60,9 +60,9 @@ def test_huge_containers_are_dismantled_one_at_a_time(monkeypatch: pytest.Monkey
     collector._release_slice(objects)
     assert list(map(type, objects)) == [list] * 2 + [Leaf] * 100
     monkeypatch.setattr(collector, "RELEASE_OBJECTS", 10)
-    objects = [dict.fromkeys(range(100))]
+    objects = [dict.fromkeys(range(1000))]
     collector._release_slice(objects)
-    assert list(map(len, objects)) == [90] + [2] * 10
+    assert list(map(len, objects)) == [990] + [2] * 10
 
 
 @on_loop
