@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import importlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from functools import cache
+from functools import cache, lru_cache
 from typing import Any, Final, TypeVar
 
 from bson.decimal128 import Decimal128
@@ -315,15 +315,25 @@ def compile_path(text: str, ctx: CompileContext) -> Expr:
         raise MongoError(16872, "'$' by itself is not a valid FieldPath")
     if text[1] == "$":
         return _compile_variable(text[2:], ctx)
-    parts = split_path(text[1:])
+    compile_field = _cached_field_path if len(text) <= _CACHED_PATH_MAX else _field_path
+    return compile_field(text[1:], ctx.current_rebound)
+
+
+def _field_path(path: str, is_rebound: bool) -> Expr:
+    parts = split_path(path)
     if len(parts) == PATH_PARTS_MAX:  # the implicit `CURRENT` counts as a component
         raise too_long()
-    return _current_path(parts, ctx)
+    return _current_path(parts, is_rebound=is_rebound)
 
 
-def _current_path(parts: tuple[str, ...], ctx: CompileContext) -> Expr:
+_CACHED_PATH_MAX: Final = 100
+_cached_field_path: Final = lru_cache(maxsize=1024)(_field_path)
+"""Even queries of a new shape mostly name fields that earlier ones have named."""
+
+
+def _current_path(parts: tuple[str, ...], *, is_rebound: bool) -> Expr:
     path = ".".join(parts)
-    if ctx.current_rebound:
+    if is_rebound:
         walk = walker(parts)
         return Expr(lambda doc, _env: walk(doc), paths=EMPTY, path=path)
     return Expr(
@@ -396,7 +406,9 @@ def _compile_variable(text: str, ctx: CompileContext) -> Expr:
         raise MongoError(40353, "FieldPath must not end with a '.'.")
     parts = split_path(rest) if "." in text else ()
     if name == "CURRENT":
-        return _current_path(parts, ctx) if parts else _whole_current(ctx)
+        return (
+            _current_path(parts, is_rebound=ctx.current_rebound) if parts else _whole_current(ctx)
+        )
     if name == "ROOT":
         return _root_path(parts, ctx)
     if name == "REMOVE":
@@ -415,7 +427,9 @@ def _whole_current(ctx: CompileContext) -> Expr:
 def _root_path(parts: tuple[str, ...], ctx: CompileContext) -> Expr:
     paths = frozenset((".".join(parts),)) if parts else WHOLE_DOCUMENT
     if not ctx.current_rebound:
-        return _current_path(parts, ctx) if parts else _whole_current(ctx)
+        return (
+            _current_path(parts, is_rebound=ctx.current_rebound) if parts else _whole_current(ctx)
+        )
     walk = walker(parts)
     return Expr(lambda _doc, env: walk(env["ROOT"]), paths=paths)
 
