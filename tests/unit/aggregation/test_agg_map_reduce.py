@@ -90,6 +90,7 @@ def test_refused(cluster: Cluster, options: Doc, code: int) -> None:
     assert caught.value.code == code
 
 
+@pytest.mark.slow
 def test_a_long_one_has_a_time_limit(cluster: Cluster) -> None:
     with pytest.raises(MongoError) as caught:
         run(cluster, {"inline": 1}, map="function() { for (;;) {} }", maxTimeMS=300)

@@ -406,6 +406,7 @@ def test_a_pipeline_that_writes_on_the_router_can_be_killed(
     assert operations.running == {}
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("sink")
 @pytest.mark.parametrize("pipeline", LONG)
 def test_a_pipeline_that_writes_on_the_router_has_a_time_limit(
@@ -420,6 +421,7 @@ def test_a_pipeline_that_writes_on_the_router_has_a_time_limit(
     assert not [row for row in names if row["name"].startswith("tmp.agg_out")]
 
 
+@pytest.mark.slow
 def test_waiting_for_a_shard_ends_with_the_time_limit(cluster: Cluster, spread: str) -> None:
     """The shards' operations are interrupted too, and leave no cursor."""
     cluster.fill(spread, [{"_id": n, "v": n} for n in range(60)])

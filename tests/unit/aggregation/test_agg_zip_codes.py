@@ -96,6 +96,7 @@ def test_largest_and_smallest_cities_by_state(zips: list[Doc]) -> None:
     assert {doc["state"]: doc["smallestCity"] for doc in found} == least
 
 
+@pytest.mark.slow
 def test_cities_with_most_codes(zips: list[Doc]) -> None:
     pipeline = [
         {"$match": {"state": {"$in": ["NY", "CA", "TX"]}}},

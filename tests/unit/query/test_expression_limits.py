@@ -85,6 +85,7 @@ SHAPES: list[list[dict[str, Any]]] = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stages", SHAPES)
 @pytest.mark.timeout(20)
 def test_chains_of_stages_that_double_are_refused(stages: list[dict[str, Any]]) -> None:
@@ -131,6 +132,7 @@ MASS: list[Any] = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("spec", MASS, ids=lambda spec: next(iter(spec)))
 def test_work_on_a_very_long_array_is_counted(spec: Any) -> None:
     expr = compile_expression({"$slice": [[spec], 1]}, CompileContext(fold=False))
@@ -139,6 +141,7 @@ def test_work_on_a_very_long_array_is_counted(spec: Any) -> None:
         expr.evaluate({}, {})
 
 
+@pytest.mark.slow
 def test_very_long_arrays_are_sorted_as_others_are() -> None:
     array = [(number * 7919) % 1000 for number in range(steps.LONG_ARRAY + 10)]
     for descending in (False, True):

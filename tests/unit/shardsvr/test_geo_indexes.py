@@ -260,6 +260,7 @@ def test_a_large_polygon_has_a_small_covering() -> None:
     assert len(cover_geometry(shape)) <= 24
 
 
+@pytest.mark.slow
 def test_near_examines_few_documents() -> None:
     chance = random.Random(3)
     documents = [

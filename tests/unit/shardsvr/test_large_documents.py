@@ -151,6 +151,7 @@ def test_a_large_insert_evicts_many_documents_in_slices() -> None:
     on_deployment(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_duplicate", [False, True])
 def test_a_large_insert_during_a_unique_index_build(is_duplicate: bool) -> None:
     async def scenario(server: Deployment) -> None:

@@ -101,6 +101,7 @@ async def load(server: Deployment, count: int) -> None:
     await server.run({"insert": "c", "documents": [{"_id": 0, "n": 0, "a": list(range(count))}]})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", sample(list(REQUESTS), 2))
 def test_a_large_request_is_sliced_and_linear(name: str) -> None:
     async def scenario(server: Deployment) -> None:

@@ -58,6 +58,7 @@ async def keys_of(server: Deployment) -> int:
     return reply["keysPerIndex"]["a"]
 
 
+@pytest.mark.slow
 def test_the_keys_of_a_large_document_are_checked_in_slices_in_a_transaction() -> None:
     async def scenario(server: Deployment) -> None:
         await server.run(INDEX)
@@ -78,6 +79,7 @@ def test_the_keys_of_a_large_document_are_checked_in_slices_in_a_transaction() -
     on_deployment(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, FIRST], ids=["alone", "in a transaction"])
 @pytest.mark.parametrize("code", sample([11000, 121], 1))
 def test_a_large_write_is_refused_in_slices(code: int, options: Doc) -> None:

@@ -709,6 +709,7 @@ def test_a_small_window_of_the_log_takes_small_segments() -> None:
     run(main, SimDisk())
 
 
+@pytest.mark.slow
 def test_a_long_line_is_read_in_growing_blocks(monkeypatch):
     sizes, reader = [], SegmentReader._reader
 

@@ -137,6 +137,7 @@ def test_extreme_values_round_trip_bit_for_bit(saved):
     assert run(read, disk.copy()) == list(map(encode, rows))
 
 
+@pytest.mark.slow
 def test_lines_of_all_sizes_are_read_back_whole() -> None:
     async def scenario(world: World) -> None:
         engine = await open_engine(world, cache_bytes=0)

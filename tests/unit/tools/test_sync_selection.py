@@ -135,6 +135,7 @@ def test_equal_numbers_of_different_types_stay_equal(number) -> None:
     assert len({order.key(mask(form)) for form in forms}) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "values",
     [

@@ -280,6 +280,7 @@ def test_priorities_when_connections_are_scarce(world):
     with_pool(world, test, size_max=4)
 
 
+@pytest.mark.slow
 def test_a_request_waits_when_the_system_has_no_descriptor_left(world):
     async def test(node, pool, server):
         first = asyncio.create_task(pool.command("db", {"wait": 1}))
