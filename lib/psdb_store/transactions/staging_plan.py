@@ -4,13 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from psdb_base.bson_codec import is_plain
 from psdb_base.diff import WrittenPathsGetter
 from psdb_base.pausing import pausable
 from psdb_base.values import Document
 from psdb_store.records.change_set import Version
 from psdb_store.records.collection import Collection
-from psdb_store.records.record import NOT_PLAIN, Record
 from psdb_store.transactions.apply import Step
 
 if TYPE_CHECKING:
@@ -39,7 +37,7 @@ class StagingPlan:
 
     @pausable
     def insert(self, c: Collection, raw: bytes, doc: Document, *, upsert: bool = False) -> None:
-        new = self._version(self._transaction.next_rid, raw, doc)
+        new = self._transaction.version(self._transaction.next_rid, raw, doc)
         self._claim(Step(c, new, None, "upsert" if upsert else ""), new.rid, doc)
 
     @pausable
@@ -54,7 +52,7 @@ class StagingPlan:
         *,
         is_source: bool = False,  # noqa: ARG002
     ) -> None:
-        record = self._version(rid, *new)
+        record = self._transaction.version(rid, *new)
         self._claim(Step(c, record, self._transaction.state(c).get(rid), kind, along), rid, new[1])
 
     @pausable
@@ -63,11 +61,6 @@ class StagingPlan:
 
     def finish(self, document: Document) -> None:
         """Do nothing: the unique keys have been checked."""
-
-    @pausable
-    def _version(self, rid: int, raw: bytes, doc: Document) -> Record:
-        cached = None if is_plain(raw, doc) else NOT_PLAIN
-        return Record(rid, raw, self._transaction.view.at, doc=cached)
 
     @pausable
     def _claim(self, step: Step, rid: int, doc: Document | None) -> None:

@@ -126,7 +126,7 @@ class Transaction:
         if doc is None:
             doc = decode(raw)
         rid = self.next_rid
-        record, id_key = self._version(rid, raw, doc), c.key_of(doc, rid)
+        record, id_key = self.version(rid, raw, doc), c.key_of(doc, rid)
         state.claim(rid, None, doc, id_key)
         state.stage(rid, record, doc, None)
         state.note_insert(rid, id_key)
@@ -151,7 +151,7 @@ class Transaction:
         del old_doc
         if doc is None:
             doc = decode(raw)
-        new, state = self._version(record.rid, raw, doc), self.writable(c)
+        new, state = self.version(record.rid, raw, doc), self.writable(c)
         state.claim(record.rid, record, doc)
         state.stage(record.rid, new, doc, None)
         self.steps.append(Step(c, new, record, kind, along, self._next_timestamp()))
@@ -185,7 +185,9 @@ class Transaction:
         """Return a timestamp that orders staged writes within and across shards."""
         return timestamp_to_int(self._engine.clock.tick())
 
-    def _version(self, rid: int, raw: bytes, doc: Document) -> Record:
+    @pausable
+    def version(self, rid: int, raw: bytes, doc: Document) -> Record:
+        """Return the record of a write that has not been staged yet."""
         return Record(rid, raw, self.view.at, doc=None if is_plain(raw, doc) else NOT_PLAIN)
 
     def writable(self, c: Collection) -> StagedCollection:

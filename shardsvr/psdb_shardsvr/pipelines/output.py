@@ -118,7 +118,9 @@ class OutputStages:
         for raws, encoded_from in await _encode(batch):
             await self.storage.engine.throttle()
             is_large = len(raws[0]) >= LARGE_BYTES and not collection.options
-            if is_large and await self._insert_large(op, collection, raws[0]):
+            if is_large and await large_documents.insert_unvalidated(
+                op, Writer(self.storage.engine, _BY), collection, raws[0], self.preparer
+            ):
                 continue
             unit = self.storage.engine.unit(_BY)
             try:
@@ -140,23 +142,6 @@ class OutputStages:
             finally:
                 unit.commit()
             await op.checkpoint(UNIT_DOCUMENTS)
-
-    @pausable
-    async def _insert_large(self, op: Operation, collection: Collection, raw: bytes) -> bool:
-        """Insert a large document, or return False if it needs the ordinary path."""
-
-        def compute(write: PreparedWrite) -> None:
-            write.raw, write.document = self.preparer.prepare_insert(raw)
-
-        def plan(write: PreparedWrite, planned: Plan) -> None:
-            planned.insert(collection, write.raw, write.document)
-
-        writer = Writer(self.storage.engine, _BY)
-        prepared = await large_documents.prepare(op, writer, raw, compute, plan)
-        with writer.unit() as unit:
-            is_applied = prepared.apply(unit, collection)
-            writer.commit(unit)
-        return is_applied
 
     def merge_key(self, op: Operation, target: MergeTarget) -> MergeKey:
         """Return the key that `$merge` matches on, which a unique index must cover."""

@@ -18,6 +18,7 @@ from psdb_base.pausing import LARGE_BYTES, hosted, pausable
 from psdb_base.values import Document
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
+from psdb_shardsvr.writes.documents import DocumentPreparer
 from psdb_shardsvr.writes.writer import Plan, Unit, Writer
 from psdb_store.latch import Latch
 from psdb_store.records.change_set import NotPlannableError
@@ -151,11 +152,18 @@ def sole_writer(collection: Collection) -> AbstractContextManager[None]:
 
 
 @pausable
-async def insert_stored(op: Operation, writer: Writer, c: Collection, raw: bytes) -> bool:
-    """Insert a large document that needs no checks. Return False if it needs the ordinary path."""
+async def insert_unvalidated(
+    op: Operation, writer: Writer, c: Collection, raw: bytes, preparer: DocumentPreparer | None
+) -> bool:
+    """Insert a large document without a validator. Return False if it needs the ordinary path.
+
+    A document that is already in stored form needs no `preparer`.
+    """
 
     def compute(write: PreparedWrite) -> None:
-        write.raw, write.document = raw, bson_codec.decode(raw)
+        write.raw, write.document = (
+            (raw, bson_codec.decode(raw)) if preparer is None else preparer.prepare_insert(raw)
+        )
 
     def plan(write: PreparedWrite, planned: Plan) -> None:
         planned.insert(c, write.raw, write.document)

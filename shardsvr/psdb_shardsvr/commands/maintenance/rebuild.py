@@ -23,7 +23,7 @@ from psdb_shardsvr.commands.diagnostics.stats import free_bytes
 from psdb_shardsvr.commands.targets import existing_collection
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.writes import units
-from psdb_shardsvr.writes.large_documents import insert_stored
+from psdb_shardsvr.writes.large_documents import insert_unvalidated
 from psdb_shardsvr.writes.writer import Writer
 from psdb_store.indexes.builds import scanned_tree
 from psdb_store.maintenance import compact as rewrite
@@ -100,8 +100,8 @@ async def _copy(request: Request[Member], source: Collection, target: Collection
         del raws[units.fitting(list(map(len, raws))) :]
         after = records[len(raws) - 1].rid
         await engine.throttle()
-        if len(raws[0]) < LARGE_BYTES or not await insert_stored(
-            request.op, writer, target, raws[0]
+        if len(raws[0]) < LARGE_BYTES or not await insert_unvalidated(
+            request.op, writer, target, raws[0], preparer=None
         ):
             with writer.unit() as unit:
                 for raw in raws:
