@@ -33,7 +33,7 @@ _SURVIVORS_MAX: Final = 20_000
 """The survivors of a full collection are frozen if there are more than this many."""
 _FEW: Final = 64
 _WHOLE_SLICES: Final = 32
-"""A container of up to this many slices is opened at once, which costs a fifth as much."""
+"""A container of up to this many slices is opened at once, which is cheaper than emptying it."""
 _HUGE_BYTES: Final = 4 * 1024 * 1024
 """Containers of this total size take long to visit or free, however few they are."""
 

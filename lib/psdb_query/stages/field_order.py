@@ -87,7 +87,7 @@ def _removable_names(stage: Stage, *, after_changes: bool) -> frozenset[str]:
 
 
 def _is_set_unread(name: str, stages: list[Stage]) -> bool:
-    """Return whether a stage replaces a top-level field before any could tell null from missing."""
+    """Return whether a top-level field is replaced before null and missing are distinguished."""
     for stage in paced(stages, 5):
         if stage.name not in _PASS_FIELDS or stage.reads_exhaustive:
             return False
