@@ -739,7 +739,6 @@ FILL = [
 CASES = BOUNDS + ACCUMULATED + SERIES + STAGE + DENSIFY + FILL
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("one", params(CASES))
 def test_case(one: Case) -> None:
     check(one)
