@@ -35,6 +35,8 @@ RANKS: Final[dict[type, int]] = {int: INT, Int64: LONG, float: DOUBLE, Decimal12
 
 CONTEXT: Final = create_decimal128_context()
 """The IEEE 754 decimal128 context: 34 digits, round half to even, no traps."""
+INVALID_RESULT: Final = math.inf - math.inf
+"""The processor's NaN for an invalid operation. On x86 it has a sign, which `$toLower` shows."""
 _NAN: Final = decimal.Decimal("NaN")
 _EXACT: Final = decimal.Context(prec=12_400, Emin=-6176 * 2, Emax=6145 * 2, traps=[])
 """Enough digits for any intermediate result of two decimal128 numbers."""
@@ -277,6 +279,6 @@ def modulo(left: Any, right: Any) -> Any:
         raise MongoError(16610, "can't $mod by zero")
     if widest == DOUBLE:
         dividend = float(left)
-        return math.nan if math.isinf(dividend) else math.fmod(dividend, float(right))
+        return INVALID_RESULT if math.isinf(dividend) else math.fmod(dividend, float(right))
     remainder = abs(int(left)) % abs(int(right))
     return bson_integer(-remainder if left < 0 else remainder, widest)

@@ -4,8 +4,9 @@ A rule takes two adjacent stages and returns their replacement, or None. The opt
 returns the same documents in the same order, and no stage observes a value that an earlier stage
 removed; views depend on that.
 
-Only errors may differ. As in MongoDB, an `$expr` that moves ahead of `$unwind` is also evaluated
-on documents that `$unwind` drops, and its error message may quote their values.
+Only errors and the order of ties in a sort may differ. As in MongoDB, an `$expr` that moves ahead
+of `$unwind` is also evaluated on documents that `$unwind` drops, and its error message may quote
+their values.
 
 The rules, in the order in which they are tried:
 
@@ -14,6 +15,7 @@ The rules, in the order in which they are tried:
 - Predicate pushdown: the conjuncts of a `$match` move ahead of a stage that does not affect them,
   also through renames, group keys and partition keys.
 - `$lookup` absorbs an `$unwind` of its result.
+- Of two adjacent `$sort` stages, the first is dropped. As in MongoDB, it does not break ties.
 - `$sort` absorbs `$limit` (top-k sort), `$limit` moves ahead of `$skip`, adjacent `$limit` or
   `$skip` stages are merged, and both move ahead of one-to-one stages.
 - Adjacent `$addFields` stages are merged if the second does not read what the first writes.
@@ -325,6 +327,12 @@ def _unwind_in_lookup(
 # $sort, $skip and $limit
 
 
+def _drop_first_sort(
+    first: SortStage, second: SortStage, _context: StageContext
+) -> list[Stage] | None:
+    return [second] if first.limit is None else None
+
+
 def _limit_in_sort(
     sort: SortStage, limit: LimitStage, _context: StageContext
 ) -> list[Stage] | None:
@@ -381,6 +389,7 @@ _RULES: Final[tuple[tuple[tuple[Any, Any], Rule], ...]] = (
     ((UnionWithStage, MatchStage), _match_into_union),
     ((Stage, MatchStage), _push_match_down),
     ((LookupStage, UnwindStage), _unwind_in_lookup),
+    ((SortStage, SortStage), _drop_first_sort),
     ((SortStage, LimitStage), _limit_in_sort),
     ((SkipStage, LimitStage), _limit_before_skip),
     ((LimitStage, LimitStage), _merge_limits),

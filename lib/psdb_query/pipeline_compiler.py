@@ -18,6 +18,7 @@ from psdb_query.context import CompileContext
 from psdb_query.sizes import GUARDED_STAGES
 from psdb_query.stages.meta import SEARCH_META, asks_for
 from psdb_query.stages.model import SUB_PIPELINE_DEPTH_MAX, Stage, StageContext, Transform
+from psdb_query.stages.namespaces import has_valid_namespaces
 from psdb_query.stages.pipeline import Pipeline, needed_paths
 from psdb_query.stages.table import STAGES, find_stage, stage_name
 
@@ -149,10 +150,18 @@ def _elements(spec: Any) -> list[Document]:
 
 
 def _parse_stages(elements: list[Any], context: StageContext) -> list[Stage]:
-    """Parse all stages. As in MongoDB, syntax errors precede the errors of constant folding."""
+    """Parse all stages.
+
+    As in MongoDB, an unknown stage or a malformed reference to a collection is reported first,
+    then other syntax errors, and then the errors of constant folding.
+    """
     try:
         return [stage for element in elements for stage in _parse_stage(element, context)]
     except MongoError:
+        if not context.depth:
+            for element in elements:
+                if not has_valid_namespaces(element, context.database):
+                    _parse_stage(element, context)
         if context.expressions.fold_raises and not context.depth:
             deferring = replace(context.expressions, fold_raises=False)
             _parse_stages(elements, replace(context, expressions=deferring))

@@ -335,7 +335,7 @@ def pow_double(base: float, exponent: float) -> float:
         odd = exponent % 2 == 1
         return -math.inf if base < 0 and odd else math.inf
     except ValueError:
-        return math.inf if base == 0 else math.nan
+        return math.inf if base == 0 else numeric.INVALID_RESULT
 
 
 def _pow_decimal(base: decimal.Decimal, exponent: decimal.Decimal) -> Decimal128:

@@ -7,6 +7,7 @@ string; see `coerce_to_string`.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -61,7 +62,7 @@ def coerce_to_string(value: Any) -> str:
     if kind is int or kind is Int64:
         return str(int(value))
     if kind is float:
-        return f"{value:g}"
+        return "-nan" if math.isnan(value) and math.copysign(1, value) < 0 else f"{value:g}"
     if kind is Decimal128:
         return "NaN" if numeric.decimal_of(value).is_nan() else str(value)
     if kind is DatetimeMS:

@@ -67,8 +67,10 @@ _SPECIAL: Final[dict[type, tuple[str, Code]]] = {
 def reject_special(root: tree.Node, allowed: tuple[type, ...] = ()) -> None:
     """Raise MongoDB's error for `$expr`, `$jsonSchema`, `$near`, `$text` or `$where`."""
     for node in walk(root):
+        if type(node) in allowed:
+            continue
         if isinstance(node, tree.Near):
             raise _near_error()
-        if type(node) in _SPECIAL and type(node) not in allowed:
+        if type(node) in _SPECIAL:
             name, code = _SPECIAL[type(node)]
             raise MongoError(code, f"{name} is not allowed in this context")

@@ -55,6 +55,15 @@ def foreign_names(pipeline: Any, db: str) -> list[tuple[str, str]]:
     return found
 
 
+def has_valid_namespaces(stage: Any, db: str) -> bool:
+    """Return whether a stage is known, and names its collections and sub-pipelines correctly."""
+    try:
+        list(stage_uses([stage], db, ""))
+    except MongoError:
+        return False
+    return True
+
+
 def _stages(pipeline: Any) -> list[tuple[str, Any]]:
     if type(pipeline) is not list or any(type(stage) is not dict for stage in pipeline):
         raise MongoError(Code.TYPE_MISMATCH, "A pipeline must be an array of objects")

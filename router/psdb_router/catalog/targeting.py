@@ -6,6 +6,7 @@ are a superset of the matching keys, so no shard is wrongly left out.
 
 from __future__ import annotations
 
+from itertools import starmap
 from typing import Any, Final
 
 from bson.int64 import Int64
@@ -49,12 +50,28 @@ def shards_for(
         return chunk_map.owners[:1]  # the shard reports the malformed filter
     if chunk_map.collation and not body.get("collation"):
         body = {**body, "collation": chunk_map.collation}
-    key = exact_key(chunk_map.pattern, spec, body.get("collation"))
+    key = statement_key(chunk_map.pattern, spec, body.get("collation"), body)
     if key is not None:
         return [chunk_map.shard_of(key)]
     context, env = contexts.for_command(body)
     ranges = key_ranges(chunk_map.pattern, spec, context, env)
     return chunk_map.shards_of(ranges) or chunk_map.owners[:1]
+
+
+def statement_key(
+    pattern: KeyPattern, spec: Document, collation: Any, statement: Document
+) -> bytes | None:
+    """Return the `exact_key` of a statement's filter, if it alone selects the shard.
+
+    An upsert whose filter can never match takes no fields from it, so it needs `key_ranges`.
+    """
+    if statement.get("upsert") and any(starmap(_may_be_unsatisfiable, spec.items())):
+        return None
+    return exact_key(pattern, spec, collation)
+
+
+def _may_be_unsatisfiable(name: str, condition: Any) -> bool:
+    return name.startswith("$") or (type(condition) is dict and [] in condition.values())
 
 
 def exact_key(pattern: KeyPattern, spec: Document, collation: Any) -> bytes | None:

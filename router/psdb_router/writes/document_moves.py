@@ -53,13 +53,11 @@ def needs_transaction(error: MongoError) -> bool:
     return error.code == Code.WOULD_CHANGE_OWNING_SHARD and MOVED_FIELD in error.extra
 
 
-def batch_size_error() -> MongoError:
-    """Return the error for a document move in a batch of several statements."""
-    return MongoError(Code.INVALID_OPTIONS, _BATCH_SIZE)
+class MoveInBatchError(MongoError):
+    """InvalidOptions (72): a batch of several statements would move a document."""
 
-
-def is_batch_size_error(error: MongoError) -> bool:
-    return error.message == _BATCH_SIZE
+    def __init__(self) -> None:
+        super().__init__(Code.INVALID_OPTIONS, _BATCH_SIZE)
 
 
 class DocumentMover:

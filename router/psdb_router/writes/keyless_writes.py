@@ -25,6 +25,8 @@ from psdb_base.shard_keys import KeyPattern
 from psdb_base.shard_versions import RoutingMetadata
 from psdb_base.values import MISSING, Document
 from psdb_query.context import CompileContext
+from psdb_query.filters import compile_filter, tree
+from psdb_query.filters.restricted import reject_special
 from psdb_query.updates import Update, compile_update
 from psdb_router.catalog import targeting
 from psdb_router.catalog.chunk_map import ChunkMap
@@ -38,6 +40,7 @@ from psdb_world.ports import Random
 
 ATTEMPTS_MAX: Final = 12
 _BY_ID: Final = KeyPattern({"_id": 1})
+_ALLOWED_OPERATORS: Final = (tree.ExprNode, tree.JsonSchema, tree.Near, tree.Text)
 
 
 class KeylessWriter(Struct, frozen=True):
@@ -91,6 +94,16 @@ class WriteAttempt:
                 "of": f"{session}:{client['txnNumber']}:{statement_id}",
                 "id": Binary(writer.random.uuid(), 4),
             }
+
+    @property
+    def selects_by_id(self) -> bool:
+        """Whether the filter fixes `_id`. mongos broadcasts such an update or delete instead."""
+        return targeting.exact_key(_BY_ID, self._statement["filter"], None) is not None
+
+    def reject_where(self) -> None:
+        """Raise BadValue (2) if the filter has `$where`, which mongos's first phase rejects."""
+        context, _env = self._writer.contexts.for_command(self._statement, self._passthrough.op)
+        reject_special(compile_filter(self._statement["filter"], context).tree, _ALLOWED_OPERATORS)
 
     def routed(self, shard: str, upserted: Document | None = None) -> RoutingMetadata:
         """Return the routing information to attach to this attempt's requests to a shard."""
@@ -159,8 +172,7 @@ class WriteAttempt:
 
         MongoDB sends such an update to every shard. Any other is parsed only if it has a match.
         """
-        spec = self._statement["filter"]
-        if "u" in statement and targeting.exact_key(_BY_ID, spec, None) is not None:
+        if "u" in statement and self.selects_by_id:
             contexts = self._writer.contexts
             _compile(statement, contexts.for_command(self._statement, self._passthrough.op)[0])
 

@@ -40,8 +40,7 @@ from psdb_router.servers.messages import STATEMENT_FIELDS
 from psdb_router.writes.document_moves import (
     MOVED_FIELD,
     DocumentMover,
-    batch_size_error,
-    is_batch_size_error,
+    MoveInBatchError,
     needs_transaction,
 )
 from psdb_router.writes.keyless_writes import (
@@ -193,7 +192,7 @@ class WriteBatch:
         if type(spec) is not dict:
             return placement.owners[:1]
         collation = write.document.get("collation") or placement.collation
-        key = targeting.exact_key(pattern, spec, collation)
+        key = targeting.statement_key(pattern, spec, collation, write.document)
         if write.retarget_upsert:
             if write.multi:
                 raise cross_shard_upsert_error()
@@ -284,7 +283,7 @@ class WriteBatch:
         """
         if MOVED_FIELD in body:
             if self.size > 1:
-                raise batch_size_error()
+                raise MoveInBatchError
             await self._writer.mover.insert_moved(self.passthrough, self.db, self.name, body)
         stale: list[Write] = []
         stale_error: MongoError | None = None
@@ -351,7 +350,7 @@ class WriteBatch:
             write.changes_shard = needs_transaction(error)
             if write.changes_shard or self._routing.invalidate_for(error, self.ns):
                 return error
-            fails_transaction = is_batch_size_error(error) and self.passthrough.op.transaction
+            fails_transaction = type(error) is MoveInBatchError and self.passthrough.op.transaction
             if error.code in INTERRUPTION_CODES or fails_transaction:
                 raise
             self.result.errors.append((write.index, error))
@@ -362,7 +361,7 @@ class WriteBatch:
     async def _as_transaction(self, write: Write) -> None:
         """Run an update that moves its document to another shard."""
         if self.size > 1:
-            raise batch_size_error()
+            raise MoveInBatchError
 
         async def work() -> Result:
             run = WriteBatch(
@@ -451,6 +450,8 @@ class WriteBatch:
                 },
                 self._statement_id(write),
             )
+            if not attempt.selects_by_id:
+                attempt.reject_where()
             chosen = await attempt.choose_target(shards)
             document_filter: Document | None = None
             if chosen is not None:

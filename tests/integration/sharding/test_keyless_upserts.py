@@ -254,3 +254,33 @@ def test_supplied_documents(c: Any) -> None:
     assert list(c.find({"k": 15}, {"_id": 0})) == [{"k": 15, "y": 2}]
     error = c.database.command("update", "c", updates=[{**statement, "multi": True}])
     assert error["writeErrors"][0]["code"] == 61
+
+
+def test_an_upsert_that_can_never_match_is_not_routed_by_its_filter(c: Any) -> None:
+    def upsert(update: Any) -> Any:  # `command` is not retryable
+        statement = {"q": {"k": 15, "a": {"$in": []}}, "u": update, "upsert": True}
+        return c.database.command({"update": "c", "updates": [statement]})
+
+    assert upsert({"$set": {"x": 1}})["n"] == 1
+    assert [error["code"] for error in upsert({"k": 15})["writeErrors"]] == [20]
+    assert list(c.find({}, {"_id": 0})) == [{"x": 1}]
+
+
+def test_another_numeric_type_is_a_change_of_the_shard_key(c: Any) -> None:
+    c.insert_one({"k": 1})
+    as_double = {"$inc": {"k": 0.0}}
+    assert code_of(c.update_many, {}, as_double) == 72
+    reply = c.database.command({"update": "c", "updates": [{"q": {"k": 1}, "u": as_double}]})
+    assert [error["code"] for error in reply["writeErrors"]] == [20]
+    assert type(c.find_one()["k"]) is int
+    c.update_one({"k": 1}, as_double)
+    assert type(c.find_one()["k"]) is float
+
+
+def test_a_write_without_the_shard_key_rejects_where(c: Any) -> None:
+    c.insert_one({"_id": 1, "k": 1})
+    where = {"$where": "true"}
+    assert code_of(c.update_one, where, {"$set": {"x": 1}}) == 2
+    assert code_of(c.delete_one, {"$or": [where, {"x": 1}]}) == 2
+    assert code_of(c.find_one_and_delete, {"_id": 1, **where}) == 2
+    assert c.delete_one({"_id": 1, **where}).deleted_count == 1

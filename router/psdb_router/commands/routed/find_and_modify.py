@@ -94,6 +94,7 @@ async def _run_on_one(
         attempt = WriteAttempt(
             router.writer.keyless, passthrough, request.db, request.target, chunk_map, query
         )
+        attempt.reject_where()
         chosen = await attempt.choose_target(shards)
         command = passthrough.command_fields() | passthrough.for_write()
         if chosen is not None:

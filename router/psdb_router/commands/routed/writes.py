@@ -124,9 +124,9 @@ def _only_shard(chunk_map: ChunkMap, writes: list[Write]) -> str | None:
             return None
         else:
             spec = statement.document.get("q")
-            collation = statement.document.get("collation")
+            collation = statement.document.get("collation") or chunk_map.collation
             key = (
-                targeting.exact_key(pattern, spec, collation or chunk_map.collation)
+                targeting.statement_key(pattern, spec, collation, statement.document)
                 if type(spec) is dict
                 else None
             )

@@ -8,6 +8,7 @@ from psdb_base.errors import Code, MongoError, error_context
 from psdb_base.pausing import pausable
 from psdb_base.values import MISSING, Document
 from psdb_query.projection import compile_projection
+from psdb_query.updates import Update
 from psdb_server.arguments.empty_timestamps import update_with_current_time
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.operations import INTERRUPTION_CODES
@@ -58,6 +59,7 @@ async def find_and_modify(request: Request[Member]) -> Reply:
         let=args.get("let"),
         for_update=not args.get("remove"),
     )
+    update = None if args.get("remove") else _compile_update(request, selection)
     project = _projection(args, selection)
     writer = request.node.writers.for_request(request)
     earlier = writer.result(0)
@@ -66,19 +68,11 @@ async def find_and_modify(request: Request[Member]) -> Reply:
     collection = request.node.engine.collection(request.db, name)
     if earlier is None and collection is not None and collection.is_timeseries:
         timeseries.check_find_and_modify(args, retryable=writer.retryable)
-    if args.get("remove"):
+    if update is None:
         return _marked(await _remove(request, name, selection, project, writer, earlier), writer)
     if earlier is not None:
         result = updates.update_from_record(earlier)
     else:
-        statement = {
-            "u": args["update"],
-            "arrayFilters": args.get("arrayFilters"),
-            "upsert": args.get("upsert"),
-        }
-        update = updates.compile_update_statement(
-            update_with_current_time(statement, args, request.node.clock), selection
-        )
         with error_context(_EXECUTION, but=INTERRUPTION_CODES):
             result = await request.node.updates.execute(
                 request,
@@ -96,6 +90,18 @@ async def find_and_modify(request: Request[Member]) -> Reply:
         request.node.operations.counters.updated(result.modified, upserted=upserted)
     reply = _marked(_update_reply(result, project, want_new=args.get("new", False)), writer)
     return reply if result.leaving is None else {**reply, LEAVING: [result.leaving]}
+
+
+def _compile_update(request: Request[Member], selection: Selection) -> Update:
+    args = request.args
+    statement = {
+        "u": args["update"],
+        "arrayFilters": args.get("arrayFilters"),
+        "upsert": args.get("upsert"),
+    }
+    return updates.compile_update_statement(
+        update_with_current_time(statement, args, request.node.clock), selection
+    )
 
 
 def _marked(reply: Document, writer: Writer) -> Document:
