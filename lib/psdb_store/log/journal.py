@@ -5,8 +5,8 @@ write and one `fdatasync`. A batch starts with a marker line that records the la
 failed write or sync is fatal: the journal accepts nothing more and all waiters get the error.
 
 During a stream of small writes the last segment is preallocated with spaces, so that a sync need
-not update the file size (decision 0008). This padding is durably truncated when the journal goes
-idle and before a new segment starts. Crash recovery treats it as a torn tail.
+not update the file size (decision 0008). This padding is durably truncated when the journal has
+been idle for a while and before a new segment starts. Crash recovery treats it as a torn tail.
 
 Invariant: `write_through_bytes` is positive only while every appended entry is durable, no write is
 in flight, and the idle timer is set.
@@ -58,6 +58,8 @@ _WRITES_WITHOUT_WAIT: Final = 7
 """After a write has waited for a group commit in vain, this many writes skip the wait."""
 _WRITES_PER_PAD: Final = 8
 """Preallocate only if the padding holds at least this many writes."""
+_PADDED_IDLE_PERIODS: Final = 20
+"""The padding outlasts this many idle periods, because clients often write in bursts."""
 
 
 class Journal:
@@ -284,7 +286,8 @@ class Journal:
     def _flush(self) -> None:
         self._scheduled = False
         if self._pending and self.failure is None and self._writing is None:
-            self._write(*self._take_pending())
+            lines, first, end = self._take_pending()
+            self._write(self._prepare(lines, first), end)
 
     def _take_pending(self) -> tuple[list[bytes], int, Position]:
         """Return the next batch: its lines, the first index and the last position.
@@ -327,9 +330,18 @@ class Journal:
             limit = min(limit, self._padded) if self._disk.durable else limit
             self._prepare_write_through(limit - segment.size)
 
-    def _write(self, lines: list[bytes], first: int, end: Position) -> None:
-        """Send a batch to the journal thread. With no lines, only a marker line is written."""
-        work, self.write_through_bytes = self._prepare(lines, first), 0
+    def _write_marker(self, *, unpad: bool) -> None:
+        """Write a marker line without entries, and with `unpad`, truncate the padding."""
+        segment = self.segments[-1]
+        data, cut = self._lay_out(segment, [], 0), 0
+        self._busy_since = self._writes
+        if unpad and self._padded:
+            cut, self._padded = segment.size, 0
+        self._write(partial(_append_synced, self._file, data, cut=cut), self.durable)
+
+    def _write(self, work: Callable[[], DiskFile], end: Position) -> None:
+        """Send a write to the journal thread. It makes the log durable up to `end`."""
+        self.write_through_bytes = 0
         self._writing = asyncio.ensure_future(self._disk.submit(THREAD, work))
         self._writing.add_done_callback(lambda future: self._written(future, end))
 
@@ -337,15 +349,12 @@ class Journal:
         """Return a function that writes a batch, in a new segment if the last one is full."""
         segment, options = self.segments[-1], self.options
         is_full = segment.size >= self._segment_bytes
-        if lines and (is_full or segment.format < FORMAT):
+        if is_full or segment.format < FORMAT:
             format_ = max(segment.format, entry_format(lines[0]))
             is_used = segment.before.index < self.durable.index
             if format_ > segment.format or (is_used and is_full):
                 return self._prepare_segment(lines, first, format_, renewed=not is_used)
         start, data = segment.size, self._lay_out(segment, lines, first)
-        if not lines:
-            self._busy_since, padded, self._padded = self._writes, self._padded, 0
-            return partial(_append_synced, self._file, data, cut=padded and segment.size)
         if (
             segment.size > self._padded
             and self._disk.durable
@@ -446,21 +455,26 @@ class Journal:
 
     # -- idle handling ---------------------------------------------------------------------------
 
-    def _start_idle_timer(self) -> None:
-        loop = asyncio.get_running_loop()
-        self._idle_timer = loop.call_later(self.options.idle_seconds, self._on_idle, self._writes)
+    def _start_idle_timer(self, periods: int = 1) -> None:
+        self._idle_timer = asyncio.get_running_loop().call_later(
+            self.options.idle_seconds, self._on_idle, self._writes, periods
+        )
 
-    def _on_idle(self, writes: int) -> None:
+    def _on_idle(self, writes: int, periods: int) -> None:
         self._idle_timer = None
         if self.failure is not None or self._writing is not None or self._scheduled:
             self.write_through_bytes = 0  # force the next write to restart this timer
         elif writes != self._writes:
             self._start_idle_timer()
         elif self._marked_index < self.durable.index:
-            self._write([], 0, self.durable)
+            self._write_marker(unpad=False)
+        elif self._padded and periods < _PADDED_IDLE_PERIODS:
+            self._start_idle_timer(periods + 1)
+        elif self._padded:
+            self._write_marker(unpad=True)
 
     async def settle(self) -> None:
-        """Wait until all entries are durable and a marker line records that."""
+        """Wait until all entries are durable and a marker line records that; remove the padding."""
         while self.failure is None:
             if self._writing is not None:
                 await self._write_done
@@ -468,8 +482,8 @@ class Journal:
                 await self._sealing.stopped
             elif self._pending:
                 self._flush()
-            elif self._marked_index < self.durable.index:
-                self._write([], 0, self.durable)
+            elif self._marked_index < self.durable.index or self._padded:
+                self._write_marker(unpad=True)
             else:
                 return
 

@@ -11,7 +11,7 @@ from psdb_base.bson_codec import encode
 from psdb_base.errors import Code, MongoError
 from psdb_base.order import key
 from support.simdisk import SimDisk
-from support.store_kit import by_id, check_lines, open_engine, put, run, state_of
+from support.store_kit import DBPATH, by_id, check_lines, open_engine, put, run, state_of
 
 
 class QuickDisk(SimDisk):
@@ -40,6 +40,19 @@ async def ready(world, **options):
         write(engine, c, {"_id": 0, "n": n})
         await engine.committed(engine.log_end)
     return engine, c
+
+
+def test_the_padding_outlasts_a_short_pause_but_not_a_long_one():
+    async def scenario(world):
+        engine, c = await ready(world)
+        path = f"{DBPATH}/journal/{engine.journal.segments[-1].name}"
+        write(engine, c, {"_id": 1})
+        await asyncio.sleep(1)
+        assert world.disk.read(path).endswith(b" ")
+        await asyncio.sleep(2)
+        assert world.disk.read(path).endswith(b"}\n")
+
+    run(scenario, QuickDisk(1))
 
 
 def test_the_log_continues_across_padding_markers_and_segments():
