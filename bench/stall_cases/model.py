@@ -120,6 +120,8 @@ def rows(count: int) -> list[Document]:
 
 EMPTY = Data("nothing", lambda _: [])
 ROWS = Data("documents", rows)
+SCANNED = Data("scanned documents", lambda _: rows(1000))
+"""Enough documents for vectorized execution, whatever the size of the request."""
 INDEXED = Data("indexed documents", rows, None, ({"n": 1}, {"s": "text"}, {"at": "2dsphere"}))
 _VECTORS = {"type": "vector", "path": "at", "numDimensions": 2, "similarity": "euclidean"}
 SEARCHED = Data(

@@ -14,6 +14,7 @@ from stall_cases.model import (
     NESTED,
     POLYGON,
     ROWS,
+    SCANNED,
     SEARCHED,
     TEXT,
     WIDE,
@@ -246,7 +247,48 @@ def _stages() -> Iterator[Case]:
     )
 
 
+def _nested(operator: str, leaves: list[Any]) -> Any:
+    """Return a balanced tree in which no operator has more than ten operands."""
+    while len(leaves) > 1:
+        leaves = [{operator: leaves[at : at + 10]} for at in range(0, len(leaves), 10)]
+    return leaves[0]
+
+
+_MANY_OPERANDS: dict[str, Callable[[range], list[Document]]] = {
+    "$match": lambda ns: [{"$match": _nested("$or", [{"n": {"$lt": -n}} for n in ns])}],
+    "$project": lambda ns: [{"$project": {f"f{n}": {"$add": ["$n", n]} for n in ns}}],
+    "$group": lambda ns: [{"$group": {"_id": "$g", **{f"f{n}": {"$max": "$x"} for n in ns}}}],
+    "$sortByCount": lambda ns: [{"$sortByCount": _nested("$add", ["$n"] * len(ns))}],
+    "$set": lambda ns: [{"$set": {"n": {"$add": ["$n", 1]}}} for _ in ns[::20]],
+}
+
+
+def _vectorized() -> Iterator[Case]:
+    for name, _data, make, limit in _FILTER_OPERANDS:
+        if name in ("$in", "$or"):
+            yield operand(
+                "filter",
+                name,
+                lambda n, make=make: find(make(n)),
+                10_000 if name == "$or" else limit,  # each branch may test each document
+                usual=100,
+                data=SCANNED,
+                variant="vectorized, large operand",
+            )
+    for name, stages in _MANY_OPERANDS.items():
+        yield operand(
+            "stage",
+            name,
+            lambda n, stages=stages: aggregate(*stages(range(n)), {"$count": "n"}),
+            4000,
+            usual=40,
+            data=SCANNED,
+            variant="vectorized, many operands",
+        )
+
+
 def cases() -> Iterator[Case]:
+    yield from _vectorized()
     yield from _filters()
     yield from _updates()
     yield from _stages()

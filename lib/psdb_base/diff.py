@@ -20,12 +20,13 @@ Field names are literal: `.`, `$` and the empty name have no special meaning.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from itertools import compress, islice
+from itertools import compress
 from operator import is_not
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from psdb_base import order
 from psdb_base.bson_codec import encode
+from psdb_base.paced_sort import paced_sorted
 from psdb_base.pausing import CHUNK, paced
 from psdb_base.values import Document
 
@@ -151,13 +152,13 @@ def _diff_objects(
         count = len(unmoved)
     if along is not None:
         # MongoDB applies and logs the paths of an update in the order of their names.
-        changed.sort()
-        removed.sort()
+        changed = sorted(changed) if count <= CHUNK else paced_sorted(changed)
+        removed = removed and paced_sorted(removed)
     updated: Document = {}
     inner: Document = {}
     for name in changed if count <= CHUNK else paced(changed):
         _diff_values(name, old[name], new[name], updated, inner, levels, along)
-    added = dict(islice(new.items(), count, None)) if len(new) > count else {}
+    added = {name: new[name] for name in paced(list(new)[count:])} if len(new) > count else {}
     delta: Document = {}
     if removed:
         delta["d"] = removed

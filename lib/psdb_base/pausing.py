@@ -44,11 +44,12 @@ LONG_SCAN_BYTES: Final = 16 * 1024
 CHUNK: Final = 1024
 
 _PURE_PACKAGES: Final = ("psdb_base.", "psdb_query.")
-_STATEFUL_PACKAGES: Final = ("psdb_query.columnar.", "psdb_query.search.vector.")
-"""The parts of the pure packages that work on caches and indexes, which writes change."""
+_STATEFUL_PACKAGES: Final = ("psdb_query.search.vector.",)
+"""The parts of the pure packages that work on indexes, which writes change."""
 _AWAITS: Final = 0x80 | 0x100 | 0x200
 """The code flags of coroutines, generator-based coroutines and asynchronous generators."""
 _CALLS_PER_COUNT: Final = 32
+_PAUSES_PER_MAINTENANCE: Final = 8
 _CHECK_SECONDS: Final = 0.05
 _PAUSED: Final = object()
 _pausable: Final[set[types.CodeType]] = set()
@@ -69,8 +70,10 @@ class Pause:
         is_overdue: The running request has missed a pause, so its next checkpoint should yield.
         count: The pauses so far. If a call leaves it unchanged, no other request ran meanwhile.
         submit: Runs a function on the thread of `off_loop`. Only a server process has one.
+        maintain: Does periodic work of the process during a long request, if there is any.
     """
 
+    maintain: Callable[[], None] | None = None
     submit: Callable[[Callable[[], Any]], Awaitable[Any]] | None = None
     is_overdue = False
     count = 0
@@ -260,7 +263,7 @@ def _host(coroutine: Coroutine[Any, Any, T]) -> Generator[Any, Any, T]:
         return cast("T", (yield from cast("Any", coroutine)))
     resume: Callable[[Any], Any] = coroutine.send
     argument: Any = None
-    has_paused = False
+    pauses = 0
     while True:
         host: Any = getcurrent()
         try:
@@ -275,11 +278,14 @@ def _host(coroutine: Coroutine[Any, Any, T]) -> Generator[Any, Any, T]:
             argument = None
             try:
                 if outcome is _PAUSED:
-                    if not has_paused:
+                    pauses += 1
+                    if pauses == 1:
                         # A request begins while the loop handles I/O. The next slice would run
                         # before the loop polls again, so others would wait for both.
-                        has_paused = True
                         yield
+                    elif pauses % _PAUSES_PER_MAINTENANCE == 0 and Pause.maintain is not None:
+                        yield
+                        Pause.maintain()
                     yield  # what `asyncio.sleep(0)` does
                 else:
                     yield from _briefly(outcome).__await__()

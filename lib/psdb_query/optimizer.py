@@ -79,8 +79,10 @@ def _prune_fields(stages: list[Stage]) -> list[Stage]:
     """
     result = list(stages)
     for at, stage in enumerate(stages):
+        if not isinstance(stage, (LookupStage, UnwindStage)):
+            continue
         end = next((later for later in stages[at + 1 :] if later.reads_exhaustive), None)
-        if isinstance(stage, (LookupStage, UnwindStage)) and isinstance(end, GroupStage):
+        if isinstance(end, GroupStage):
             paths = needed_paths(stages[at + 1 :])
             if paths is not None:
                 roots = sorted({path.partition(".")[0] for path in paths})

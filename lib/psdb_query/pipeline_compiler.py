@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from psdb_base.errors import Code, MongoError
 from psdb_base.large_requests import retain
 from psdb_base.limits import PIPELINE_STAGES_MAX
+from psdb_base.pausing import paced
 from psdb_base.values import Document
 from psdb_query.context import CompileContext
 from psdb_query.sizes import GUARDED_STAGES
@@ -156,7 +157,9 @@ def _parse_stages(elements: list[Any], context: StageContext) -> list[Stage]:
     then other syntax errors, and then the errors of constant folding.
     """
     try:
-        return [stage for element in elements for stage in _parse_stage(element, context)]
+        return [
+            stage for element in paced(elements, 100) for stage in _parse_stage(element, context)
+        ]
     except MongoError:
         if not context.depth:
             for element in elements:

@@ -56,6 +56,16 @@ def keep_pauses_short() -> None:
     gc.callbacks.append(_on_collection)
 
 
+def freeze_huge() -> None:
+    """Freeze the huge containers that have appeared since the last call.
+
+    Filling a container with strings or numbers triggers no collection. Without this, the next one
+    would visit all such containers of a long request at once.
+    """
+    if _are_huge(gc.get_objects()):
+        gc_freeze()
+
+
 def _on_collection(phase: str, info: dict[str, int]) -> None:
     if phase == "stop" and info["generation"] == 2:
         survivors = gc.get_objects(generation=2)

@@ -163,6 +163,7 @@ async def _serve(
     log.info(23285, "PSDB starting", role=options.command, dbPath=getattr(options, "dbpath", None))
     log.info(23403, "Build Info", buildInfo=build_info())
     collector.keep_pauses_short()
+    Pause.maintain = collector.freeze_huge
     Pause.submit = partial(world.disk.submit, "long calls")
     try:
         await _start(servers, options)

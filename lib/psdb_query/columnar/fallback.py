@@ -7,6 +7,7 @@ from typing import Final, ParamSpec, TypeVar
 
 from psdb_base.errors import MongoError
 from psdb_base.numpy_import import np
+from psdb_base.pausing import pace
 from psdb_query import steps
 from psdb_query.stages.model import is_deferrable
 
@@ -14,7 +15,9 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 _LOOP_STEPS_MAX: Final = 100_000
-"""The budget for row code that loops over arrays within one batch, which blocks the event loop."""
+"""The budget for row code that loops over arrays within one batch, which is not given a thread."""
+_KERNEL_STEPS: Final = 80
+_ROWS_PER_STEP: Final = 64
 
 
 class UnsupportedError(Exception):
@@ -25,6 +28,11 @@ def require(condition: object) -> None:
     """Raise UnsupportedError unless a kernel's precondition holds."""
     if not condition:
         raise UnsupportedError
+
+
+def count_kernel(rows: int) -> None:
+    """Count one condition or expression, so that a query with thousands of them pauses."""
+    pace(_KERNEL_STEPS + rows // _ROWS_PER_STEP)
 
 
 def attempt(work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T | None:

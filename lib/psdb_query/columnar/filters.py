@@ -18,6 +18,7 @@ from msgspec import Struct
 
 from psdb_base.numpy_import import np
 from psdb_base.paths import array_index
+from psdb_base.pausing import paced
 from psdb_query.columnar.column import (
     ARRAY,
     DATE,
@@ -31,12 +32,13 @@ from psdb_query.columnar.column import (
     used_strings,
 )
 from psdb_query.columnar.expressions.core import Scope, evaluate, is_vectorizable, truth
+from psdb_query.columnar.fallback import count_kernel
 from psdb_query.columnar.nested import distinct_values, pruned
 from psdb_query.columnar.ordering import EXACT_BITS
 from psdb_query.columnar.segments import Ints, Mask, owners_of
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import tree
-from psdb_query.filters.build import compile_test, is_leaf, looks_at_elements
+from psdb_query.filters.build import compile_test, implied_in, is_leaf, looks_at_elements
 from psdb_query.filters.filter import Filter, conjuncts, is_costly, walk
 from psdb_query.filters.predicates import PLAIN_NUMBERS, RELATIONS
 from psdb_query.filters.traverse import Test
@@ -61,7 +63,7 @@ class ColumnFilter:
         context, parts = filter_.context, conjuncts(filter_.tree)
         # An `$expr` can fail, so it must not overtake a condition that stays behind.
         count = len(list(takewhile(partial(_is_supported, ctx=context), parts)))
-        self._matches = _all_of([_compile(part, context) for part in parts[:count]])
+        self._matches = _all_of([_compile(part, context) for part in paced(parts[:count], 50)])
         self.is_selective = count > 0
         rest = tree.And(tuple(parts[count:]))
         self.rest = Filter(filter_.spec, rest, context) if rest.children else None
@@ -81,7 +83,7 @@ class ColumnFilter:
 
 
 def _is_supported(root: tree.Node, ctx: CompileContext) -> bool:
-    for node in walk(root):
+    for node in paced(walk(root)):
         if isinstance(node, tree.ExprNode):
             if ctx.collation is not None or not is_vectorizable(node.expression):
                 return False
@@ -104,11 +106,12 @@ def _compile(node: Any, ctx: CompileContext) -> Match:
         case tree.Always():
             return lambda documents, _env: np.full(len(documents), node.value)
         case tree.And():
-            return _all_of([_compile(child, ctx) for child in node.children])
+            return _all_of([_compile(child, ctx) for child in paced(node.children, 50)])
         case tree.Nor():
-            return _all_of([_negated(_compile(child, ctx)) for child in node.children])
+            return _all_of([_negated(_compile(child, ctx)) for child in paced(node.children, 50)])
         case tree.Or():
-            return _negated(_compile(tree.Nor(node.children), ctx))
+            some, implied = _negated(_compile(tree.Nor(node.children), ctx)), implied_in(node)
+            return some if implied is None else _all_of([_compile(implied, ctx), some])
         case tree.Not():
             return _negated(_compile(node.child, ctx))
         case tree.ExprNode():
@@ -126,6 +129,9 @@ def _all_of(matches: Sequence[Match]) -> Match:
     def match_all(documents: Column, env: Env) -> Mask:
         mask = np.ones(len(documents), bool)
         for match in matches:
+            if not mask.any():
+                break
+            count_kernel(len(documents))
             mask = _where(documents, mask, lambda some: match(some, env))  # noqa: B023
         return mask
 
@@ -226,6 +232,7 @@ def _conjunction(nodes: Sequence[tree.Node], ctx: CompileContext) -> ColumnTest:
     def test_all(values: Column) -> Mask:
         mask = np.ones(len(values), bool)
         for test in tests:
+            count_kernel(len(values))
             mask &= test(values)
         return mask
 
@@ -317,7 +324,9 @@ def _membership(node: tree.In) -> Kernel | None:
     if node.regexes or not types:
         return None
     if len(types) == 1 and (tag := _TEXTUAL.get(type(node.values[0]))):
-        return _on_dictionary(tag, partial(map, frozenset(map(str, node.values)).__contains__))
+        return _on_dictionary(
+            tag, partial(map, frozenset(map(str, paced(node.values))).__contains__)
+        )
     if not types <= PLAIN_NUMBERS - {float}:
         return None
     wanted = np.array(node.values, np.int64)

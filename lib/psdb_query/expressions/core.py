@@ -24,7 +24,8 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import counting, pace, paced, with_pause_points
+from psdb_base.large_requests import retain
+from psdb_base.pausing import CHUNK, counting, pace, paced, with_pause_points
 from psdb_base.values import MISSING, UNDEFINED
 from psdb_query import steps
 from psdb_query.context import SCRIPT, SLOT_BASED, VOLATILE, CompileContext, Env, Evaluate
@@ -36,6 +37,7 @@ T = TypeVar("T")
 EMPTY: Final[frozenset[str]] = frozenset()
 WHOLE_DOCUMENT: Final[frozenset[str]] = frozenset(("",))
 _OPERANDS_PER_COUNT: Final = 64
+_UNCOUNTED_MAX: Final = 256
 FOLD_STEPS_MAX: Final = 100_000
 """The step budget for constant folding. Costlier expressions are evaluated at run time."""
 PATH_PARTS_MAX: Final = 200
@@ -64,6 +66,7 @@ class Expr(Struct, frozen=True):
         operator, argument, operands: The syntax tree, from which `psdb_query.columnar` evaluates
             whole batches. `argument` is the operator's specification, or the parts of a path.
         function: Computes the result from the values of the operands, if that is possible.
+        uncounted: The nodes of the tree whose evaluation counts no steps toward a pause.
     """
 
     evaluate: Evaluate
@@ -76,6 +79,7 @@ class Expr(Struct, frozen=True):
     argument: Any = None
     operands: tuple[Expr, ...] = ()
     function: Callable[..., Any] | None = None
+    uncounted: int = 1
 
 
 class Operator(Struct, frozen=True):
@@ -130,18 +134,22 @@ def derive(
     evaluate: Evaluate, operands: Iterable[Expr], operator: str = "", argument: Any = None
 ) -> Expr:
     """Build an expression with the dependencies of its operands; constant if they all are."""
-    is_constant = True
+    is_constant, uncounted = True, 1
     operands = tuple(operands)
     all_paths: set[str] = set()
     all_variables: set[str] = set()
     for operand in paced(operands):
         is_constant = is_constant and operand.is_constant
+        uncounted += operand.uncounted
         all_paths |= operand.paths
         all_variables |= operand.variables
     paths, variables = frozenset(all_paths), frozenset(all_variables)
+    if uncounted > _UNCOUNTED_MAX:
+        evaluate, uncounted = counting(evaluate, uncounted), 0
     return Expr(
-        evaluate, is_constant, paths, MISSING, None, variables, operator, argument, operands
-    )
+        evaluate, is_constant, paths, MISSING, None, variables, operator, argument, operands, None,
+        uncounted,
+    )  # fmt: skip
 
 
 def applying(function: Callable[..., Any], evaluate: Evaluate, operands: Iterable[Expr]) -> Expr:
@@ -515,6 +523,8 @@ def compile_args(
 
 def with_counts(operands: list[Expr]) -> list[Expr]:
     """Make some of many operands count steps, so that a loop over them has pause points."""
+    if len(operands) > CHUNK:
+        retain(operands)  # constant folding would free them all at once
     for at in range(_OPERANDS_PER_COUNT, len(operands), _OPERANDS_PER_COUNT):
         operand = operands[at]
         operands[at] = replace(operand, evaluate=counting(operand.evaluate, _OPERANDS_PER_COUNT))

@@ -13,7 +13,7 @@ from typing import Any, Final
 import orjson
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import paced
+from psdb_base.pausing import BYTES_PER_STEP, pace, paced
 from psdb_query import numeric
 from psdb_query.expressions.core import is_nullish
 from psdb_query.sizes import check_expanded, check_text_length, checked_text
@@ -67,6 +67,7 @@ def read_json(text: str) -> Any:
         value = orjson.loads(text.removeprefix("\ufeff"))
     except orjson.JSONDecodeError:
         raise _invalid() from None
+    pace(len(text) // BYTES_PER_STEP)
     if type(value) not in (dict, list):
         raise _invalid(": Unexpected standalone value")
     return _to_bson(value, 1)
@@ -82,7 +83,7 @@ def _to_bson(value: Any, depth: int) -> Any:
         raise _invalid(f": Result exceeds maximum depth limit of {_DEPTH_MAX} levels of nesting")
     if kind is list:
         return [_to_bson(element, depth + 1) for element in counted_if_long(value)]
-    if any("\0" in name for name in value):
+    if any("\0" in name for name in paced(value)):
         raise _invalid(": Illegal embedded null byte")
     return {name: _to_bson(field, depth + 1) for name, field in paced(value.items())}
 

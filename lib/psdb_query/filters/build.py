@@ -12,7 +12,7 @@ from typing import Any, Final, TypeAlias
 from psdb_base import order
 from psdb_base.errors import Code, MongoError
 from psdb_base.exact_codec import regex_options
-from psdb_base.pausing import CHUNK, paced, with_pause_points
+from psdb_base.pausing import CHUNK, counting, paced, with_pause_points
 from psdb_base.values import MISSING, Symbol
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import predicates, tree
@@ -22,8 +22,10 @@ from psdb_query.filters.traverse import Test, match_path
 Match: TypeAlias = Callable[[Any, Env], bool]
 
 _NO_ENV: Final[Env] = {}
+_LISTS: Final = (tree.And, tree.Nor, tree.Or)
+_NESTED_COUNTED_MIN: Final = 4
 _EQUALITY_SET_MIN: Final = 16
-"""This many equalities on one path, as `$all` produces, are matched as a set in a single pass."""
+"""This many equalities on one path, as in `$all` or `$or`, are matched as a set in one pass."""
 
 
 def compile_match(node: tree.Node, ctx: CompileContext) -> Match:
@@ -44,6 +46,36 @@ def is_leaf(node: tree.Node) -> bool:
 def looks_at_elements(node: Any) -> bool:
     """Return whether the node also tests the elements of an array at the end of its path."""
     return type(node) not in _WHOLE_ARRAY
+
+
+def implied_in(node: tree.Or) -> tree.In | None:
+    """Return an `$in` that every match of a long `$or` satisfies, or None.
+
+    With it, one lookup rejects a document that has none of a list of compound keys.
+    """
+    if len(node.children) < _EQUALITY_SET_MIN:
+        return None
+    values: dict[str, list[Any]] = {path: [] for path in _equalities(node.children[0])}
+    for child in paced(node.children, 3):
+        found = _equalities(child)
+        if not values.keys() <= found.keys():
+            values = {path: column for path, column in values.items() if path in found}
+        if not values:
+            return None
+        for path, column in values.items():
+            column.append(found[path])
+    path = max(values, key=lambda path: len(set(map(order.key, values[path][:_EQUALITY_SET_MIN]))))
+    return tree.In(path, tuple(values[path]))
+
+
+def _equalities(node: tree.Node) -> dict[str, Any]:
+    """Return the values that the conjuncts of a node require, by path."""
+    parts = node.children if isinstance(node, tree.And) else (node,)
+    return {
+        part.path: part.value
+        for part in paced(parts)
+        if isinstance(part, tree.Compare) and part.op == "$eq"
+    }
 
 
 _WHOLE_ARRAY: Final = frozenset({tree.ElemMatchObject, tree.ElemMatchValue, tree.Size})
@@ -272,8 +304,19 @@ def _equality_path(node: tree.Node) -> str | None:
     return None
 
 
+def _in_turn(matches: list[Match], node: tree.And | tree.Or) -> list[Match]:
+    """Add pause points to the matches of a node's children, if there are many or they nest."""
+    matches = with_pause_points(matches)
+    nested = sum(
+        [len(child.children) for child in paced(node.children) if isinstance(child, _LISTS)]
+    )
+    if nested >= _NESTED_COUNTED_MIN:
+        matches[0] = counting(matches[0], nested)
+    return matches
+
+
 def _match_and(node: tree.And, ctx: CompileContext) -> Match:
-    matches = with_pause_points(_conjuncts(node.children, ctx))
+    matches = _in_turn(_conjuncts(node.children, ctx), node)
     if not matches:
         return lambda _document, _env: True
     if len(matches) == 2:
@@ -290,7 +333,7 @@ def _match_and(node: tree.And, ctx: CompileContext) -> Match:
 
 
 def _match_or(node: tree.Or, ctx: CompileContext) -> Match:
-    matches = with_pause_points([compile_match(child, ctx) for child in paced(node.children, 10)])
+    matches = _in_turn([compile_match(child, ctx) for child in paced(node.children, 10)], node)
 
     def match_any(document: Any, env: Env) -> bool:
         for match in matches:  # noqa: SIM110 -- a generator would cost a frame
@@ -298,7 +341,11 @@ def _match_or(node: tree.Or, ctx: CompileContext) -> Match:
                 return True
         return False
 
-    return match_any
+    implied = implied_in(node)
+    if implied is None:
+        return match_any
+    is_candidate = compile_match(implied, ctx)
+    return lambda document, env: is_candidate(document, env) and match_any(document, env)
 
 
 def _match_nor(node: tree.Nor, ctx: CompileContext) -> Match:

@@ -187,7 +187,12 @@ class _Densifier:
 
     def _advance(self, partition: _Partition, end: Any) -> Iterator[Document]:
         """Generate documents after the last grid point up to but excluding `end`."""
-        following = self.range.after(partition.last)
+        following, step = self.range.after(partition.last), self.range.step
+        if type(following) is type(step) is type(end) is int:  # the fast path
+            for value in range(following, end, step):
+                yield self._make(partition, value)
+                partition.last = value
+            following = self.range.after(partition.last)
         while order.compare(following, end) < 0:
             yield self._make(partition, following)
             partition.last = following

@@ -16,6 +16,7 @@ from bson.int64 import Int64
 
 from psdb_base import order
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import pace, paced
 from psdb_base.values import MISSING, Document
 from psdb_query.accumulators.core import (
     COLUMNS,
@@ -286,7 +287,7 @@ class GroupTable:
         slots = self.slots_of(parts, len(batch))
         if len(self.columns) > 1:
             env = {**env, COLUMNS: (batch, {})}
-        for column in self.columns:
+        for column in paced(self.columns, len(batch)):
             column.take(slots, batch, env)
 
     def _first_positions(self, slots: Sequence[int]) -> Iterable[int]:
@@ -302,7 +303,7 @@ class GroupTable:
     def _open(self, ids: list[Any]) -> None:
         self.ids += ids
         self.ids_bytes += sizes_of(ids)
-        for column in self.columns:
+        for column in paced(self.columns, len(ids)):
             column.open(ids)
 
     def _merge(self, batch: Batch) -> None:
@@ -311,6 +312,7 @@ class GroupTable:
         if len(self.slots) > len(self.ids):
             self._open([ids[at] for at in self._first_positions(slots)])
         for field, column in zip(self.stage.accumulators, self.columns, strict=True):
+            pace(len(batch))
             for slot, doc in zip(slots, batch, strict=True):
                 column.merge(slot, doc[field])
 
@@ -370,10 +372,11 @@ class GroupTable:
         finish: list[Callable[[int], Any]] = [
             column.partial if self.stage.partial else column.finish for column in self.columns
         ]
-        results = [list(map(finish_slot, slots)) for finish_slot in finish]
+        results = [list(map(finish_slot, slots)) for finish_slot in paced(finish, len(slots))]
         names = ("_id", *self.stage.accumulators)
         ids = self.ids[slots.start : slots.stop]
-        return [dict(zip(names, values, strict=True)) for values in zip(ids, *results, strict=True)]
+        rows = paced(list(zip(ids, *results, strict=True)), len(names))
+        return [dict(zip(names, values, strict=True)) for values in rows]
 
 
 def make_group(spec: Document, context: StageContext) -> GroupStage:
@@ -383,7 +386,7 @@ def make_group(spec: Document, context: StageContext) -> GroupStage:
     accumulators: dict[str, Accumulator] = {}
     marks = {"$willBeMerged": False, "$doingMerge": False}
     ctx = context.expressions
-    for name, value in spec.items():
+    for name, value in paced(spec.items(), 20):
         if name == "_id":
             key = GroupKey(value, ctx)
         elif name in marks and context.place == "internal":

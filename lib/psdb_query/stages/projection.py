@@ -124,14 +124,14 @@ def _top_level_projection(
             return None
 
     def project(batch: Batch, env: Env) -> Batch:
-        found = [(name, values(batch, env)) for name, values in columns]
+        found = [(name, values(batch, env)) for name, values in paced(columns, len(batch))]
         if projection.kind == "inclusion":
             result = [{n: v for n, v in doc.items() if n in kept} for doc in batch]
         elif dropped:
             result = [{n: v for n, v in doc.items() if n not in dropped} for doc in batch]
         else:
             result = list(map(dict, batch))
-        for name, values in found:
+        for name, values in paced(found, len(batch)):
             for doc, value in zip(result, values, strict=True):
                 if value is not MISSING:
                     doc[name] = value

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Callable
 from typing import TYPE_CHECKING, Final
 
 from psdb_base.limits import YIELD_DOCUMENTS
+from psdb_base.pausing import pausable
 from psdb_query.stages.pipeline import Pipeline, gains_from_columns
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.pipelines.source_planning import PlannedSource
@@ -40,6 +41,7 @@ class ColumnSource:
         self.read_ahead: list[Record] = []
 
     @property
+    @pausable
     def is_cached(self) -> bool:
         """Whether the plan is a scan of cached columns that has not started yet."""
         execution = self._execution
@@ -47,6 +49,7 @@ class ColumnSource:
             return False
         return execution.root.offers_batches
 
+    @pausable
     async def is_large(self, op: Operation) -> bool:
         """Return whether to call `batches`. If not, `read_ahead` precedes the plan's other rows."""
         if not may_vectorize(self._query):
@@ -68,6 +71,7 @@ class ColumnSource:
             size += len(records[0].raw) * len(records) if records else 0
             await op.checkpoint(YIELD_DOCUMENTS)
 
+    @pausable
     async def batches(self, current_op: Callable[[], Operation]) -> AsyncIterator[Column]:
         """Yield the results. Each `getMore` has its own operation, to which the work is charged."""
         from psdb_store.columns.reader import ColumnReader

@@ -377,6 +377,7 @@ def run_over(
     return pipeline.run(source, run, skip_stages=found.done)
 
 
+@pausable
 async def _run_adaptively(
     ports: Ports,
     pipeline: Pipeline,

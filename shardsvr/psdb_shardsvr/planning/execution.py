@@ -88,6 +88,7 @@ class Execution:
         self.returned += len(batch)
         return batch
 
+    @pausable
     def next_columns(self) -> Column:
         """Return the next matches, possibly none, of a plan that is just a `ColumnScan`."""
         assert isinstance(self.root, ColumnScan)

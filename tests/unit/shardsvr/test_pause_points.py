@@ -7,6 +7,7 @@ ones. Work is counted in function calls.
 from __future__ import annotations
 
 import asyncio
+import json
 import math
 import sys
 from collections.abc import Callable
@@ -17,8 +18,10 @@ import pytest
 from psdb_base import paced_sort, pausing
 from psdb_base.limits import PIPELINE_STAGES_MAX
 from psdb_base.pausing import LargeDocuments
+from psdb_query.expressions import core
 from psdb_query.stages import lookup_plans
 from psdb_shardsvr.planning.access_paths import text
+from psdb_shardsvr.planning.stages import column_scan
 from support.slices import sample
 from support.stall_kit import IN_TRANSACTION, Deployment, Doc, on_deployment
 from support.work import LoopWork
@@ -90,6 +93,7 @@ REQUESTS: dict[str, Callable[[int], Doc]] = {
     "$switch": lambda n: value(
         {"$switch": {"branches": [{"case": "$f", "then": 1}] * (n // 4), "default": 1}}
     ),
+    "$toObject": lambda n: value({"$toObject": json.dumps({f"f{v}": 1 for v in range(n)})}),
     "$redact": lambda _: aggregate({"$redact": "$$DESCEND"}),
 }
 
@@ -112,6 +116,38 @@ def test_a_large_request_is_sliced_and_linear(name: str) -> None:
         _, small, large = works
         assert large.total < 6 * small.total
         assert large.longest < large.total / 3
+
+    on_deployment(scenario)
+
+
+def nested(operator: str, leaf: Any, depth: int) -> Any:
+    return {operator: [nested(operator, leaf, depth - 1)] * 3} if depth else leaf
+
+
+MANY_OPERANDS: dict[str, Doc] = {
+    "$match": {"$match": nested("$or", {"n": {"$lt": 0}}, 4)},
+    "$sortByCount": {"$sortByCount": nested("$add", "$n", 4)},
+    "$project": {"$project": {f"f{v}": {"$add": ["$n", v]} for v in range(81)}},
+    "$group": {"$group": {"_id": "$n", **{f"f{v}": {"$max": "$n"} for v in range(81)}}},
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_vectorized", [True, False])
+@pytest.mark.parametrize("name", sample(list(MANY_OPERANDS), 1))
+def test_many_operands_on_a_batch_are_sliced(
+    name: str, is_vectorized: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(column_scan, "_DOCUMENTS_MIN", 200 if is_vectorized else 201)
+    monkeypatch.setattr(core, "_UNCOUNTED_MAX", 16)
+
+    async def scenario(server: Deployment) -> None:
+        await server.run({"insert": "c", "documents": [{"n": n} for n in range(200)]})
+        command = aggregate(MANY_OPERANDS[name])
+        explained = await server.run({"explain": command, "verbosity": "executionStats"})
+        assert ("vectorizedDocs" in repr(explained)) == is_vectorized
+        work = await server.work_of(command)
+        assert work.longest < work.total / 4
 
     on_deployment(scenario)
 

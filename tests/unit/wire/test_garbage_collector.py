@@ -36,12 +36,42 @@ print(max(looked_at), gc.collect())
 """
 
 
+LONG_REQUEST = """
+import asyncio, gc
+from psdb_base.pausing import PAUSE_STEPS, Pause, hosted, pace, pausable
+from psdb_world import collector
+
+@pausable
+async def request():
+    lists = []
+    for _ in range(5):
+        lists.append([b""] * 600_000)  # which triggers no collection
+        for _ in range(8):
+            pace(PAUSE_STEPS)
+    print(sum(type(each) is list and len(each) == 600_000 for each in gc.get_objects()))
+
+collector.keep_pauses_short()
+asyncio.run(hosted(request()))
+Pause.maintain = collector.freeze_huge
+asyncio.run(hosted(request()))
+"""
+
+
+def numbers_printed_by(program: str) -> list[int]:
+    done = subprocess.run(
+        [sys.executable, "-c", program], capture_output=True, text=True, cwd=ROOT, check=True
+    )
+    return list(map(int, done.stdout.split()))
+
+
+@pytest.mark.slow
+def test_a_long_request_leaves_no_huge_containers_to_the_next_collection() -> None:
+    assert numbers_printed_by(LONG_REQUEST) == [5, 0]
+
+
 @pytest.mark.slow
 def test_growing_data_is_frozen_and_garbage_is_not() -> None:
     """The collector never has many containers to scan, and the frozen objects are live."""
-    done = subprocess.run(
-        [sys.executable, "-c", PROGRAM], capture_output=True, text=True, cwd=ROOT, check=True
-    )
-    most, garbage = map(int, done.stdout.split())
+    most, garbage = numbers_printed_by(PROGRAM)
     assert most < 120_000
     assert garbage < 30  # of 5,000: the one that was live at each freeze

@@ -27,7 +27,7 @@ from psdb_query.columnar.column import (
     OTHER,
     Column,
 )
-from psdb_query.columnar.fallback import UnsupportedError, require
+from psdb_query.columnar.fallback import UnsupportedError, count_kernel, require
 from psdb_query.columnar.nested import arrays, distinct_rows, objects, pruned
 from psdb_query.columnar.segments import Array, Ints, Mask, segment_sums
 from psdb_query.context import VOLATILE, Env
@@ -74,6 +74,7 @@ def evaluate(expr: Expr, scope: Scope) -> Column:
     """Evaluate an expression for every row."""
     if not len(scope):
         return Column.filled(MISSING, 0)
+    count_kernel(len(scope))
     kernel = _kernel_of(expr.operator)
     if kernel is not None:
         try:

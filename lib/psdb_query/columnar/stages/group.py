@@ -14,7 +14,7 @@ from psdb_query.accumulators.table import VECTORIZED
 from psdb_query.columnar.accumulators import REDUCERS, Groups
 from psdb_query.columnar.column import IN_HEAP, Column, batch_of
 from psdb_query.columnar.expressions.core import Scope, evaluate, is_vectorizable
-from psdb_query.columnar.fallback import attempt, require
+from psdb_query.columnar.fallback import attempt, count_kernel, require
 from psdb_query.columnar.nested import distinct_rows, pruned
 from psdb_query.columnar.ordering import sort_keys
 from psdb_query.columnar.segments import factorize
@@ -112,6 +112,7 @@ class Group(ColumnStage[GroupStage]):
         names = [accumulator.name for accumulator in self.stage.accumulators.values()]
         for name, states, values in zip(names, table.columns, inputs.arguments, strict=True):
             if name in VECTORIZED:
+                count_kernel(len(values))
                 REDUCERS[name](states, values, groups)
                 await run.ports.checkpoint(len(groups))
                 continue

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from functools import cached_property, partial
+from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
 from psdb_base.errors import MongoError
@@ -22,15 +23,15 @@ from psdb_query.columnar.stages.model import (
 from psdb_query.context import Env
 from psdb_query.filters import Filter
 from psdb_query.stages.match import MatchStage
-from psdb_query.stages.model import Run, is_deferrable
+from psdb_query.stages.model import Run, Stage, is_deferrable
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.slicing import LimitStage, SampleStage, SkipStage
 
 
 class Match(ColumnTransform[MatchStage]):
-    @cached_property
-    def _filter(self) -> ColumnFilter:
-        return ColumnFilter(self.stage.filter)
+    def __init__(self, stage: MatchStage, later: Sequence[Stage]) -> None:
+        super().__init__(stage, later)
+        self._filter = ColumnFilter(stage.filter)
 
     def transform(self, batch: Column, env: Env) -> Column:
         return self._filter.select(batch, env)

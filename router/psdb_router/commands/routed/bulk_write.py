@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
+from psdb_base.large_requests import retain
 from psdb_base.pausing import paced, pausable
 from psdb_base.shard_versions import RoutingMetadata
 from psdb_base.values import Document
@@ -29,7 +30,7 @@ from psdb_wire.frames import BODY_AT, Message
 @pausable
 async def bulk_write(request: Request[Router]) -> Any:
     router, message = request.node, request.message
-    body = dict(request.body)
+    body = retain(dict(request.body))
     _decode_sequence(body, message, "nsInfo")
     rows = body.get("nsInfo")
     if request.db != "admin" or type(rows) is not list:
@@ -64,7 +65,7 @@ async def bulk_write(request: Request[Router]) -> Any:
         request = replace(request, args=request.command.field_set.parse(body, GENERIC_FIELDS))
     if not request.args["ops"]:
         return await _forward_whole(request, targets)
-    return await _by_operation(request)
+    return await _by_operation(retain(request))
 
 
 @pausable
@@ -102,7 +103,7 @@ async def _by_operation(request: Request[Router]) -> RawReply:
     passthrough = Passthrough.of(request)
     options = passthrough.command_fields("bulkWrite", "ops", "nsInfo", "cursor", "errorsOnly")
     ordered = bool(body.get("ordered", True))
-    rows: list[Document] = []
+    rows: list[Document] = retain([])
     counts = dict.fromkeys(
         ("nErrors", "nInserted", "nMatched", "nModified", "nUpserted", "nDeleted"), 0
     )

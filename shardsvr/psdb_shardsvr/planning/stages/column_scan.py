@@ -53,6 +53,7 @@ class ColumnScan(CollectionScan):
     def __init__(self, query: Query, selector: Selector | None) -> None:
         super().__init__(query.state, selector)
         self._query = query
+        self._compiled: ColumnFilter | None = None
         self._rows_until = 0
         self._debt = 0
         self.vectorized = 0
@@ -63,13 +64,17 @@ class ColumnScan(CollectionScan):
 
         return ColumnReader(self._collection)
 
-    @cached_property
+    @property
+    @pausable
     def _column_filter(self) -> ColumnFilter:
-        from psdb_query.columnar.filters import ColumnFilter
+        if self._compiled is None:  # `cached_property` would prevent pauses
+            from psdb_query.columnar.filters import ColumnFilter
 
-        return ColumnFilter(self._query.filter)
+            self._compiled = ColumnFilter(self._query.filter)
+        return self._compiled
 
     @property
+    @pausable
     def offers_batches(self) -> bool:
         """Whether `pull_batch` may be used: it applies the whole filter, and nothing was read."""
         return self._after is None and self._column_filter.rest is None
@@ -105,6 +110,7 @@ class ColumnScan(CollectionScan):
         self._debt = _PULL_MAX
         return False
 
+    @pausable
     def pull_batch(self) -> Column:
         """Return the matches among the next documents, possibly none."""
         batch = self._pull_columns(None)
@@ -113,6 +119,7 @@ class ColumnScan(CollectionScan):
         self.advanced += len(batch)
         return batch
 
+    @pausable
     def _pull_columns(self, limit: int | None) -> Column | None:
         """Filter the next documents. None means that row code must read them."""
         from psdb_query.columnar.fallback import attempt

@@ -1,4 +1,4 @@
-"""A long `$all` is matched as a set, with the results of its separate equalities."""
+"""The equalities of a long `$all` or `$or` are matched as a set, with unchanged results."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from bson.min_key import MinKey
 
 from psdb_base.values import Symbol
 from psdb_query.filters import compile_filter
-from support.filter_kit import CTX
+from support.filter_kit import CTX, scanned
 from support.work import calls_of
 
 VALUES: list[Any] = [
@@ -51,3 +51,26 @@ def test_work_is_linear_in_the_values_and_elements() -> None:
         assert not matches({"a": {"$all": values}}, {"a": values[:-1]})
 
     assert calls_of(lambda: work(1000)) <= 11 * calls_of(lambda: work(100))
+
+
+@pytest.mark.parametrize("path", ["a", "a.b", "a.0"])
+def test_long_or_equals_its_branches(path: str) -> None:
+    rng = random.Random(2)
+    shapes = [lambda value: value, lambda value: [value], lambda value: [{"b": value}]]
+    documents = [{"a": shape(value), "g": 1} for value in VALUES for shape in shapes] + [{"g": 1}]
+    for _ in range(4):
+        values = rng.choices(rng.sample(VALUES, 4), k=16)
+        branches = [{"g": rng.choice([1, 2]), path: {"$eq": value}} for value in values]
+        tests = [compile_filter(branch, CTX).matches for branch in branches]
+        expected = [doc for doc in documents if any(test(doc, {}) for test in tests)]
+        compiled = compile_filter({"$or": branches}, CTX)
+        assert 0 < len(expected) < len(documents)
+        assert compiled.batch(documents, {}) == scanned(compiled, documents) == expected
+
+
+def test_work_is_linear_in_the_branches_and_documents() -> None:
+    def work(count: int) -> None:
+        compiled = compile_filter({"$or": [{"g": 1, "n": -n} for n in range(count)]}, CTX)
+        assert len(compiled.batch([{"g": 1, "n": n} for n in range(count)], {})) == 1
+
+    assert calls_of(lambda: work(300)) <= 11 * calls_of(lambda: work(30))
