@@ -76,10 +76,14 @@ def _describe(node: tree.Node, subject: _Subject, *, inverted: bool) -> Document
 def _clauses(children: tuple[tree.Node, ...], subject: _Subject, *, wanted: bool) -> list[Document]:
     """Explain the children whose result equals `wanted`, with their indexes."""
     return [
-        {"index": index, "details": _describe(child, subject, inverted=wanted)}
+        {"index": index, **_labels(child), "details": _describe(child, subject, inverted=wanted)}
         for index, child in enumerate(children)
         if _outcome(child, subject, wanted=wanted) is wanted
     ]
+
+
+def _labels(node: tree.Node) -> Document:
+    return node.schema.labels() if isinstance(node, tree.JsonSchema) else {}
 
 
 def _outcome(node: tree.Node, subject: _Subject, *, wanted: bool) -> bool:

@@ -118,11 +118,11 @@ def key_ranges(
     """Return the shard key ranges that can match a filter. Raises the filter's parse errors."""
     if not spec:
         return EVERYTHING
-    compiled = compile_filter(spec, context)
-    if fold_constants(compiled.tree) == tree.Always(value=False):
+    folded = fold_constants(compile_filter(spec, context).tree)
+    if folded == tree.Always(value=False):
         return []
     fields = [IndexField(name, points_only=name == pattern.hashed) for name in pattern.names]
-    bounds = index_bounds(Predicates(compiled.tree, env), fields)
+    bounds = index_bounds(Predicates(folded, env), fields)
     found = list(bounds.fields)
     if context.collation is not None:
         found = [_without_texts(field) for field in found]

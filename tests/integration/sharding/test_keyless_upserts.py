@@ -266,6 +266,11 @@ def test_an_upsert_that_can_never_match_is_not_routed_by_its_filter(c: Any) -> N
     assert list(c.find({}, {"_id": 0})) == [{"x": 1}]
 
 
+def test_a_branch_that_can_never_match_targets_no_shard(c: Any) -> None:
+    command = {"findAndModify": "c", "query": {"$or": [{"k": 15}, {"a": {"$in": []}}]}}
+    assert c.database.command(command | {"remove": True})["lastErrorObject"] == {"n": 0}
+
+
 def test_another_numeric_type_is_a_change_of_the_shard_key(c: Any) -> None:
     c.insert_one({"k": 1})
     as_double = {"$inc": {"k": 0.0}}
