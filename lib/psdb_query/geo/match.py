@@ -11,7 +11,7 @@ from psdb_query.filters.traverse import Test, match_path
 from psdb_query.geo.geojson import on_sphere, parse_stored
 from psdb_query.geo.regions import Cap, NearPoint, Region
 from psdb_query.geo.shapes import Geometry
-from psdb_query.geo.sphere import from_degrees
+from psdb_query.geo.sphere import Vector, angle, from_degrees
 
 
 def within(region: Region) -> Test:
@@ -53,13 +53,15 @@ def distance_of_value(near: NearPoint) -> Callable[[Any], float | None]:
     def distance(value: Any) -> float | None:
         if value.__class__ is not list and value.__class__ is not dict:
             return None
-        geometry = _usual_point(value) or parse_stored(value)
+        if near.point is not None and (point := _usual_point(value)):
+            return near.distance_of_angle(angle(near.point, point))
+        geometry = parse_stored(value)
         return None if geometry is None or geometry.strict else near.distance(geometry)
 
     return distance
 
 
-def _usual_point(value: Any) -> Geometry | None:
+def _usual_point(value: Any) -> Vector | None:
     """Parse the most common stored geometry, a GeoJSON point of two doubles, or return None."""
     if value.__class__ is not dict or len(value) != 2:
         return None
@@ -67,9 +69,7 @@ def _usual_point(value: Any) -> Geometry | None:
     if type(kind) is not str or kind != "Point" or pair.__class__ is not list or len(pair) != 2:
         return None
     x, y = pair
-    if not (type(x) is type(y) is float and on_sphere(x, y)):
-        return None
-    return Geometry(points=(from_degrees(x, y),), flat=(x, y))
+    return from_degrees(x, y) if type(x) is type(y) is float and on_sphere(x, y) else None
 
 
 def nearest_in_document(

@@ -104,17 +104,20 @@ class NearPoint(Struct, frozen=True):
 
     def distance(self, geometry: Geometry) -> float | None:
         """Return the distance to a geometry, or None if it is undefined or outside the limits."""
-        if self.point is None:
-            if geometry.flat is None:
-                return None
-            x, y = self.flat[0] - geometry.flat[0], self.flat[1] - geometry.flat[1]
-            found = math.sqrt(x * x + y * y)
-        else:
-            if not (geometry.points or geometry.lines or geometry.polygons):
-                return None
-            # Radians are derived from meters too, so that the rounding matches MongoDB's.
-            meters = geometry.distance(self.point) * sphere.EARTH_RADIUS_METERS
-            found = meters if self.is_geojson else meters / sphere.EARTH_RADIUS_METERS
+        if self.point is not None:
+            is_empty = not (geometry.points or geometry.lines or geometry.polygons)
+            return None if is_empty else self.distance_of_angle(geometry.distance(self.point))
+        if geometry.flat is None:
+            return None
+        x, y = self.flat[0] - geometry.flat[0], self.flat[1] - geometry.flat[1]
+        found = math.sqrt(x * x + y * y)
+        return found if self.min_distance <= found <= self.max_distance else None
+
+    def distance_of_angle(self, angle: float) -> float | None:
+        """Return the spherical distance for an angle, or None if it is outside the limits."""
+        # Radians are derived from meters too, so that the rounding matches MongoDB's.
+        meters = angle * sphere.EARTH_RADIUS_METERS
+        found = meters if self.is_geojson else meters / sphere.EARTH_RADIUS_METERS
         return found if self.min_distance <= found <= self.max_distance else None
 
 

@@ -23,7 +23,7 @@ from psdb_base.order import Collation, key
 from psdb_base.pausing import declare_pure, paced
 from psdb_base.values import MISSING, UNDEFINED, Document
 from psdb_query.describe import text_of
-from psdb_query.geo.cells import leaf_of, number_of
+from psdb_query.geo.cells import LEVEL_MAX, children_of, leaf_of, number_of
 from psdb_query.geo.cover import cover_geometry
 from psdb_query.geo.geojson import is_number, number, read_stored, shape_error
 from psdb_query.geo.grid import Grid
@@ -133,7 +133,11 @@ def _sphere_cells(value: Any, doc: Document) -> list[int]:
         raise MongoError(_NO_GEO_KEYS, message) from None
     if geometry.flat is not None:
         return [number_of(leaf_of(geometry.points[0]))]
-    return [number_of(cell) for cell in cover_geometry(geometry, STORED_CELLS_MAX)]
+    covering = cover_geometry(geometry, STORED_CELLS_MAX)
+    if len(covering) == 1 and covering[0][1] < LEVEL_MAX:
+        # A search may then assume that an index has only leaf cells, unless it is multikey.
+        covering = list(children_of(covering[0]))
+    return list(map(number_of, covering))
 
 
 def _flat_cells(grid: Grid, value: Any, _doc: Document) -> list[int]:

@@ -11,6 +11,7 @@ from __future__ import annotations
 import heapq
 import math
 from collections.abc import Callable, Iterable
+from functools import lru_cache
 from itertools import islice
 from typing import Any, Final, Protocol
 
@@ -38,6 +39,9 @@ _WORK_MIN: Final = 256
 """The work that one pull may do, since even the first result needs a descent through the cells."""
 _SCAN_KEYS: Final = 256
 """The batch size for entries that cannot be subdivided: one location, or shapes of one size."""
+_CACHED_CELLS: Final = 4096
+"""Every search descends through the same few large cells."""
+_span_of: Final = lru_cache(_CACHED_CELLS)(cells.span_of)
 
 
 class BoundedIndex(Protocol):
@@ -97,11 +101,11 @@ class OnSphere:
         return cells.children_of(cell) if cell[1] < cells.LEVEL_MAX else ()
 
     def span(self, cell: cells.Cell) -> tuple[int, int]:
-        return cells.span_of(cell)
+        return _span_of(cell)
 
     def own_span(self, cell: cells.Cell) -> tuple[int, int]:
         """Return the cell's id as a range: shapes can be indexed under non-leaf cells."""
-        number = cells.number_of(cell)
+        number = sum(_span_of(cell)) // 2
         return number, number
 
 
@@ -164,6 +168,16 @@ def _key_prefix(target: Target) -> bytes | None:
         return None
     before = key_ranges(fields[:at], target.access.columns[:at])
     return before.ranges[0][0] if before.points == at and len(before.ranges) == 1 else None
+
+
+@lru_cache(_CACHED_CELLS)
+def _key_range(span: tuple[int, int]) -> tuple[bytes, bytes]:
+    """Return the range of encoded keys for a range of cell ids."""
+    if span[0] == span[1]:
+        key = _key_of(span[0])
+        return key, key + PREFIX_END
+    # The ids just outside a span have few significant bits, and so are cheap to encode.
+    return _key_of(span[0] - 1) + PREFIX_END, _key_of(span[1] + 1)
 
 
 def _key_of(number: int) -> bytes:
@@ -240,7 +254,11 @@ class Nearest(Stage):
         work = len(found) + 1
         if len(found) > SPLIT_THRESHOLD:
             children = space.children(cell)
-            span = space.own_span(cell) if children else space.span(cell)
+            span: tuple[int, int] | None = None
+            if not children:
+                span = space.span(cell)
+            elif self._target.access.index.multikey:  # otherwise only leaf cells have entries
+                span = space.own_span(cell)
             found = [] if span is None else self._first_entries(span)
             if span is not None and len(found) > SPLIT_THRESHOLD:
                 found = []
@@ -262,12 +280,9 @@ class Nearest(Stage):
                 found += [rid for _, rid in scan.pull(SPLIT_THRESHOLD + 1 - len(found))]
             self.keys_examined += scan.keys_examined
             return found
-        if span[0] == span[1]:
-            low = prefix + _key_of(span[0])
-            high = low + PREFIX_END
-        else:  # the ids just outside a span have few significant bits, and so are cheap to encode
-            low, high = prefix + _key_of(span[0] - 1) + PREFIX_END, prefix + _key_of(span[1] + 1)
-        found += islice(self._target.access.index.rids(low, high), SPLIT_THRESHOLD + 1)
+        low, high = _key_range(span)
+        rids = self._target.access.index.rids(prefix + low, prefix + high)
+        found += islice(rids, SPLIT_THRESHOLD + 1)
         self.keys_examined += len(found)
         return found
 
