@@ -28,7 +28,7 @@ from psdb_query.geo.cells import (
 from psdb_query.geo.cover import cover_cap, cover_geometry
 from psdb_query.geo.geojson import parse_geometry
 from psdb_query.geo.regions import Cap
-from psdb_store.indexes import specifications
+from psdb_store.indexes import geo, specifications
 from support.planner_kit import Kit, stages_of
 from support.slices import examples
 
@@ -271,6 +271,15 @@ def test_near_examines_few_documents() -> None:
         explained = kit.explain({"loc": {"$nearSphere": [1, 45]}}, limit=5)
         assert explained["executionStats"]["nReturned"] == 5
         assert explained["executionStats"]["totalDocsExamined"] < 100
+
+
+def test_near_finds_a_shape_that_one_cell_covers(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(geo, "STORED_CELLS_MAX", 1)
+    documents = [{"_id": n, "loc": [10.3 + n / 1000, 20.3]} for n in range(1, 40)]
+    line = {"type": "LineString", "coordinates": [[10.3, 20.25], [10.3, 20.35]]}
+    kit = geo_kit([*documents, {"_id": 0, "loc": line}], {"loc": "2dsphere"})
+    near = {"$near": {"$geometry": {"type": "Point", "coordinates": [10.3, 20.3]}}}
+    assert kit.ids({"loc": near}) == list(range(40))
 
 
 REFUSED = [

@@ -484,3 +484,14 @@ def test_an_empty_array_at_a_position_is_indexed_below_null() -> None:
     assert kit.ids({}, hint={"v.0": 1}, min={"v.0": None}) == [2]
     assert kit.ids({"v.0": []}, hint={"v.0": 1}) == [1]
     assert stages_of(kit.winning({}, distinct="v.0")) == COLLSCAN
+
+
+@pytest.mark.parametrize("keys", [[{"$**": 1}], [{"r.x": 1}, {"r.y": 1}]])
+def test_an_or_inside_elem_match_is_a_union_of_index_scans(keys: list[Document]) -> None:
+    elements = [[{"x": 1, "z": 1}, {"y": 2}], [{"x": 3}], [{"y": 2, "z": 1}], {"x": 1}]
+    kit = Kit([{"_id": n, "r": r} for n, r in enumerate(elements)])
+    for number, key in enumerate(keys):
+        kit.add_index({"v": 2, "key": key, "name": f"i{number}"})
+    query = {"r": {"$elemMatch": {"z": {"$ne": 1}, "$or": [{"x": 1}, {"y": 2}]}}}
+    assert stages_of(kit.winning(query)) == ["FETCH", "OR", "IXSCAN", "IXSCAN"]
+    assert kit.ids(query) == [0]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import product
 from typing import Final
 
@@ -10,7 +10,7 @@ from msgspec import Struct
 from msgspec.structs import astuple
 
 from psdb_base.pausing import paced, pausable
-from psdb_query.bounds.index import Predicates
+from psdb_query.bounds.index import Predicates, conjuncts
 from psdb_query.bounds.intervals import FieldBounds, looseness
 from psdb_query.bounds.ranges import KeyRanges
 from psdb_query.filters import tree
@@ -184,20 +184,30 @@ def or_candidate(
     """Return a plan that unions one index scan per `$or` branch; None if a branch has no index."""
     indexes = list(usable_indexes(query)) if hinted is None else [hinted]
     for number, conjunct in enumerate(paced(predicates.conjuncts)):
-        if not isinstance(conjunct, tree.Or) or len(conjunct.children) > OR_BRANCHES_MAX:
+        branches = _alternatives(conjunct)
+        if not 0 < len(branches) <= OR_BRANCHES_MAX:
             continue
         rest = [
             node for position, node in enumerate(paced(predicates.conjuncts)) if position != number
         ]
         accesses = []
-        for child in paced(conjunct.children, 100):
+        for child in paced(branches, 100):
             branch = _branch(query, child, rest, indexes)
             if branch is None:
                 break
             accesses.append(branch)
         else:
-            return Candidate(_union(accesses, predicates, rooted=not rest))
+            is_rooted = not rest and isinstance(conjunct, tree.Or)
+            return Candidate(_union(accesses, predicates, rooted=is_rooted))
     return None
+
+
+def _alternatives(node: tree.Node) -> Sequence[tree.Node]:
+    """Return the branches of an `$or`, also of one in `$elemMatch`. A match satisfies one."""
+    if isinstance(node, tree.ElemMatchObject):
+        inner = next(filter(None, map(_alternatives, conjuncts(node.child))), ())
+        return [tree.ElemMatchObject(node.path, branch) for branch in inner[: OR_BRANCHES_MAX + 1]]
+    return node.children if isinstance(node, tree.Or) else ()
 
 
 @pausable
