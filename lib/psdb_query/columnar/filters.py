@@ -38,7 +38,7 @@ from psdb_query.columnar.ordering import EXACT_BITS
 from psdb_query.columnar.segments import Ints, Mask, owners_of
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import tree
-from psdb_query.filters.build import compile_test, implied_in, is_leaf, looks_at_elements
+from psdb_query.filters.build import compile_test, is_leaf, looks_at_elements, split_or
 from psdb_query.filters.filter import Filter, conjuncts, is_costly, walk
 from psdb_query.filters.predicates import PLAIN_NUMBERS, RELATIONS
 from psdb_query.filters.traverse import Test
@@ -110,7 +110,8 @@ def _compile(node: Any, ctx: CompileContext) -> Match:
         case tree.Nor():
             return _all_of([_negated(_compile(child, ctx)) for child in paced(node.children, 50)])
         case tree.Or():
-            some, implied = _negated(_compile(tree.Nor(node.children), ctx)), implied_in(node)
+            implied, branches = split_or(node)
+            some = _negated(_compile(tree.Nor(branches.children), ctx))
             return some if implied is None else _all_of([_compile(implied, ctx), some])
         case tree.Not():
             return _negated(_compile(node.child, ctx))

@@ -24,6 +24,7 @@ Match: TypeAlias = Callable[[Any, Env], bool]
 _NO_ENV: Final[Env] = {}
 _LISTS: Final = (tree.And, tree.Nor, tree.Or)
 _NESTED_COUNTED_MIN: Final = 4
+_GROUP_BRANCHES: Final = 64
 _EQUALITY_SET_MIN: Final = 16
 """This many equalities on one path, as in `$all` or `$or`, are matched as a set in one pass."""
 
@@ -48,11 +49,20 @@ def looks_at_elements(node: Any) -> bool:
     return type(node) not in _WHOLE_ARRAY
 
 
-def implied_in(node: tree.Or) -> tree.In | None:
-    """Return an `$in` that every match of a long `$or` satisfies, or None.
+def split_or(node: tree.Or) -> tuple[tree.In | None, tree.Or]:
+    """Return an `$in` that every match of a long `$or` satisfies, or None, and an equivalent `$or`.
 
-    With it, one lookup rejects a document that has none of a list of compound keys.
+    One lookup then rejects a document that has none of a list of compound keys. Many branches are
+    grouped, so that further lookups skip the groups without the document's value.
     """
+    implied, branches = _implied_in(node), node.children
+    if implied is not None and len(branches) > _GROUP_BRANCHES:
+        starts = range(0, len(branches), _GROUP_BRANCHES)
+        node = tree.Or(tuple(tree.Or(branches[at : at + _GROUP_BRANCHES]) for at in starts))
+    return implied, node
+
+
+def _implied_in(node: tree.Or) -> tree.In | None:
     if len(node.children) < _EQUALITY_SET_MIN:
         return None
     values: dict[str, list[Any]] = {path: [] for path in _equalities(node.children[0])}
@@ -333,6 +343,7 @@ def _match_and(node: tree.And, ctx: CompileContext) -> Match:
 
 
 def _match_or(node: tree.Or, ctx: CompileContext) -> Match:
+    implied, node = split_or(node)
     matches = _in_turn([compile_match(child, ctx) for child in paced(node.children, 10)], node)
 
     def match_any(document: Any, env: Env) -> bool:
@@ -341,7 +352,6 @@ def _match_or(node: tree.Or, ctx: CompileContext) -> Match:
                 return True
         return False
 
-    implied = implied_in(node)
     if implied is None:
         return match_any
     is_candidate = compile_match(implied, ctx)

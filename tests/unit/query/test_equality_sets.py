@@ -54,12 +54,13 @@ def test_work_is_linear_in_the_values_and_elements() -> None:
 
 
 @pytest.mark.parametrize("path", ["a", "a.b", "a.0"])
+@pytest.mark.slow
 def test_long_or_equals_its_branches(path: str) -> None:
     rng = random.Random(2)
     shapes = [lambda value: value, lambda value: [value], lambda value: [{"b": value}]]
     documents = [{"a": shape(value), "g": 1} for value in VALUES for shape in shapes] + [{"g": 1}]
-    for _ in range(4):
-        values = rng.choices(rng.sample(VALUES, 4), k=16)
+    for count in (16, 16, 20, 90):
+        values = rng.choices(rng.sample(VALUES, 4), k=count)
         branches = [{"g": rng.choice([1, 2]), path: {"$eq": value}} for value in values]
         tests = [compile_filter(branch, CTX).matches for branch in branches]
         expected = [doc for doc in documents if any(test(doc, {}) for test in tests)]

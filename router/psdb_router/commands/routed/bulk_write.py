@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.large_requests import retain
-from psdb_base.pausing import paced, pausable
+from psdb_base.pausing import pace, paced, pausable
 from psdb_base.shard_versions import RoutingMetadata
 from psdb_base.values import Document
 from psdb_router.catalog.chunk_map import ChunkMap
@@ -226,5 +226,7 @@ async def _reply(request: Request[Router], rows: list[Document], counts: Documen
         opened = request.node.cursors.register(ns, source, lsid)
         opened.pending = cursor.pending
         cursor_id = opened.id
+    pace(len(batch))
     elements = cursor_elements(cursor_id, ns, batch, b"firstBatch")
+    pace(len(batch))
     return RawReply(elements + document_elements(dict(counts)))

@@ -193,12 +193,12 @@ def _collect(
 ) -> None:
     """Add the documents' values at `key`, unwinding arrays by one level.
 
-    Multiple values of one document are added in sorted order, ignoring the collation.
+    Of one document's values that are equal under a collation, the lowest without it is kept.
     """
     parts = paths.split(key)
     for document in documents:
         values = values_at(document, parts, as_keys=as_keys)
-        if len(values) > 1:
+        if len(values) > 1 and collation is not None:
             values = paced_sorted(values, order.key)
         for item in paced(values):
             found.setdefault(order.key(item, collation), item)
