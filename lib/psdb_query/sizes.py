@@ -89,6 +89,11 @@ def repeats(spec: Any) -> bool:
     return False
 
 
+def _is_flat(value: Any) -> bool:
+    parts = value.values() if type(value) is dict else value
+    return {dict, list}.isdisjoint(map(type, paced(parts)))
+
+
 def check_expanded(value: Any, operator: str) -> int:
     """Count the nodes of an array or object as encoded, or raise ExceededMemoryLimit (146).
 
@@ -96,8 +101,7 @@ def check_expanded(value: Any, operator: str) -> int:
     its value twice each time creates 40 objects that encode to 2^40. The size of each distinct node
     is memoized, so the check's cost is proportional to the size in memory.
     """
-    parts = value.values() if type(value) is dict else value
-    if not any(type(part) in (dict, list) for part in paced(parts)):
+    if _is_flat(value):
         return 1 + len(value)
     sizes: dict[int, int] = {}
     pending = [value]
@@ -106,6 +110,9 @@ def check_expanded(value: Any, operator: str) -> int:
         part = pending[-1]
         if id(part) in sizes or type(part) not in (dict, list):
             pending.pop()
+            continue
+        if _is_flat(part):
+            sizes[id(pending.pop())] = 1 + len(part)
             continue
         children = list(part.values()) if type(part) is dict else part
         missing = [

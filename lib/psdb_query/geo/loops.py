@@ -183,8 +183,11 @@ def _turns_back(edge: Arc, following: Arc) -> bool:
     """Return whether an edge doubles back over the preceding one."""
     a, b = edge
     _, c = following
+    first, second = math.dist(a, b), math.dist(b, c)
+    if min(first, second) > boxes.MARGIN and math.hypot(first, second) < math.dist(a, c) < 1:
+        return False  # the angle is obtuse, as everywhere on a densely sampled curve
     volume = abs(sphere.dot(sphere.cross(a, b), c))
-    if volume > boxes.MARGIN * (math.dist(a, b) + math.dist(b, c)) + _VOLUME_ERROR:
+    if volume > boxes.MARGIN * (first + second) + _VOLUME_ERROR:
         return False  # each far endpoint is clear of the other edge's great circle
     return (
         sphere.distance_to_arc(a, b, c) <= TOLERANCE or sphere.distance_to_arc(c, a, b) <= TOLERANCE

@@ -129,6 +129,10 @@ def crossing(a: Vector, b: Vector, c: Vector, d: Vector) -> Vector | None:
 
 def arcs_touch(a: Vector, b: Vector, c: Vector, d: Vector) -> bool:
     """Return whether two arcs have a point in common."""
+    # An arc lies within the ball that has its chord as a diameter.
+    apart = math.dist(linear_combination(a, 1, b, 1), linear_combination(c, 1, d, 1))
+    if apart > math.dist(a, b) + math.dist(c, d) + 8 * TOLERANCE:
+        return False
     if crossing(a, b, c, d) is not None:
         return True
     return (

@@ -214,3 +214,12 @@ def test_ten_times_the_vertices_take_at_most_fifteen_times_the_work(
     work: Callable[[int], None],
 ) -> None:
     assert calls_of(lambda: work(1000)) <= 15 * calls_of(lambda: work(100))
+
+
+def test_a_densely_sampled_curve_costs_no_more_per_vertex() -> None:
+    def work(step: float) -> int:
+        curve = [[5 * math.cos(n * step), 40 + 5 * math.sin(n * step)] for n in range(300)]
+        polygon = {"type": "Polygon", "coordinates": [[*curve, [0, 40], curve[0]]]}
+        return calls_of(lambda: parse_geometry(polygon))
+
+    assert work(2e-5) < 1.3 * work(1e-2)
