@@ -12,9 +12,12 @@ from typing import Any
 import pytest
 
 from psdb_base import pausing
+from psdb_base.diff import diff
 from psdb_base.errors import MongoError
 from psdb_base.large_requests import as_large_request, paced_repr, retain
 from psdb_base.pausing import CHECK, Pause, hosted, pausable
+from psdb_query.context import CompileContext
+from psdb_query.expressions.core import compile_expression
 from psdb_query.regex import engine
 from psdb_query.regex.engine import compile_regex
 from psdb_world import collector
@@ -137,3 +140,27 @@ async def test_a_long_string_is_searched_on_a_thread(
     else:
         result.set_result(work())
         assert (await searching).start() == 300
+
+
+@on_loop
+async def test_the_operands_of_a_folded_array_are_retained() -> None:
+    async def request() -> None:
+        assert compile_expression(list(range(2000)), CompileContext()).is_constant
+
+    kept: list[Any] = []
+    await as_large_request(request(), kept.extend)
+    assert list(map(len, kept)) == [2000]
+
+
+@on_loop
+async def test_the_diff_of_many_new_fields_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pausing, "PAUSE_STEPS", 1000)
+    new = {f"f{number}": 1 for number in range(9000)}
+
+    @pausable
+    async def request() -> Any:
+        return diff({}, new)
+
+    before = Pause.count
+    assert await hosted(request()) == {"i": new}
+    assert Pause.count - before >= 8
