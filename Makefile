@@ -46,9 +46,7 @@ $(STAMP): pyproject.toml requirements.lock
 	$$PY -c 'import sys; sys.exit(sys.version_info < (3, 11))' \
 	  || { echo "PSDB needs Python 3.11 or newer"; exit 1; }; \
 	test -x $(BIN)/python || $$PY -m venv $(VENV)
-	@# Most installed modules are never imported, and compiling them would double the time.
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile --require-hashes \
-	  -r requirements.lock
+	$(BIN)/python -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements.lock
 	@# Older checkouts installed the distribution as "psdb", whose import paths would conflict.
 	@$(BIN)/python -m pip uninstall -qq --disable-pip-version-check --yes psdb 2>/dev/null || true
 	$(BIN)/python -m pip install -qq --disable-pip-version-check --no-deps --no-build-isolation -e .
