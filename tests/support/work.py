@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import cProfile
+import gc
 import sys
 from collections.abc import Callable
 from types import FrameType
@@ -35,11 +36,16 @@ class LoopWork:
         self.total = self.longest = self._started = 0
 
     def __enter__(self) -> Self:
+        # A collection would run the finalizers of earlier tests' garbage, and add their calls.
+        self._was_collecting = gc.isenabled()
+        gc.disable()
         sys.setprofile(self._count)
         return self
 
     def __exit__(self, *_: object) -> None:
         sys.setprofile(None)
+        if self._was_collecting:
+            gc.enable()
         self._end_callback()
 
     def _count(self, frame: FrameType, event: str, argument: object) -> None:
