@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import cProfile
-import gc
 import sys
 from collections.abc import Callable
+from contextlib import ExitStack
 from types import FrameType
 from typing import Self
+
+from psdb_world import collector
 
 _CALLBACK = asyncio.Handle._run.__code__
 
@@ -33,19 +35,18 @@ class LoopWork:
 
     def __init__(self, only: frozenset[str] | None = None) -> None:
         self._only = only
+        self._stack = ExitStack()
         self.total = self.longest = self._started = 0
 
     def __enter__(self) -> Self:
         # A collection would run the finalizers of earlier tests' garbage, and add their calls.
-        self._was_collecting = gc.isenabled()
-        gc.disable()
+        self._stack.enter_context(collector.paused())
         sys.setprofile(self._count)
         return self
 
     def __exit__(self, *_: object) -> None:
         sys.setprofile(None)
-        if self._was_collecting:
-            gc.enable()
+        self._stack.close()
         self._end_callback()
 
     def _count(self, frame: FrameType, event: str, argument: object) -> None:

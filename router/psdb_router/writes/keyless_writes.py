@@ -21,6 +21,7 @@ from bson.binary import Binary
 from msgspec import Struct
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.large_requests import paced_repr
 from psdb_base.shard_keys import KeyPattern
 from psdb_base.shard_versions import RoutingMetadata
 from psdb_base.values import MISSING, Document
@@ -102,8 +103,10 @@ class WriteAttempt:
 
     def reject_where(self) -> None:
         """Raise BadValue (2) if the filter has `$where`, which mongos's first phase rejects."""
-        context, _env = self._writer.contexts.for_command(self._statement, self._passthrough.op)
-        reject_special(compile_filter(self._statement["filter"], context).tree, _ALLOWED_OPERATORS)
+        spec = self._statement["filter"]
+        if "$where" in paced_repr(spec):  # targeting has compiled the filter once already
+            context, _env = self._writer.contexts.for_command(self._statement, self._passthrough.op)
+            reject_special(compile_filter(spec, context).tree, _ALLOWED_OPERATORS)
 
     def routed(self, shard: str, upserted: Document | None = None) -> RoutingMetadata:
         """Return the routing information to attach to this attempt's requests to a shard."""

@@ -105,7 +105,7 @@ class OnSphere:
 
     def own_span(self, cell: cells.Cell) -> tuple[int, int]:
         """Return the cell's id as a range: shapes can be indexed under non-leaf cells."""
-        number = sum(_span_of(cell)) // 2
+        number = cells.number_of(cell)
         return number, number
 
 
