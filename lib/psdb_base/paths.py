@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any, Final
 
 from psdb_base.pausing import paced
@@ -14,6 +15,14 @@ _POSITION_DIGITS_MAX: Final = 20
 def split(path: str) -> tuple[str, ...]:
     """Split a dotted path into its components; `""` is one empty component."""
     return tuple(path.split("."))
+
+
+def overlaps(path: str, others: Iterable[str]) -> bool:
+    """Return whether a dotted path equals, contains or lies within one of the others."""
+    return any(
+        path == other or path.startswith(other + ".") or other.startswith(path + ".")
+        for other in others
+    )
 
 
 def array_index(part: str) -> int | None:

@@ -23,7 +23,7 @@ The rules, in the order in which they are tried:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, Final, TypeAlias
 
 from bson.datetime_ms import DatetimeMS
@@ -33,7 +33,7 @@ from bson.objectid import ObjectId
 from bson.timestamp import Timestamp
 
 from psdb_base.errors import MongoError
-from psdb_base.paths import array_index
+from psdb_base.paths import array_index, overlaps
 from psdb_base.values import Document
 from psdb_query.filters import tree
 from psdb_query.filters.filter import compile_filter, walk
@@ -196,7 +196,7 @@ def _input_path(path: str, modified: ModifiedPaths) -> str | None:
         source == kept or source.startswith(kept + ".") for kept in modified.kept
     ):
         return None
-    return None if _overlaps(source, modified.paths) else path
+    return None if overlaps(source, modified.paths) else path
 
 
 def _before_array_index(path: str) -> str:
@@ -211,13 +211,6 @@ def _before_array_index(path: str) -> str:
         if array_index(parts[at]) is not None:
             return ".".join(parts[:at])
     return path
-
-
-def _overlaps(path: str, others: Iterable[str]) -> bool:
-    return any(
-        path == other or path.startswith(other + ".") or other.startswith(path + ".")
-        for other in others
-    )
 
 
 def _is_movable(node: tree.Node) -> bool:
@@ -273,7 +266,7 @@ def _reads_only_partition_key(stage: SetWindowFieldsStage, paths: frozenset[str]
         and partition.path is not None
         and "." not in partition.path
         and paths == frozenset((partition.path,))
-        and not _overlaps(partition.path, stage.output)
+        and not overlaps(partition.path, stage.output)
     )
 
 
@@ -321,7 +314,7 @@ def _unwind_in_lookup(
     if lookup.unwind is not None or unwind.path != lookup.as_path:
         return None
     index = unwind.index
-    if index is not None and _overlaps(index, (lookup.as_path,)):
+    if index is not None and overlaps(index, (lookup.as_path,)):
         return None
     return [lookup.with_unwind(unwind)]
 
@@ -373,7 +366,7 @@ def _merge_additions(
     if first.name not in names or second.name not in names:
         return None
     changed = first.modified().paths
-    if "" in second.reads or any(_overlaps(path, changed) for path in second.reads):
+    if "" in second.reads or any(overlaps(path, changed) for path in second.reads):
         return None
     roots = [{path.partition(".")[0] for path in stage.spec} for stage in (first, second)]
     if roots[0] & roots[1]:

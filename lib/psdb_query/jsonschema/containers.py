@@ -40,31 +40,42 @@ def _has(document: Document, name: str) -> bool:
 
 
 def properties_rule(spec: Document, keyword: str, parse: Parse) -> Rule:
-    """Compile `properties`, whose schemas apply only to fields that are present."""
+    """Compile `properties`, whose schemas apply only to fields that are present or required."""
     schemas = {
         name: _nested(value, keyword, name, parse)
         for name, value in operands.document(spec, keyword).items()
     }
     plain = [(name, schema) for name, schema in schemas.items() if "." not in name]
     dotted = [(name, schema) for name, schema in schemas.items() if "." in name]
+    # A document without a required field is invalid anyway, so these only add to the error details.
+    required = spec["required"] if spec.get("required").__class__ is list else ()
+    when_missing = {
+        name: schemas[name].violations(MISSING)
+        for name in required
+        if name.__class__ is str and name in schemas and "." not in name
+    }
 
     def check(value: Any) -> bool:
         if value.__class__ is not dict:
             return True
         for name, schema in plain:
             item = value.get(name, MISSING)
-            if item is not MISSING and not schema.validates(item):
+            if when_missing.get(name) if item is MISSING else not schema.validates(item):
                 return False
         return not dotted or not any(
             schema.violations_among(_values(value, name)) for name, schema in dotted
         )
+
+    def violations(value: Document, name: str) -> list[Document] | None:
+        found = _values(value, name)
+        return schemas[name].violations_among(found) if found else when_missing.get(name)
 
     def explain(value: Any) -> Document:
         return {
             "propertiesNotSatisfied": [
                 {"propertyName": name, **schema.labels(), "details": details}
                 for name, schema in schemas.items()
-                if (details := schema.violations_among(_values(value, name)))
+                if (details := violations(value, name))
             ]
         }
 

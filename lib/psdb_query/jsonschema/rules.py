@@ -7,7 +7,7 @@ from typing import Any, Final, TypeAlias
 
 from msgspec import Struct
 
-from psdb_base.values import Document
+from psdb_base.values import MISSING, Document
 from psdb_query.filters.types import NUMBER_CODES, type_code
 
 Check: TypeAlias = Callable[[Any], bool]
@@ -21,6 +21,8 @@ _APPLICABLE_TYPES: Final[dict[str, tuple[int, ...]]] = {
     **dict.fromkeys(("additionalItems", "items", "maxItems", "minItems", "uniqueItems"), (4,)),
 }
 """The type codes to which a keyword applies. Other keywords apply to all types."""
+_ON_VALUES: Final = ("bsonType", "enum", "type")
+"""The keywords that a missing field violates, but that MongoDB does not report for it."""
 
 
 def applies(keyword: str, code: int | None) -> bool:
@@ -63,7 +65,11 @@ class Schema(Struct, frozen=True):
 
     def violations(self, value: Any) -> list[Document]:
         """Return the error details of each rule that a value violates."""
-        return [rule.details(value) for rule in self.rules if not rule.check(value)]
+        return [
+            rule.details(value)
+            for rule in self.rules
+            if not rule.check(value) and (value is not MISSING or rule.name not in _ON_VALUES)
+        ]
 
     def violations_among(self, values: list[Any]) -> list[Document]:
         """Return the error details for the values that a dotted name reaches through arrays.

@@ -10,7 +10,7 @@ from bson.binary import Binary
 from bson.decimal128 import Decimal128
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
+from psdb_base.values import MISSING, Document
 from psdb_query.describe import type_name
 from psdb_query.filters.predicates import NUMBERS, comparison, is_nan
 from psdb_query.filters.tree import CompareOp
@@ -184,7 +184,7 @@ def enum_rule(spec: Document, keyword: str) -> Rule:
         operands.invalid(keyword, "array cannot contain duplicate values.")
 
     def check(value: Any) -> bool:
-        return operands.unordered_key(value) in keys
+        return value is not MISSING and operands.unordered_key(value) in keys
 
     return simple_rule(keyword, {keyword: values}, check, "value was not found in enum")
 

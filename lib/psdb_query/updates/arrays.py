@@ -24,12 +24,12 @@ from psdb_query.filters.parse import FIELD
 from psdb_query.filters.restricted import reject_special
 from psdb_query.updates.context import ParseContext
 from psdb_query.updates.nodes import Leaf, Path
-from psdb_query.updates.state import UpdateState, dotted
+from psdb_query.updates.state import HAS_VALIDATOR, UpdateState, dotted
 
 Sorter: TypeAlias = Callable[[list[Any]], list[Any]]
 Test: TypeAlias = Callable[[Any, Env], bool]
-_SORTED: Final = Rewritten(bool)
-"""Sorting counts as a modification of any array that is not empty."""
+_SORTED: Final = Rewritten(lambda _old: True)
+"""A sorted array is logged even if its order is unchanged."""
 
 
 class Push(Leaf):
@@ -55,7 +55,7 @@ class Push(Leaf):
             )
         new = self._put(old)
         # As in MongoDB, inserting or sorting is a modification even if the result is the same.
-        is_sorted = self.sort is not None and bool(old)
+        is_sorted = self.sort is not None and (bool(old) or HAS_VALIDATOR in state.env)
         return new if self.values or is_sorted or len(new) != len(old) else old
 
     def create(self, _state: UpdateState, _path: Path) -> Any:

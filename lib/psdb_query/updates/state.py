@@ -18,6 +18,10 @@ class Removed:
 REMOVED: Final = Removed()
 """Returned by an operator in place of a new value to delete the field."""
 
+HAS_VALIDATOR: Final = "HAS_VALIDATOR"
+"""In the environment if the collection has a validator. As in MongoDB, sorting an empty array
+then counts as a modification."""
+
 
 class UpdateState:
     """The context of applying one update to one document.

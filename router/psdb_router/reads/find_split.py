@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from psdb_base.limits import FIRST_BATCH_COUNT
@@ -54,11 +55,23 @@ def split_find(
         shape = lambda document: projection.apply(  # noqa: E731
             _without_score(document), _scored(document, env, near)
         )
+        if projection.added and skip:
+            key = _after(shape, key)  # MongoDB's shards project, so skipped documents can fail
     if key is not None and asks_for_score((sort, body.get("projection"))):
         # Only the shards can compute text scores, so they return them in a hidden field.
         command["projection"] = {SCORE_FIELD: {"$meta": "textScore"}}
         shape = shape or _without_score
     return key, shape, command
+
+
+def _after(check: Callable[[Document], Any], key: Key) -> Key:
+    """Return a key function that first calls `check`, which may raise."""
+
+    def checked_key(document: Document) -> Any:
+        check(document)
+        return key(document)
+
+    return checked_key
 
 
 def _scored(document: Document, env: Env, near: Near | None = None) -> Env:

@@ -41,6 +41,8 @@ from psdb_world.ports import Random
 
 ATTEMPTS_MAX: Final = 12
 _BY_ID: Final = KeyPattern({"_id": 1})
+_FLAGS: Final = frozenset((bool, int))
+"""The types of projection values that only include or exclude a field."""
 _ALLOWED_OPERATORS: Final = (tree.ExprNode, tree.JsonSchema, tree.Near, tree.Text)
 
 
@@ -86,6 +88,7 @@ class WriteAttempt:
             **self._statement,
             **passthrough.for_internal(),
         }
+        self._target: Document | None = None
         self.attempt: Document | None = None
         client = passthrough.body
         if "txnNumber" in client and passthrough.op.transaction is None:
@@ -143,8 +146,35 @@ class WriteAttempt:
             sorter = compile_sort(self._statement["sort"], context)
             candidates.sort(key=lambda pair: sorter.key(pair[1], env))
         shard, document = candidates[0]
+        self._target = document
         key_filter = targeting.key_of_document(self._chunk_map.pattern, document)
         return shard, {**key_filter, "_id": {"$eq": document.get("_id", MISSING)}}
+
+    async def check_projection(self, command: Document) -> None:
+        """Raise the error, if any, of applying a `findAndModify`'s `fields` to the chosen document.
+
+        A shard projects after it has written. mongos undoes the write then, so it is not sent here.
+        """
+        fields, old = command.get("fields"), self._target
+        if old is None or type(fields) is not dict or _FLAGS.issuperset(map(type, fields.values())):
+            return
+        from psdb_query.projection import compile_projection
+
+        context, env = self._writer.contexts.for_command(self._statement, self._passthrough.op)
+        matcher = compile_filter(self._statement["filter"], context)
+
+        def project() -> Document:
+            try:
+                projection, document = compile_projection(fields, context, matcher), old
+                if command.get("new") and "update" in command:
+                    update = _compile(command | {"u": command["update"]}, context)
+                    position = matcher.match_position(old, env) if update.needs_position else None
+                    document = update.apply(old, env, position=position)
+            except MongoError:
+                return old  # the shard reports this error, before it writes
+            return projection.apply(document, env)
+
+        await self._evaluated(context, project)
 
     async def upsert(self, update: Document, options: Document) -> tuple[str, RoutingMetadata]:
         """Build the document of an upsert that matches nothing.

@@ -12,6 +12,7 @@ from psdb_base.pausing import LARGE_BYTES, pausable
 from psdb_base.values import MISSING, Document
 from psdb_query.context import Env
 from psdb_query.updates import Update, check_id, compile_update
+from psdb_query.updates.state import HAS_VALIDATOR
 from psdb_query.updates.upserts import check_filter
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
@@ -113,8 +114,10 @@ class _Updater:
         self.selection = selection
         self.update = update
         self.result = result
-        self.validate = validate and bool(collection.options.get("validator"))
-        self.outcomes = Outcomes(update, selection.context, selection.env)
+        has_validator = bool(collection.options.get("validator"))
+        self.validate = validate and has_validator
+        env = {**selection.env, HAS_VALIDATOR: True} if has_validator else selection.env
+        self.outcomes = Outcomes(update, selection.context, env)
         self._large_bytes = 0 if is_large else LARGE_BYTES
         self._large: PreparedWrite | None = None
 

@@ -101,6 +101,7 @@ async def _run_on_one(
             shard, document_filter = chosen
             routed = attempt.routed(shard)
             if document_filter is not None:
+                await attempt.check_projection(body)
                 command["query"] = {"$and": [document_filter, spec]}
         elif upsert:
             statement = {"u": body["update"], "arrayFilters": body.get("arrayFilters")}

@@ -16,7 +16,7 @@ from psdb_query.bounds.ranges import KeyRanges
 from psdb_query.filters import tree
 from psdb_query.filters.normalization import fold_constants
 from psdb_shardsvr.planning import nodes
-from psdb_shardsvr.planning.access_paths import enumeration, index_only
+from psdb_shardsvr.planning.access_paths import enumeration, index_only, wildcard
 from psdb_shardsvr.planning.access_paths.enumeration import Candidate
 from psdb_shardsvr.planning.indexes import (
     PLANNER_ERROR_PREFIX,
@@ -60,6 +60,9 @@ def candidates(query: Query, predicates: Predicates) -> list[Candidate] | None:
             return [union]
         if fold_constants(query.filter.tree) == tree.Always(value=False):
             return [Candidate(nodes.Eof(), sorted=True)]
+        unbounded = wildcard.hinted_access(query, index, predicates)
+        if unbounded is not None:
+            return [_scan_candidate(unbounded, predicates)]
     found = access_of(query, index, predicates, forced=True)
     if found is None:
         raise MongoError(Code.NO_QUERY_EXECUTION_PLANS, PLANNER_ERROR_PREFIX + "No query solutions")
@@ -70,7 +73,11 @@ def candidates(query: Query, predicates: Predicates) -> list[Candidate] | None:
     plans = enumeration.from_access(query, found, predicates)
     if plans:
         return plans
-    return [Candidate(enumeration.with_fetch(found, found.scan(), predicates), access=found)]
+    return [_scan_candidate(found, predicates)]
+
+
+def _scan_candidate(access: Access, predicates: Predicates) -> Candidate:
+    return Candidate(enumeration.with_fetch(access, access.scan(), predicates), access=access)
 
 
 def split_natural(sort: Document | None, hint: Any) -> tuple[Document | None, Any]:

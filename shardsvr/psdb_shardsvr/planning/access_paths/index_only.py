@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from psdb_base import paths
 from psdb_base.pausing import paced, pausable
 from psdb_query.bounds import intervals
 from psdb_query.bounds.index import Predicates, conjuncts
@@ -93,6 +94,10 @@ def _distinct(query: Query, access: Access) -> nodes.Node | None:
         return None
     if any(part.isdigit() for part in query.distinct.split(".")[1:]):
         return None  # as in MongoDB, which fetches the documents for a possible array position
+    if "." in query.distinct and paths.overlaps(
+        query.distinct, index.key_pattern.keys() - {query.distinct}
+    ):
+        return None  # MongoDB then returns no null for a missing field, unlike the keys
     # With a filter, a skipped document could have further array elements that are needed.
     is_unfiltered = query.filter.is_trivial or not query.filter.spec
     is_whole_field = is_unfiltered and "." not in query.distinct

@@ -13,12 +13,17 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Final
 
+from bson.max_key import MaxKey
+from bson.min_key import MinKey
+
 from psdb_base import order
 from psdb_base.paths import array_index
 from psdb_query.bounds import intervals as bounds
+from psdb_query.bounds.expr import ExprComparison
 from psdb_query.bounds.index import IndexBounds, IndexField, Predicates, index_bounds
 from psdb_query.bounds.intervals import FieldBounds, Interval
 from psdb_query.bounds.ranges import FieldEncoding, key_ranges
+from psdb_query.filters import tree
 from psdb_shardsvr.planning.eligibility import is_eligible
 from psdb_shardsvr.planning.indexes import (
     Access,
@@ -47,10 +52,7 @@ def accesses(query: Query, index: Index, predicates: Predicates) -> Iterator[Acc
         same and satisfies_partial_filter(query, index, predicates)
     ):
         return
-    names = list(index.key_pattern)
-    wildcard_position = next(
-        n for n, name in enumerate(names) if name == "$**" or name.endswith(".$**")
-    )
+    names, wildcard_position = _layout(index)
     if wildcard_position and not is_eligible(
         predicates, index, IndexField(names[0]), same_collation=same
     ):
@@ -68,6 +70,47 @@ def accesses(query: Query, index: Index, predicates: Predicates) -> Iterator[Acc
                 yield found
     if wildcard_position and not is_served:
         yield _prefix_access(index, predicates, names, wildcard_position, same=same)
+
+
+def hinted_access(query: Query, index: Index, predicates: Predicates) -> Access | None:
+    """Return an access that only a hint permits, because it has no bounds on the value.
+
+    It reads every key of a path that `$expr` compares, that `$jsonSchema` requires, or whose range
+    spans all types. As with a hinted sparse index, it misses the documents that lack the path.
+    """
+    if index.partial is not None:
+        return None
+    names, wildcard_position = _layout(index)
+    for path in _unbounded_paths(query, predicates):
+        root = _without_positions(path)
+        if wildcard_position:
+            if path == names[0]:
+                same = same_collation(index.collation, query.collation)
+                return _prefix_access(index, predicates, names, wildcard_position, same=same)
+        elif path not in names and root and covers(index.spec, names[0], root):
+            parts = (_subtree(root), *[bounds.UNBOUNDED] * len(names))
+            return _build_access(index, parts, names, 0, root)
+    return None
+
+
+def _unbounded_paths(query: Query, predicates: Predicates) -> Iterator[str]:
+    for path in predicates.by_path:
+        for node in predicates.on_path(path):
+            match node:
+                case (
+                    ExprComparison()
+                    | tree.Compare(op="$gt" | "$gte", value=MinKey())
+                    | tree.Compare(op="$lt" | "$lte", value=MaxKey())
+                ):
+                    yield path
+    # The planner sees no schema among the predicates, because a schema is evaluated after the scan.
+    yield from query.filter.spec.get("$jsonSchema", {}).get("required", ())
+
+
+def _layout(index: Index) -> tuple[list[str], int]:
+    """Return the names of the key pattern, and the position of the wildcard among them."""
+    names = list(index.key_pattern)
+    return names, next(n for n, name in enumerate(names) if name == "$**" or name.endswith(".$**"))
 
 
 def _without_positions(path: str) -> str:
