@@ -46,6 +46,7 @@ class Connection:
         account: The authenticated user and their privileges, if any.
         login: The authentication conversation in progress, if any.
         templates: The request templates cached for this connection, by command and collection.
+        latest_templates: Those of the latest request's command and collection.
         template_misses: The number of requests that matched no template.
         shortcut: The fast path, which is offered each raw message before it is parsed. It may
             answer an OP_MSG without flags, either like a handler or by calling the `Send` function
@@ -73,6 +74,7 @@ class Connection:
         self.compressors: list[str] = []
         self.state: dict[str, Any] = {}
         self.templates: dict[bytes, tuple[Any, ...]] = {}
+        self.latest_templates: tuple[Any, ...] = ()
         self.closed = False
         self.kind = PeerKind.UNKNOWN
 

@@ -203,7 +203,7 @@ class ServerConnection(Connection, asyncio.Protocol):
         self._phase = self._phase.after[DISCONNECT]
         self._queue.clear()
         self.closed = True
-        self.templates.clear()  # break the reference cycle with the templates
+        self.templates, self.latest_templates = {}, ()  # break the reference cycle
         if self._runner is not None:
             self._runner.cancel()
         self._server.forget(self)

@@ -224,6 +224,8 @@ def try_plain_line(raw: bytes, doc: Document) -> bytes | None:
 
 def joined_lines(docs: list[Document]) -> bytes:
     """Serialize plain documents, or their parsed JSON, separated by `LINE_SEPARATOR`."""
+    if len(docs) == 1:
+        return orjson.dumps(docs[0], _hook, _OPTIONS)
     separated: list[Any] = [_Fragment(b"\n")] * (2 * len(docs) - 1)
     separated[::2] = docs
     return orjson.dumps(separated, _hook, _OPTIONS)[1:-1]

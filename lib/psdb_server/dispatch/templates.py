@@ -282,9 +282,11 @@ def try_fast_path(connection: Connection, raw: bytes, send: Send) -> Answer:
     """Serve an unparsed message on the fast path, if it matches a template of its connection."""
     if len(raw) > _MESSAGE_BYTES_MAX:
         return None
-    account = connection.account
+    account, candidates = connection.account, connection.latest_templates
+    if not (candidates and raw.startswith(candidates[0].head, _FIELDS_AT)):
+        candidates = connection.latest_templates = connection.templates.get(_target_of(raw), ())
     template: RequestTemplate
-    for template in connection.templates.get(_target_of(raw), ()):
+    for template in candidates:
         if (
             raw.startswith(template.head, _FIELDS_AT)
             and template.account is account
@@ -346,7 +348,7 @@ async def _handle_and_learn(node: Node, connection: Connection, message: Message
     except ValueError:
         return reply
     _keep(connection.templates, _target_of(message.raw), template)
-    connection.shortcut = try_fast_path
+    connection.shortcut, connection.latest_templates = try_fast_path, ()
     return reply
 
 

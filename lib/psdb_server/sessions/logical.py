@@ -35,10 +35,6 @@ class LogicalSessions:
             self.last_use[lsid] = self._clock.monotonic()
         return True
 
-    def note(self, lsid: SessionId) -> None:
-        """Record a use of a session that another node in this process has already admitted."""
-        self.last_use[lsid] = self._clock.monotonic()
-
     def end(self, lsid: SessionId) -> None:
         self.last_use.pop(lsid, None)
 

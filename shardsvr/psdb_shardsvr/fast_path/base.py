@@ -110,6 +110,9 @@ class FastPathCommand:
         self._routed = routed
         self._router = None if template.node is node else template.node
         self._nodes = (node,) if self._router is None else (node, self._router)
+        self._accounts = [
+            (each.operations.counters, each.sessions.last_use) for each in self._nodes
+        ]
         self._now = node.world.clock.monotonic
         self.wall_ms = node.world.clock.now_ms
         self._epoch = -1
@@ -253,12 +256,12 @@ class FastPathCommand:
         reply: bytes,
     ) -> None:
         """Account for a request on the member and on an in-process router."""
-        node, name = self.context.node, template.name
-        micros = int((self._now() - started) * 1_000_000)
-        for server in self._nodes:
-            server.operations.counters.served(name, micros, self.is_statement * self.statements)
-            if template.lsid is not None:
-                server.sessions.note(template.lsid)
+        node, name, lsid, now = self.context.node, template.name, template.lsid, self._now()
+        micros, statements = int((now - started) * 1_000_000), self.is_statement * self.statements
+        for counters, last_use in self._accounts:
+            counters.served(name, micros, statements)
+            if lsid is not None:
+                last_use[lsid] = now
         counters, (keys, docs) = node.operations.counters, self._examined
         self.count_result(counters)
         account(counters, collection, name, micros, keys, docs, self.returns)

@@ -28,6 +28,9 @@ from psdb_wire.frames import parse
 _ONE: Final = bson_codec.encode({"n": 1})
 _N_IS_ONE: Final = _ONE[4:-1]
 _MODIFIED: Final = bson_codec.encode({"n": 1, "nModified": 1})
+_SIZE_BYTES: Final = 4
+_QUERY: Final = b"\x03q\0"
+_QUERY_AT: Final = _SIZE_BYTES + len(_QUERY)
 _FOUND: Final = document_elements({"lastErrorObject": {"n": 1, "updatedExisting": True}})
 
 
@@ -97,6 +100,14 @@ class Insert(FastPathCommand):
         return document_elements({"n": len(raws)})
 
 
+def _single_update(rest: bytes) -> Any:
+    """Return `u` from the bytes after a statement's filter, or None if it has other options."""
+    options = bson_codec.decode(close_body(rest[:-1])) if rest.endswith(b"\0") else {}
+    if options.pop("multi", False) is not False or type(options.pop("upsert", False)) is not bool:
+        return None
+    return options.get("u") if len(options) == 1 else None
+
+
 class UpdateOne(FastPathCommand):
     """`update` that modifies one existing document, selected by `_id` or by an index lookup."""
 
@@ -115,30 +126,30 @@ class UpdateOne(FastPathCommand):
 
     def execute(self, collection: Collection, template: RequestTemplate) -> bytes | None:
         raw = template.statement or template.only_element()
-        statement = {} if raw is None else bson_codec.decode(raw)
-        if statement.pop("multi", False) is not False:
+        if raw is None or not raw.startswith(_QUERY, _SIZE_BYTES):
             return None
-        if type(statement.pop("upsert", False)) is not bool:
-            return None
-        if len(statement) != 2:
-            return None
-        return self.modify(collection, template, statement.get("q"), statement.get("u"))
+        # Successive statements often differ only in their filter, so the rest is parsed once.
+        end = _QUERY_AT + int.from_bytes(raw[_QUERY_AT : _QUERY_AT + _SIZE_BYTES], "little")
+        query, rest = bson_codec.decode(raw[_QUERY_AT:end]), raw[end:]
+        if rest != self._latest:
+            self.bind(rest, _single_update(rest))
+        return self.modify(collection, template, query)
+
+    def bind(self, source: bytes, spec: Any) -> None:
+        """Compile the update for this and later requests, which `source` identifies."""
+        self._latest, self._update = b"", None  # compiling may fail halfway
+        self._latest, self._update = source, self._templates.bind(spec)
 
     def modify(
         self,
         collection: Collection,
         template: RequestTemplate,
         query: Any,
-        spec: Any,
         *,
         wants_new: bool = False,
         wanted: Order = (),
     ) -> bytes | None:
         """Modify a document and return the reply's elements, or None to use the general path."""
-        text = bson_codec.encode(spec) if type(spec) is dict else b""
-        if text != self._latest:
-            self._latest, self._update = b"", None  # `bind` may fail halfway
-            self._latest, self._update = text, self._templates.bind(spec)
         update = self._update
         if update is None:
             return None
@@ -191,7 +202,10 @@ class FindAndModify(UpdateOne):
         except ValueError:
             return None
         query, spec = fields.get("query"), fields.get("update")
-        return self.modify(collection, template, query, spec, wants_new=wants_new, wanted=wanted)
+        source = bson_codec.encode(spec) if type(spec) is dict else b""
+        if source != self._latest:
+            self.bind(source, spec)
+        return self.modify(collection, template, query, wants_new=wants_new, wanted=wanted)
 
 
 class Delete(FastPathCommand):

@@ -6,6 +6,7 @@ buckets of equal width per power.
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import Final
 
 from bson.int64 import Int64
@@ -23,7 +24,7 @@ _TOP_FIELD: Final = {
     "update": "update",
 }
 _HALVED_FROM: Final = 2048
-_FRESH_MAX: Final = 32
+_FRESH_MAX: Final = 64
 
 
 def bucket_of(bits: int, upper: bool) -> int:
@@ -56,13 +57,13 @@ class Usage:
             self._aggregate()
 
     def _aggregate(self) -> None:
-        for command, micros in self._fresh:
+        for (command, micros), count in Counter(self._fresh).items():
             total = self._totals.setdefault(command, [0, 0])
-            total[0] += 1
-            total[1] += micros
+            total[0] += count
+            total[1] += micros * count
             bits = micros.bit_length()
             place = command, bits, bits > 1 and micros >> (bits - 2) == 3
-            self._places[place] = self._places.get(place, 0) + 1
+            self._places[place] = self._places.get(place, 0) + count
         self._fresh.clear()
 
     def top(self) -> Document:
