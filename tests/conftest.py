@@ -14,6 +14,7 @@ from hypothesis import HealthCheck, is_hypothesis_test, settings
 from hypothesis.internal.conjecture import providers
 
 from support.budget import Budget
+from support.reports import FewerReports
 from support.scratch import MemoryScratch
 from support.server_bugs import LOGS
 from support.servers import Server
@@ -67,7 +68,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     if not WHOLE and MemoryScratch.is_available():
         config.pluginmanager.register(MemoryScratch())
-    if not is_worker(config):
+    if is_worker(config):
+        config.pluginmanager.register(FewerReports())
+    else:
         config.pluginmanager.register(Summary(show_times=config.option.directory_times))
     if config.option.quick:
         config.pluginmanager.register(Budget())

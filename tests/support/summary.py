@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import posixpath
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable
 
 import pytest
@@ -27,13 +27,13 @@ def skipped_suites(reasons: Iterable[str]) -> list[str]:
 class Summary:
     def __init__(self, *, show_times: bool) -> None:
         self._show_times = show_times
-        self._tests: Counter[str] = Counter()
+        self._tests: defaultdict[str, set[str]] = defaultdict(set)
         self._seconds: Counter[str] = Counter()
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         directory = posixpath.dirname(report.nodeid.partition("::")[0])
         self._seconds[directory] += report.duration
-        self._tests[directory] += report.when == "setup"
+        self._tests[directory].add(report.nodeid)
 
     @pytest.hookimpl(trylast=True)
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
@@ -41,7 +41,7 @@ class Summary:
             terminalreporter.section("time per directory, summed over the workers")
             for directory, seconds in self._seconds.most_common():
                 terminalreporter.write_line(
-                    f"{seconds:7.1f} s {self._tests[directory]:6} tests  {directory}"
+                    f"{seconds:7.1f} s {len(self._tests[directory]):6} tests  {directory}"
                 )
         reports = terminalreporter.stats.get("skipped", [])
         if suites := skipped_suites(report.longrepr[2] for report in reports):

@@ -9,6 +9,7 @@ import pytest
 
 from psdb_base import bson_codec, paced_sort, pausing
 from psdb_base.pausing import LARGE_BYTES
+from psdb_router.commands.routed import bulk_write
 from psdb_router.writes import sharded_writes
 from psdb_shardsvr.commands.maintenance import rebuild
 from psdb_shardsvr.writes import units
@@ -225,6 +226,44 @@ def test_a_router_splits_a_large_batch_in_slices(
         assert counts == [COUNT // 2] * 2
 
     on_deployment(scenario, shards=2)
+
+
+def test_a_router_pauses_around_joining_the_results_of_a_bulk_write(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(bson_codec, "LARGE_BYTES", 1024)
+    ops = [{"insert": 0, "document": {"_id": n * (-1) ** n}} for n in range(COUNT // 4)]
+    pauses = []
+
+    def recording(function: Any) -> Any:
+        return lambda *arguments: pauses.append(pausing.Pause.count) or function(*arguments)
+
+    for name in ("batch_size_of", "cursor_elements", "document_elements"):
+        monkeypatch.setattr(bulk_write, name, recording(getattr(bulk_write, name)))
+
+    async def scenario(server: Deployment) -> None:
+        await server.spread("_id")
+        reply = await server.run({"bulkWrite": 1, "ops": ops, "nsInfo": [{"ns": "d.c"}], **ADMIN})
+        assert len(reply["cursor"]["firstBatch"]) == len(ops)
+        assert pauses[-3] < pauses[-2] < pauses[-1]
+
+    on_deployment(scenario, shards=2)
+
+
+def test_densify_counts_integers_without_general_arithmetic() -> None:
+    async def scenario(server: Deployment) -> list[int]:
+        await server.run(insert({"v": 0}, {"v": COUNT}))
+        totals = []
+        for step in (1, 1, 1.0):  # the first run imports modules
+            stage = {"$densify": {"field": "v", "range": {"step": step, "bounds": "full"}}}
+            command = {"aggregate": "c", "pipeline": [stage, {"$count": "n"}], "cursor": {}}
+            work, reply = await server.measure(command)
+            assert reply["cursor"]["firstBatch"] == [{"n": COUNT + 1}]
+            totals.append(work.total)
+        return totals
+
+    _, integers, doubles = on_deployment(scenario)
+    assert integers < 0.7 * doubles
 
 
 @pytest.mark.parametrize("name", sample(["moveChunk", "moveCollection"], 1))
