@@ -12,6 +12,7 @@ import re
 import struct
 import sys
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import nullcontext
 from typing import Any, Final
 
 import bson
@@ -23,7 +24,15 @@ from psdb_base import exact_codec
 from psdb_base.errors import MongoError
 from psdb_base.exact_codec import NESTED_LEVEL_BYTES_MIN, check_depth, iterate
 from psdb_base.limits import NESTING_MESSAGE_MAX, NESTING_REPLY_MAX
-from psdb_base.pausing import BYTES_PER_STEP, LARGE_BYTES, LONG_SCAN_BYTES, pace, pace_bytes, paced
+from psdb_base.pausing import (
+    BYTES_PER_STEP,
+    LARGE_BYTES,
+    LONG_SCAN_BYTES,
+    LargeDocuments,
+    pace,
+    pace_bytes,
+    paced,
+)
 from psdb_base.values import Document
 
 __all__ = ["OPTIONS", "check_depth", "decode", "decode_plain", "encode", "is_plain", "iterate"]
@@ -54,6 +63,11 @@ _C_CODEC_ERRORS: Final = (
     SystemError,  # raised by older PyMongo versions for binary subtype 255
 )
 """Exceptions from the C codec. `exact_codec` then handles the document or reports the error."""
+_OBJECT: Final = b"\x03"
+_ARRAY: Final = b"\x04"
+_CROWDED_BYTES: Final = 2**21
+_CROWDED_CONTAINERS: Final = 50_000
+"""Beyond these, garbage collections would take a third of the time to decode a document."""
 _size_at: Final = struct.Struct("<I").unpack_from
 _ARRAY_ELEMENT_HEADERS: Final = [b"\x03%d\0" % position for position in range(1024)]
 _CHARACTER: Final = rb"(?:[\x01-\x7f]|[\xc2-\xf4][\x80-\xbf]{1,3}+)"
@@ -75,9 +89,7 @@ def decode(raw: bytes) -> Document:
         check_depth(raw, NESTING_MESSAGE_MAX)
     if raw.find(b"$ref\0") < 0:
         try:
-            doc: Document = _c_decode(raw, OPTIONS)
-            if len(raw) >= LARGE_BYTES:
-                pace_bytes(len(raw))
+            doc: Document = _c_decode(raw, OPTIONS) if len(raw) < LARGE_BYTES else _decode_long(raw)
             if _c_encode(doc, False, OPTIONS, False) == raw:
                 return doc
         except (InvalidBSON, RecursionError, SystemError):
@@ -98,9 +110,18 @@ def try_decode_fast(raw: bytes) -> Document | None:
 
 def decode_plain(raw: bytes) -> Document:
     """Decode, without validation, bytes that are known to be plain (see `is_plain`)."""
-    doc: Document = _c_decode(raw, OPTIONS)
-    if len(raw) >= LONG_SCAN_BYTES:
-        pace_bytes(len(raw))
+    doc: Document = _c_decode(raw, OPTIONS) if len(raw) < LONG_SCAN_BYTES else _decode_long(raw)
+    return doc
+
+
+def _decode_long(raw: bytes) -> Document:
+    """Decode with the C codec, and count the work."""
+    is_crowded = (
+        len(raw) >= _CROWDED_BYTES and raw.count(_OBJECT) + raw.count(_ARRAY) > _CROWDED_CONTAINERS
+    )
+    with LargeDocuments.building() if is_crowded else nullcontext():
+        doc: Document = _c_decode(raw, OPTIONS)
+    pace_bytes(len(raw))
     return doc
 
 

@@ -20,7 +20,7 @@ import asyncio
 import sys
 import types
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable, Iterator
-from contextlib import suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from contextvars import ContextVar
 from itertools import chain, islice
 from operator import length_hint
@@ -58,9 +58,15 @@ _pending = [0]
 
 
 class LargeDocuments:
-    """Whether this process has handled a large document, so that any request may be long."""
+    """How this process treats large documents.
+
+    Attributes:
+        seen: It has handled one, so that any request may be long.
+        building: Surrounds the decoding of one that has very many containers.
+    """
 
     seen = False
+    building: Callable[[], AbstractContextManager[None]] = nullcontext
 
 
 class Pause:

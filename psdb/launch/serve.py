@@ -23,7 +23,7 @@ from psdb.launch import access_warning, data_directory, first_user
 from psdb.launch.build_info import build_info
 from psdb.launch.key_file import KeyFileError, read_keys
 from psdb_base.errors import MongoError
-from psdb_base.pausing import Pause
+from psdb_base.pausing import LargeDocuments, Pause
 from psdb_base.values import Document
 from psdb_server.diagnostics.process_info import memory_total_bytes
 from psdb_server.diagnostics.stall_log import logging_stalls
@@ -164,6 +164,7 @@ async def _serve(
     log.info(23403, "Build Info", buildInfo=build_info())
     collector.keep_pauses_short()
     Pause.maintain = collector.freeze_huge
+    LargeDocuments.building = collector.freezing
     Pause.submit = partial(world.disk.submit, "long calls")
     try:
         await _start(servers, options)

@@ -10,7 +10,9 @@ cursor that is in use therefore kills the `getMore`, which closes the source as 
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import AsyncIterator, Awaitable, Callable
+from itertools import accumulate
 from typing import Any, Final, Protocol
 
 from psdb_base.errors import Code, MongoError
@@ -84,9 +86,10 @@ class BatchSource:
         if not count or len(rest) <= count:
             self._rest, self._rest_bytes = [], 0
             return rest
-        self._rest = rest[count:]
-        self._rest_bytes = _size(self._rest)
-        return rest[:count]
+        taken = rest[:count]
+        del rest[:count]
+        self._rest_bytes -= _size(taken)
+        return taken
 
     async def close(self) -> None:
         self._ended = True
@@ -181,12 +184,14 @@ class Cursor:
         self.pending = []
         if not count or len(documents) < count:
             wanted = count - len(documents) if count else _BATCH_DOCUMENTS
+            size = _size(documents)
             while wanted > 0:
                 more = await self.source.fetch(op, min(wanted, _BATCH_DOCUMENTS))
-                documents = documents + more if documents else more
+                documents += more
+                size += _size(more)
                 if count:
                     wanted -= len(more)
-                if not more or self.source.exhausted or _size(documents) > REPLY_BATCH_BYTES_MAX:
+                if not more or self.source.exhausted or size > REPLY_BATCH_BYTES_MAX:
                     break
         taken = _fitting(documents, count)
         self.pending = documents[taken:]
@@ -218,6 +223,8 @@ def batch_size_of(cursor: Document, default: int = FIRST_BATCH_COUNT) -> int:
 
 
 _BATCH_DOCUMENTS = 4096
+_ELEMENT_BYTES: Final = 8
+"""The allowance for the type and name of an element of a batch."""
 
 
 def _size(documents: list[bytes]) -> int:
@@ -229,12 +236,11 @@ def _fitting(documents: list[bytes], count: int) -> int:
     limit = min(count, len(documents)) if count else len(documents)
     if limit * 512 < REPLY_BATCH_BYTES_MAX and _size(documents) <= REPLY_BATCH_BYTES_MAX:
         return limit
-    total = 0
-    for index in range(limit):
-        total += len(documents[index]) + 8
-        if total > REPLY_BATCH_BYTES_MAX and index:
-            return index
-    return limit
+    totals = list(accumulate(map(len, documents)))
+    fitting = bisect_right(
+        range(limit), REPLY_BATCH_BYTES_MAX, key=lambda at: totals[at] + _ELEMENT_BYTES * (at + 1)
+    )
+    return max(fitting, min(1, limit))
 
 
 _ROUTER_CODES: Final = {

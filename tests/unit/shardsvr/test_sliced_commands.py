@@ -11,6 +11,7 @@ from psdb_base import bson_codec, paced_sort, pausing
 from psdb_base.pausing import LARGE_BYTES
 from psdb_router.commands.routed import bulk_write
 from psdb_router.writes import sharded_writes
+from psdb_server.sessions import cursors
 from psdb_shardsvr.commands.maintenance import rebuild
 from psdb_shardsvr.writes import units
 from psdb_store.indexes import btree, index, merging_tree
@@ -248,6 +249,22 @@ def test_a_router_pauses_around_joining_the_results_of_a_bulk_write(
         assert pauses[-3] < pauses[-2] < pauses[-1]
 
     on_deployment(scenario, shards=2)
+
+
+def test_a_batch_of_many_small_documents_is_measured_in_linear_time(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    measured, size_of = [], cursors._size
+    monkeypatch.setattr(cursors, "_BATCH_DOCUMENTS", 10)
+    monkeypatch.setattr(cursors, "_size", lambda raws: measured.append(len(raws)) or size_of(raws))
+    ops = [{"insert": 0, "document": {"_id": n}} for n in range(COUNT)]
+
+    async def scenario(server: Deployment) -> None:
+        reply = await server.run({"bulkWrite": 1, "ops": ops, "nsInfo": [{"ns": "d.c"}], **ADMIN})
+        assert [row["idx"] for row in reply["cursor"]["firstBatch"]] == list(range(COUNT))
+
+    on_deployment(scenario)
+    assert COUNT <= sum(measured) <= 10 * COUNT
 
 
 def test_densify_counts_integers_without_general_arithmetic() -> None:
