@@ -141,8 +141,9 @@ class Probe:
         self._dbpath = dbpath = self._directory / str(self._starts)
         dbpath.mkdir(parents=True)
         self._log = dbpath.with_suffix(".log")
+        is_cluster = bool({"--replicas", "--shards"} & set(self._program))
         with socket.create_server(("127.0.0.1", 0)) as free:
-            port = free.getsockname()[1]
+            port = 0 if is_cluster else free.getsockname()[1]  # the next ports may be in use
         flags = ["--port", str(port), "--dbpath", str(dbpath)]
         flags += ["--setParameter", "transactionLifetimeLimitSeconds=3600"]  # for a busy machine
         with self._log.open("wb") as log:
@@ -151,7 +152,7 @@ class Probe:
             )
         self.pid = self._process.pid
         self._loaded: tuple[str, int] | None = None
-        if {"--replicas", "--shards"} & set(self._program):
+        if is_cluster:
             port = self._join_cluster()
         else:
             self._servers = [_Process(port, self.pid)]

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Mapping
 from typing import Any, Final, Protocol
 
 from psdb_base.errors import MongoError
+from psdb_base.pausing import hosted
 from psdb_base.values import Document
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import check_field_name
@@ -56,7 +57,7 @@ class FacetStage(Stage):
         try:
             async with asyncio.TaskGroup() as group:
                 for output in outputs:
-                    group.create_task(output.collect())
+                    group.create_task(hosted(output.collect()))  # a new task cannot pause otherwise
         except BaseExceptionGroup as errors:
             failure = _first(errors)
         if failure is not None:

@@ -16,7 +16,7 @@ from bson.int64 import Int64
 
 from psdb_base import order
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import pace, paced
+from psdb_base.pausing import Pause, pace, paced
 from psdb_base.values import MISSING, Document
 from psdb_query.accumulators.core import (
     COLUMNS,
@@ -205,8 +205,13 @@ class GroupStage(Stage):
 
 
 async def coalesce_batches(source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
-    """Combine small batches, for which the per-batch overhead of grouping would dominate."""
+    """Combine small batches, for which the per-batch overhead of grouping would dominate.
+
+    Batches that took long enough to cause a pause are passed on, because freeing many at once
+    would stall the event loop.
+    """
     pending: Batch = []
+    pauses = Pause.count
     async for batch in source:
         await run.ports.checkpoint(len(batch))
         if type(batch) is MetaBatch or (not pending and len(batch) >= _COALESCED_DOCUMENTS):
@@ -216,9 +221,9 @@ async def coalesce_batches(source: AsyncIterator[Batch], run: Run) -> AsyncItera
             yield batch
             continue
         pending = pending + batch
-        if len(pending) >= _COALESCED_DOCUMENTS:
+        if len(pending) >= _COALESCED_DOCUMENTS or Pause.count != pauses:
             yield pending
-            pending = []
+            pending, pauses = [], Pause.count
     if pending:
         yield pending
 

@@ -10,7 +10,7 @@ from bson.objectid import ObjectId
 from msgspec.structs import replace
 
 from psdb_base.errors import MongoError
-from psdb_base.limits import YIELD_DOCUMENTS
+from psdb_base.limits import YIELD_BYTES, YIELD_DOCUMENTS
 from psdb_base.pausing import pausable
 from psdb_base.values import Document
 from psdb_query.context import Collation, CompileContext, Env
@@ -43,7 +43,7 @@ from psdb_shardsvr.replication.oplog.local_collections import is_log
 from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
 from psdb_store.records.collection import Collection
-from psdb_store.records.record import Record, documents_of
+from psdb_store.records.record import Record, documents_of, pieces_of
 from psdb_store.records.states import State
 from psdb_world.ports import World
 
@@ -324,7 +324,10 @@ async def scan(
             documents = [record.document() for record in records]
             yield MetaBatch(documents, [meta(record) for record in records])
         elif records and needs_fields:
-            yield documents_of(records)
+            # A batch of documents is freed in one step, so it must not hold too many bytes.
+            is_heavy = sum([len(record.raw) for record in records]) > YIELD_BYTES
+            for piece in pieces_of(records) if is_heavy else (records,):
+                yield documents_of(piece)
         elif records:
             yield [_EMPTY] * len(records)
         if execution.done:

@@ -9,6 +9,7 @@ import pytest
 
 from psdb_base import bson_codec, paced_sort, pausing
 from psdb_base.pausing import LARGE_BYTES
+from psdb_query.stages.group import GroupTable
 from psdb_router.commands.routed import bulk_write
 from psdb_router.writes import sharded_writes
 from psdb_server.sessions import cursors
@@ -265,6 +266,38 @@ def test_a_batch_of_many_small_documents_is_measured_in_linear_time(
 
     on_deployment(scenario)
     assert COUNT <= sum(measured) <= 10 * COUNT
+
+
+def test_the_pipelines_of_a_facet_pause() -> None:
+    doubled = {"$map": {"input": "$a", "in": {"$multiply": ["$$this", 2]}}}
+    facet = {"$facet": {name: [{"$project": {"n": {"$sum": doubled}}}] for name in "xy"}}
+
+    async def scenario(server: Deployment) -> None:
+        await server.run(insert({"_id": 1, "a": list(range(20 * COUNT))}))
+        command = {"aggregate": "c", "pipeline": [facet], "cursor": {}}
+        await server.run(command)  # imports its modules
+        work, reply = await server.measure(command)
+        totals = [{"_id": 1, "n": 2 * sum(range(20 * COUNT))}]
+        assert reply["cursor"]["firstBatch"] == [{"x": totals, "y": totals}]
+        assert is_sliced(work)
+
+    on_deployment(scenario)
+
+
+def test_a_pipeline_holds_few_heavy_documents_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    sizes, add = [], GroupTable.add
+    monkeypatch.setattr(
+        GroupTable, "add", lambda table, batch: sizes.append(len(batch)) or add(table, batch)
+    )
+    group = {"$group": {"_id": None, "n": {"$sum": {"$strLenBytes": "$s"}}}}
+
+    async def scenario(server: Deployment) -> None:
+        await server.run(insert(*({"_id": n, "s": "x" * 2**16} for n in range(64))))
+        reply = await server.run({"aggregate": "c", "pipeline": [group], "cursor": {}})
+        assert reply["cursor"]["firstBatch"] == [{"_id": None, "n": 64 * 2**16}]
+
+    on_deployment(scenario)
+    assert sizes == [16] * 4
 
 
 def test_densify_counts_integers_without_general_arithmetic() -> None:
