@@ -165,14 +165,14 @@ class WriteAttempt:
 
         def project() -> Document:
             try:
-                projection, document = compile_projection(fields, context, matcher), old
-                if command.get("new") and "update" in command:
+                projection, new = compile_projection(fields, context, matcher), old
+                if "update" in command:
                     update = _compile(command | {"u": command["update"]}, context)
                     position = matcher.match_position(old, env) if update.needs_position else None
-                    document = update.apply(old, env, position=position)
+                    new = update.apply(old, env, position=position)
             except MongoError:
                 return old  # the shard reports this error, before it writes
-            return projection.apply(document, env)
+            return projection.apply(new if command.get("new") else old, env)
 
         await self._evaluated(context, project)
 
