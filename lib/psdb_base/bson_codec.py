@@ -72,7 +72,7 @@ _size_at: Final = struct.Struct("<I").unpack_from
 _ARRAY_ELEMENT_HEADERS: Final = [b"\x03%d\0" % position for position in range(1024)]
 _CHARACTER: Final = rb"(?:[\x01-\x7f]|[\xc2-\xf4][\x80-\xbf]{1,3}+)"
 _DOLLAR_NAME: Final = re.compile(
-    rb"\$(?<=[\x01-\x13\x7f\xff]\$)(?:%b{8}|%b{0,7}+\0)" % (_CHARACTER, _CHARACTER)
+    rb"\$(?<=[\x01-\x13\x7f\xff]\$)(?:%b{8}|%b{0,7}\0)" % (_CHARACTER, _CHARACTER)
 )
 """A type byte, `$`, and what could be a name, which the bytes of numbers and ids rarely are."""
 _NOT_FINITE: Final = re.compile(rb"[\xf0-\xff][\x7f\xff]")

@@ -28,6 +28,7 @@ from psdb_base.errors import Code as ErrorCode
 from psdb_base.errors import MongoError
 from psdb_base.limits import NESTING_STORED_MAX
 from psdb_base.pausing import BYTES_PER_STEP, LARGE_BYTES, LONG_SCAN_BYTES, pace, pace_bytes
+from psdb_base.possessive import any_number_of
 from psdb_base.values import UNDEFINED, DBPointer, Document, RawRegex, Symbol, Undefined
 
 NESTED_LEVEL_BYTES_MIN: Final = 7
@@ -336,8 +337,11 @@ def iterate(raw: bytes) -> Iterator[tuple[str, int, int, int]]:
 
 _PACE_BYTES: Final = 16 * 1024
 _LEAVES: Final = re.compile(
-    rb"(?s:(?:[\x01\x09\x11\x12][^\0]*+\0.{8}|\x10[^\0]*+\0.{4}|\x07[^\0]*+\0.{12}"
-    rb"|\x08[^\0]*+\0.|[\x06\x0a\x7f\xff][^\0]*+\0|\x13[^\0]*+\0.{16})++)"
+    any_number_of(
+        rb"[\x01\x09\x11\x12][^\0]*+\0.{8}|\x10[^\0]*+\0.{4}|\x07[^\0]*+\0.{12}"
+        rb"|\x08[^\0]*+\0.|[\x06\x0a\x7f\xff][^\0]*+\0|\x13[^\0]*+\0.{16}"
+    ),
+    re.DOTALL,
 )
 """Matches a run of fixed-size elements, which is much faster than a Python loop over them."""
 
@@ -379,9 +383,7 @@ def check_depth(raw: bytes, limit: int) -> None:
         if position - counted > _PACE_BYTES:
             pace((position - counted) // BYTES_PER_STEP)
             counted = position
-        leaves = match_leaves(raw, position, end)
-        if leaves is not None:
-            position = leaves.end()
+        position = match_leaves(raw, position, end).end()  # type: ignore[union-attr]
         while position >= end:
             if not ends:
                 return

@@ -15,6 +15,7 @@ from typing import Final, TypeAlias
 
 from psdb_base import bson_codec
 from psdb_base.exact_codec import skip_value
+from psdb_base.possessive import any_number_of
 from psdb_base.values import Document
 
 Spans: TypeAlias = list[tuple[int, int]]
@@ -41,7 +42,7 @@ def _short_elements() -> re.Pattern[bytes]:
     fixed = b"|".join(
         rb"\x%02x[^\0]*+.{%d}" % (kind, size + 1) for kind, size in _FIXED_SIZES.items()
     )
-    pattern = rb"(?:%b|\x02[^\0]*+\0(?:%b)|[\x03\x04][^\0]*+\0(?:%b))*+"
+    pattern = any_number_of(rb"%b|\x02[^\0]*+\0(?:%b)|[\x03\x04][^\0]*+\0(?:%b)")
     return re.compile(pattern % (fixed, values(4), values(0)), re.DOTALL)
 
 

@@ -35,6 +35,7 @@ from psdb_base.pausing import (
     off_loop,
     pausable,
 )
+from psdb_base.possessive import any_number_of
 from psdb_base.session_id import SessionId
 from psdb_store.errors import unknown_kind
 from psdb_store.indexes.builds import index_entries, scanned_tree
@@ -59,7 +60,7 @@ The effects of a `prepare` wait for its `commit` or `abort`.
 LARGE_ENTRY_BYTES: Final = 1024 * 1024
 """A follower plans an entry of this size in slices, and yields after this much of smaller ones."""
 _CHANGE: Final = re.compile(
-    rb'{"op":"[ud]","ns":"(?:[^"\\]|\\.)*+","ui":"([0-9a-f]{32})","rid":(\d+)'
+    rb'{"op":"[ud]","ns":"%b","ui":"([0-9a-f]{32})","rid":(\d+)' % any_number_of(rb'[^"\\]|\\.')
 )
 _parse: Final = msgspec.json.Decoder(dict[str, Any]).decode
 _OP_AND_UUID: Final = itemgetter("op", "ui")

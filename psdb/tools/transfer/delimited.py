@@ -17,11 +17,12 @@ from psdb.tools.transfer.options import ReadOptions
 from psdb.tools.transfer.table import Row, Table
 from psdb.tools.transfer.text_encoding import encoding_label, read_text
 from psdb_base.limits import DOCUMENT_BYTES_MAX
+from psdb_base.possessive import any_number_of
 
 _LINE_CHARACTERS_MAX: Final = 4 * DOCUMENT_BYTES_MAX
 _SAMPLE_CHARACTERS: Final = 1024 * 1024
 _EXCEL_DIRECTIVE: Final = re.compile(r'"?sep=([^"\r\n])"?\s*', re.IGNORECASE)
-_SPACE_AFTER_QUOTE: Final = re.compile(r'("[^"]*+(?:""[^"]*+)*+") *')
+_SPACE_AFTER_QUOTE: Final = re.compile('("' + any_number_of('[^"]++|""') + '") *')
 
 
 def open_delimited(file: BinaryIO, encoding: str, default: str, options: ReadOptions) -> Table:

@@ -14,7 +14,6 @@ import re
 import signal
 import subprocess
 import sys
-import tarfile
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -22,6 +21,8 @@ from typing import Final
 
 import msgspec
 import pymongo
+
+from support.archives import open_archive
 
 ROOT: Final = Path(__file__).resolve().parents[3]
 CACHE: Final = ROOT / ".cache" / "compat"
@@ -98,12 +99,12 @@ def _unpack(archive: Path) -> None:
     """Unpack only the tests, which would otherwise import the adjacent package source."""
     unfinished = FOLDER.with_suffix(".unpacking")
     prefix = f"pymongo-{VERSION}/"
-    with tarfile.open(archive) as tar:
+    with open_archive(archive) as tar:
         for member in tar.getmembers():
             name = member.name.removeprefix(prefix)
             if name.startswith("test/") or name == "pyproject.toml":
                 member.name = name
-                tar.extract(member, unfinished, filter="data")
+                tar.extract(member, unfinished)
     unfinished.rename(FOLDER)
 
 

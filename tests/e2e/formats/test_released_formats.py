@@ -11,7 +11,6 @@ import asyncio
 import base64
 import json
 import socket
-import tarfile
 from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import Any
@@ -37,6 +36,7 @@ from sim.cluster import SimNode
 from sim.loop import START_SECONDS, SimLoop, run
 from sim.network import Fabric
 from sim.world import EPOCH_MS, SimMachine
+from support.archives import open_archive
 from support.servers import RawClient, Server
 from support.waiting import wait_until
 
@@ -64,14 +64,14 @@ class Stored:
 
     def unpack(self, directory: Path) -> Path:
         """Extract the files into a directory."""
-        with tarfile.open(self._archive) as archive:
-            archive.extractall(directory, filter="data")
+        with open_archive(self._archive) as archive:
+            archive.extractall(directory)
         return directory
 
     def files(self, below: str, root: str) -> dict[str, bytes]:
         """Return the files under a directory in the form that a simulated disk uses."""
         found = {}
-        with tarfile.open(self._archive) as archive:
+        with open_archive(self._archive) as archive:
             for member in archive:
                 if member.isfile() and member.name.startswith(below):
                     file = archive.extractfile(member)

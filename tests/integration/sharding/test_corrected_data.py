@@ -6,7 +6,6 @@
 
 from __future__ import annotations
 
-import tarfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -16,6 +15,7 @@ from bson.decimal128 import Decimal128
 from pymongo.errors import DuplicateKeyError, WriteError
 
 from integration.sharding.conftest import Sharded
+from support.archives import open_archive
 
 FOLDED = {"locale": "en", "strength": 2}
 
@@ -23,8 +23,8 @@ FOLDED = {"locale": "en", "strength": 2}
 @pytest.fixture(scope="module")
 def old(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
     dbpath = tmp_path_factory.mktemp("corrected") / "data"
-    with tarfile.open(Path(__file__).with_name("data_24810ff.tar.xz")) as archive:
-        archive.extractall(dbpath, filter="data")
+    with open_archive(Path(__file__).with_name("data_24810ff.tar.xz")) as archive:
+        archive.extractall(dbpath)
     cluster = Sharded(dbpath, 2, 1)
     yield cluster.client.old
     cluster.close()

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import Final, TypeAlias
 
 from psdb_base.errors import MongoError
+from psdb_base.possessive import any_number_of
 from psdb_query.search.fulltext.fuzzy import Fuzzy
 from psdb_query.search.fulltext.matches import NO_MATCHES
 from psdb_query.search.fulltext.operators.text import analyze, as_phrase, word_clauses
@@ -32,8 +33,8 @@ _Node: TypeAlias = Callable[[Searcher], Steps[Clause | None]]
 
 _DEPTH_MAX: Final = 50
 _LENGTH_MAX: Final = 100_000
-_WORD: Final = r'(?:[^\s+\-!():^\[\]"{}~\\/]|\\.)(?:[^\s!():^\[\]"{}~\\/]|\\.)*+'
-_QUOTED: Final = r'"(?:[^"\\]|\\.)*+"'
+_WORD: Final = r'(?:[^\s+\-!():^\[\]"{}~\\/]|\\.)' + any_number_of(r'[^\s!():^\[\]"{}~\\/]|\\.')
+_QUOTED: Final = '"' + any_number_of(r'[^"\\]|\\.') + '"'
 _BOUND: Final = rf"{_QUOTED}|[^\s\]}}]++"
 _KEYWORD_END: Final = r'(?![^\s!():^\[\]"{}~/])'
 
@@ -49,7 +50,7 @@ _OPEN: Final = _syntax(r"\(")
 _CLOSE: Final = _syntax(r"\)")
 _END: Final = _syntax(r"\Z|(?=\))")
 _RANGE: Final = _syntax(rf"([\[{{])\s*({_BOUND})\s+TO\s+({_BOUND})\s*([\]}}])")
-_REGEXP: Final = _syntax(r"/((?:[^/\\]|\\.)*+)/")
+_REGEXP: Final = _syntax("/(" + any_number_of(r"[^/\\]|\\.") + ")/")
 _TERM: Final = _syntax(rf"({_QUOTED}|{_WORD})(~([0-9]{{1,9}})?)?")
 _BOOST: Final = _syntax(r"\^([0-9]{1,9}(?:\.[0-9]{1,9})?)")
 _ESCAPE: Final = re.compile(r"\\(.)", re.DOTALL)
