@@ -62,14 +62,15 @@ def measure(probe: Probe, cases: list[Case], share: float) -> dict[str, dict[int
     """Return the cost of each case by size. A case that fails is not run at larger sizes."""
     costs: dict[str, dict[int, Cost]] = {case.label: {} for case in cases}
     probe.run(_LOADS_NUMPY, 1)
+    for case in cases:  # the first use imports modules
+        probe.run(case, case.sizes(share)[0])
+    probe.forget_data()  # or only the smallest size would find its documents in the caches
     for step in range(3):
         for case in cases:
             sizes, known = case.sizes(share), costs[case.label]
             if step >= len(sizes) or any(cost.error for cost in known.values()):
                 continue
             size = sizes[step]
-            if step == 0:  # the first use imports modules
-                probe.run(case, size)
             known[size] = cost = probe.run(case, size)
             if step == 2:
                 print(f"{case.label}: {cost}", file=sys.stderr, flush=True)
@@ -210,7 +211,7 @@ def main() -> int:
     parser.add_argument("--mongod", help="also measure this MongoDB server program")
     parser.add_argument("--only", default="", help="run the cases whose label matches")
     parser.add_argument("--share", type=float, default=1, help="scale the largest size")
-    parser.add_argument("--cpu-max", type=float, default=120, help="abandon a case after this time")
+    parser.add_argument("--cpu-max", type=float, default=240, help="abandon a case after this time")
     parser.add_argument("--json", type=Path, help="also write the results to this file")
     options = parser.parse_args()
     cases = [case for case in all_cases() if re.search(options.only, case.label)]

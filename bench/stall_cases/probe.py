@@ -217,11 +217,15 @@ class Probe:
             self._command({"createSearchIndexes": "c", "indexes": data.search_indexes})
         self._loaded = data.name, size
 
+    def forget_data(self) -> None:
+        """Make the next case load its data again."""
+        self._loaded = None
+
     def run(self, case: Case, size: int) -> Cost:
         """Run a case at one size. A server that crashes or takes too long is replaced."""
         self._load(case.data, size if case.scales_data else _SMALL)
         if case.modifies:
-            self._loaded = None
+            self.forget_data()
         sent = case.commands(size)
         for server in self._servers:
             server.reset_peak()

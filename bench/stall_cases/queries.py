@@ -173,11 +173,17 @@ def _operator_of(filter_: Document) -> str:
     return name if name.startswith("$") else next(iter(value))
 
 
+def _without_phrases(count: int) -> Document:
+    phrases = " ".join(f'-"{phrase}"' for phrase in fields(count))
+    return find({"$text": {"$search": f"text {phrases}"}})
+
+
 def _filters() -> Iterator[Case]:
     for data, filter_ in _FILTERS:
         yield Case("filter", _operator_of(filter_), data, lambda _, f=filter_: find(f), data.name)
     for name, data, make, limit in _FILTER_OPERANDS:
         yield operand("filter", name, lambda n, make=make: find(make(n)), limit, data=data)
+    yield operand("filter", "$text", _without_phrases, FIELDS_MAX, data=INDEXED, variant="phrases")
     yield Case("filter", "$all", ARRAY, lambda n: find({"a": {"$all": numbers(n)}}), "both")
     yield Case(
         "filter",

@@ -146,10 +146,8 @@ def _diff_objects(
     changed = list(compress(old, map(is_not, old.values(), new.values())))
     # In a diff, retained fields keep their order and appended fields follow them.
     if list(old) != list(new)[:count]:
-        unmoved = _unmoved(old, new)
-        removed = [name for name in paced(old) if name not in unmoved]
-        changed = [name for name in paced(unmoved) if old[name] is not new[name]]
-        count = len(unmoved)
+        changed, removed = _align(old, new)
+        count -= len(removed)
     if along is not None:
         # MongoDB applies and logs the paths of an update in the order of their names.
         changed = sorted(changed) if count <= CHUNK else paced_sorted(changed)
@@ -171,17 +169,23 @@ def _diff_objects(
     return delta
 
 
-def _unmoved(old: Document, new: Document) -> dict[str, None]:
-    """Return the longest prefix of the field names of `new` that is a subsequence of `old`."""
-    names: dict[str, None] = {}
-    remaining = iter(old)
-    for name in paced(new, 2):
-        if not any(
-            old_name == name for old_name in remaining
-        ):  # the search resumes after the previous match
-            break
-        names[name] = None
-    return names
+def _align(old: Document, new: Document) -> tuple[list[str], list[str]]:
+    """Find the longest prefix of the fields of `new` that is a subsequence of `old`.
+
+    Return the names in that prefix whose values were replaced, and the names of `old` outside it.
+    The objects are read in order, because lookups by name in a huge object miss the CPU cache.
+    """
+    changed, removed = [], []
+    remaining = iter(new.items())
+    expected, value = next(remaining, (None, None))
+    for name, old_value in paced(old.items()):
+        if name != expected:
+            removed.append(name)
+            continue
+        if value is not old_value:
+            changed.append(name)
+        expected, value = next(remaining, (None, None))
+    return changed, removed
 
 
 def _diff_arrays(

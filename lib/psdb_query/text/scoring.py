@@ -20,6 +20,7 @@ from psdb_query.text.languages import Language, find_language
 from psdb_query.text.search import Search
 from psdb_query.text.words import fold, searchable, terms
 
+_SEARCHED_CHARACTERS_PER_STEP: Final = 500
 WILDCARD: Final = "$**"
 _UNKNOWN_OVERRIDE: Final = 17262
 _OVERRIDE_TYPE: Final = 17261
@@ -106,8 +107,6 @@ class TextFields(Struct, frozen=True):
     def matches(self, document: Document, search: Search) -> bool:
         """Return whether a document matches a search."""
         has_term = False
-        negated = set(search.negated)
-        positive = set(search.positive)
         normalized: list[str] = []
         for text, language, _weight in self.texts(document):
             for term in terms(
@@ -116,24 +115,22 @@ class TextFields(Struct, frozen=True):
                 case_sensitive=search.case_sensitive,
                 diacritic_sensitive=search.diacritic_sensitive,
             ):
-                if term in negated:
+                if term in search.negated:
                     return False
-                has_term = has_term or term in positive
+                has_term = has_term or term in search.positive
             normalized.append(search.normalized(text))
         if not has_term:
             return False
-        if any(
-            _contains_phrase(normalized, search.normalized(phrase))
-            for phrase in search.negated_phrases
-        ):
+        if any(_occurrences(search.negated_phrases, normalized, search)):
             return False
-        return all(
-            _contains_phrase(normalized, search.normalized(phrase)) for phrase in search.phrases
-        )
+        return all(_occurrences(search.phrases, normalized, search))
 
 
-def _contains_phrase(texts: list[str], phrase: str) -> bool:
-    return any(phrase in text for text in texts)
+def _occurrences(phrases: list[str], texts: list[str], search: Search) -> Iterator[bool]:
+    """Yield for each phrase whether it occurs in one of the normalized texts."""
+    steps = 2 + len(texts) + sum(map(len, texts)) // _SEARCHED_CHARACTERS_PER_STEP
+    for phrase in map(search.normalized, paced(phrases, steps)):
+        yield any(phrase in text for text in texts)
 
 
 def _score_text(text: str, language: Language, weight: float, found: dict[str, float]) -> None:

@@ -8,6 +8,8 @@ whitespace, so it covers every part of a hyphenated word.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from msgspec import Struct, field
 
 from psdb_base.pausing import pace, paced
@@ -30,8 +32,8 @@ class Search(Struct):
     case_sensitive: bool = False
     diacritic_sensitive: bool = False
     bounds: list[str] = field(default_factory=list)
-    positive: list[str] = field(default_factory=list)
-    negated: list[str] = field(default_factory=list)
+    positive: set[str] = field(default_factory=set)
+    negated: set[str] = field(default_factory=set)
     phrases: list[str] = field(default_factory=list)
     negated_phrases: list[str] = field(default_factory=list)
 
@@ -42,6 +44,15 @@ class Search(Struct):
             self.negated or self.phrases or self.negated_phrases
             or self.case_sensitive or self.diacritic_sensitive
         )  # fmt: skip
+
+    def exact_terms(self, text: str) -> Iterator[str]:
+        """Yield the terms of a string, preserving case and diacritics if they matter."""
+        return terms(
+            text,
+            self.language,
+            case_sensitive=self.case_sensitive,
+            diacritic_sensitive=self.diacritic_sensitive,
+        )
 
     def normalized(self, text: str) -> str:
         """Normalize a string for phrase comparison."""
@@ -67,28 +78,18 @@ def parse_search(
             if not is_negated:
                 _add(search, part)
         elif is_negated:
-            exact = terms(
-                part,
-                language,
-                case_sensitive=case_sensitive,
-                diacritic_sensitive=diacritic_sensitive,
-            )
-            search.negated += exact
+            search.negated.update(search.exact_terms(part))
         else:
             _add(search, part)
-    for found in (search.bounds, search.positive, search.negated):
-        found[:] = dict.fromkeys(paced(found))
+    search.bounds[:] = dict.fromkeys(paced(search.bounds))
     return search
 
 
 def _add(search: Search, part: str) -> None:
-    search.bounds += terms(part, search.language)
-    search.positive += terms(
-        part,
-        search.language,
-        case_sensitive=search.case_sensitive,
-        diacritic_sensitive=search.diacritic_sensitive,
-    )
+    indexed = list(terms(part, search.language))
+    search.bounds += indexed
+    is_sensitive = search.case_sensitive or search.diacritic_sensitive
+    search.positive.update(search.exact_terms(part) if is_sensitive else indexed)
 
 
 def _parts(text: str, version: int) -> list[tuple[str, bool, bool]]:

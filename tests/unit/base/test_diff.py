@@ -129,3 +129,12 @@ def test_deep_documents(levels: int) -> None:
     shown = {"effects": [{"o": {"$v": 2, "diff": found}}]}  # as it appears in the oplog
     assert bson_codec.decode(bson_codec.encode(shown)) == shown
     exactly(old, new, found)
+
+
+def test_removing_a_field_looks_up_no_other_by_name() -> None:
+    class WithoutLookups(dict):
+        __getitem__ = __contains__ = None
+
+    old = {f"f{number}": number for number in range(100)}
+    new = {name: value for name, value in old.items() if name != "f1"}
+    assert diff.diff(WithoutLookups(old), WithoutLookups(new)) == {"d": ["f1"]}

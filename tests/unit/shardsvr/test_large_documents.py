@@ -298,3 +298,36 @@ def test_a_large_commit_is_sliced_and_atomic() -> None:
         assert (await server.run({"count": "c", "hint": "a"}))["n"] == 600
 
     on_deployment(scenario)
+
+
+def test_validate_looks_up_the_keys_of_a_document_in_order(monkeypatch: pytest.MonkeyPatch) -> None:
+    keys, holds = [], index.Index.holds
+
+    def recording(self: index.Index, key: bytes, rid: int) -> bool:
+        keys.append(key)
+        return holds(self, key, rid)
+
+    async def scenario(server: Deployment) -> None:
+        await server.run(INDEX)
+        await server.run(insert({**LARGE, "a": LARGE["a"][::-1]}))
+        monkeypatch.setattr(index.Index, "holds", recording)
+        assert (await server.run({"validate": "c"}))["valid"]
+
+    on_deployment(scenario)
+    assert (len(keys), keys) == (COUNT, sorted(keys))
+
+
+def test_the_phrases_of_a_text_search_are_checked_in_slices() -> None:
+    phrases = " ".join(f'-"w {number}"' for number in range(COUNT))
+
+    async def scenario(server: Deployment) -> None:
+        await server.run({"createIndexes": "c", "indexes": [{"key": {"s": "text"}, "name": "s"}]})
+        await server.run(insert({"s": "word"}, {"s": "word w 7"}))
+        await server.run({"count": "c", "query": {"$text": {"$search": "word -other"}}})
+        work, reply = await server.measure(
+            {"count": "c", "query": {"$text": {"$search": f"word {phrases}"}}}
+        )
+        assert reply["n"] == 1
+        assert work.longest < 5 * COUNT
+
+    on_deployment(scenario)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import tracemalloc
 from typing import Any
 
 import pytest
@@ -185,3 +186,16 @@ def test_texts_of_sub_documents_and_their_languages() -> None:
         ("two", "english"),
         ("três", "portuguese"),
     ]
+
+
+def test_matching_a_document_does_not_copy_the_terms() -> None:
+    fields = fields_of_text(specifications.check({"key": {"t": "text"}, "name": "t"}))
+    search = parse_search("coffee", fields.language)
+    search.positive.update(map(str, range(20_000)))
+    search.negated.update(map(str, range(-20_000, 0)))
+    tracemalloc.start()
+    try:
+        assert fields.matches({"t": "coffee"}, search)
+        assert tracemalloc.get_traced_memory()[1] < 20_000
+    finally:
+        tracemalloc.stop()

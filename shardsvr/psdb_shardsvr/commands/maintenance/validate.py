@@ -13,6 +13,7 @@ from bson.int64 import Int64
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
+from psdb_base.paced_sort import paced_sorted
 from psdb_base.pausing import BYTES_PER_STEP, pace, paced, pausable, raise_if_interrupted
 from psdb_base.values import Document
 from psdb_server.dispatch.command import Command, Reply, Request
@@ -166,7 +167,8 @@ class Validation:
         for name, index in self.indexes.items():
             if not self._live(name):
                 continue
-            for key in paced(index.keys_of(document), 2):
+            # In key order, consecutive lookups read the same leaf.
+            for key in paced(paced_sorted(index.keys_of(document)), 2):
                 self._keys[name] += 1
                 if not index.holds(key, record.rid) and self._is_current(index, record):
                     self.problems[name].append("a document's key is missing")
