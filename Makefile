@@ -8,6 +8,7 @@ WORKERS ?= 4
 SEED ?= 0
 PYTEST_FLAGS = -q --numprocesses $(WORKERS) --dist loadfile --no-loadscope-reorder
 PYTEST = $(BIN)/python -m pytest $(PYTEST_FLAGS)
+SHORT_TESTS = --external omit -m "not soak and not workload"
 
 # The tests start hundreds of processes. Without cached bytecode, each would recompile its modules.
 export PYTHONDONTWRITEBYTECODE :=
@@ -20,7 +21,7 @@ help:
 	@echo "make quick        run ruff and the fast unit tests"
 	@echo "make test         run the tests, with a sample of the long repetitions"
 	@echo "make test-external run the tests that need a browser, mongosh or other projects' suites"
-	@echo "make test-slice   run a quarter of the long tests, selected by SEED=N"
+	@echo "make test-slice   run the workloads and a quarter of the long tests, selected by SEED=N"
 	@echo "make test-all     run all tests with all seeds, examples and recorded cases"
 	@echo "make test-windows run the tests of Windows support under Wine"
 	@echo "make coverage     run make test and report branch coverage, including servers"
@@ -62,7 +63,7 @@ quick: install
 	$(PYTEST) --quick tests/unit $(ARGS)
 
 test: install
-	$(PYTEST) --external omit --directory-times $(ARGS)
+	$(PYTEST) $(SHORT_TESTS) --directory-times $(ARGS)
 
 test-external: install
 	$(PYTEST) --external only $(ARGS)
@@ -79,7 +80,7 @@ test-windows: install
 # Tracing slows the servers, so a test with a time limit can fail. The report is written anyway.
 coverage: install
 	rm -rf .cache/coverage
-	$(BIN)/coverage run -m pytest $(PYTEST_FLAGS) --external omit --timeout 600 $(ARGS); \
+	$(BIN)/coverage run -m pytest $(PYTEST_FLAGS) $(SHORT_TESTS) --timeout 600 $(ARGS); \
 	status=$$?; $(BIN)/coverage combine --quiet && $(BIN)/coverage html --quiet \
 	  && $(BIN)/coverage report && exit $$status
 

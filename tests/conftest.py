@@ -55,7 +55,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "--long-slice",
         type=int,
         metavar="SEED",
-        help="run only the slice of the tests marked long that SEED selects",
+        help="run only the workloads, and the slice of the tests marked long that SEED selects",
     )
     group.addoption(
         "--external",
@@ -80,7 +80,9 @@ def is_selected(item: pytest.Item) -> bool:
     options = item.config.option
     is_long = item.get_closest_marker("long") is not None
     if options.long_slice is not None:
-        return is_long and is_in_slice(item.nodeid, options.long_slice)
+        if is_long:
+            return is_in_slice(item.nodeid, options.long_slice)
+        return item.get_closest_marker("workload") is not None
     uses_browser = "browser" in getattr(item, "fixturenames", ())
     is_external = uses_browser or item.get_closest_marker("external") is not None
     if options.external == ("omit" if is_external else "only"):

@@ -50,6 +50,7 @@ def test_acknowledged_writes_survive_power_cuts(seed: int) -> None:
 # -- the same seed is the same run --------------------------------------------------------------
 
 
+@pytest.mark.workload
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", sample([2, 9]))
 def test_a_seed_repeats_every_step(seed: int) -> None:
@@ -81,6 +82,7 @@ def test_a_seed_is_the_same_run_in_every_process() -> None:
     assert traces == [f"{first_run(15).trace}\n"] * 2
 
 
+@pytest.mark.workload
 def test_the_first_diverging_step_is_reported() -> None:
     first = first_run(15)
     other = Scenario(15, expected=first.checksums)

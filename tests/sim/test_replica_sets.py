@@ -15,6 +15,7 @@ from support.slices import seeds
 SEEDS = seeds("PSDB_REPLICA_SEEDS", 1, 4)
 
 
+@pytest.mark.workload
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("seed", SEEDS)

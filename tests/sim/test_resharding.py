@@ -11,6 +11,7 @@ from sim.workload import Violation
 from support.slices import sample
 
 
+@pytest.mark.workload
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("seeds", sample([(0,), (0, 112)]), ids=str)

@@ -22,6 +22,7 @@ SEEDS = seeds("PSDB_STREAM_SEEDS", 1, 2)
 SEEDS_UNTIL_FOUND = 40
 
 
+@pytest.mark.workload
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("seed", SEEDS)

@@ -16,6 +16,7 @@ from support.slices import seeds
 SEEDS = seeds("PSDB_TRANSACTION_SEEDS", 1, 3)
 
 
+@pytest.mark.workload
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("seed", SEEDS)

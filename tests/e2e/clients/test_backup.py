@@ -51,6 +51,7 @@ def state(client: MongoClient[Any]) -> dict[str, Any]:
     }
 
 
+@pytest.mark.workload
 def test_a_cluster_is_copied_while_it_is_written(tmp_path: Path) -> None:
     server = Server.up(tmp_path / "data")
     with server, MongoClient(server.uri) as client:

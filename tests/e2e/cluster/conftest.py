@@ -9,7 +9,7 @@ import pytest
 from e2e.cluster.up import Cluster
 
 
-@pytest.fixture(scope="package")
+@pytest.fixture(scope="module")
 def replica_set(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     path = tmp_path_factory.mktemp("set") / "data"
     with Cluster(path, "--replset", "rs0", "--replicas", "3") as cluster:

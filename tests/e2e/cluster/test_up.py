@@ -68,6 +68,7 @@ def test_status_of_a_replica_set(replica_set: Cluster) -> None:
     assert [member["address"] for member in found["members"]] == replica_set.addresses("rs0")
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("how", ["ranged", pytest.param("hashed", marks=pytest.mark.soak)])
 def test_a_sharded_cluster_of_processes(tmp_path: Path, how: str) -> None:
     cluster = Cluster(

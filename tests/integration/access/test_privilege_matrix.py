@@ -21,6 +21,7 @@ ROWS = matrix.read_rows()
 ABSENT = {Code.COMMAND_NOT_FOUND, Code.NOT_IMPLEMENTED}
 
 
+@pytest.mark.workload
 def test_roles_and_commands(guarded, root):
     through_router = is_router(root)
     matrix.create_users(root)

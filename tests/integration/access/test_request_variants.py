@@ -84,6 +84,7 @@ def populated(guarded):
 
 
 # A grant that the rule did not request is logged, and any such line also fails the test.
+@pytest.mark.workload
 @pytest.mark.parametrize("seed", seeds("PSDB_VARIANT_SEEDS", 1, 10))
 def test_no_variant_reads_or_changes_data(guarded, populated, seed):
     assert list(violations(guarded, populated, seed, ROWS, size(8, 30))) == []

@@ -79,6 +79,7 @@ def write(db: Db, seed: int, stop: threading.Event) -> None:
                 db.things.delete_one({"_id": key})
 
 
+@pytest.mark.workload
 def test_events_reproduce_the_collection_while_chunks_move(
     client: MongoClient[dict[str, Any]],
 ) -> None:

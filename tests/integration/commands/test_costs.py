@@ -153,6 +153,7 @@ def processor_seconds(server: Server) -> float:
     return (int(figures[11]) + int(figures[12])) / os.sysconf("SC_CLK_TCK")
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("name", ROWS)
 def test_a_huge_number_does_not_stall(own_server: Server, name: str) -> None:
     command, code = ROWS[name]

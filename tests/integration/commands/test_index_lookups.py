@@ -107,6 +107,7 @@ def test_find(things, options):
     assert_same(things, lambda spec: {"find": "c", "filter": spec, **options}, rounds=10)
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize(
     "stages",
     [

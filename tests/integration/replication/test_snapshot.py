@@ -94,6 +94,7 @@ async def _write_batches(node: Node, first: int, last: int) -> None:
         )
 
 
+@pytest.mark.workload
 def test_a_member_without_its_log_catches_up_by_files_under_writes(tmp_path: Path) -> None:
     async def main() -> None:
         ports = free_ports(3)

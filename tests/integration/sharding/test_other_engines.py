@@ -55,6 +55,7 @@ def mixed(request, tmp_path_factory):
         )
 
 
+@pytest.mark.workload
 def test_a_database_moves_out_and_back_under_writes(mixed):
     mixed.one.live.c.create_index("k", unique=True)
     with written(mixed.other.live.c, 700) as some_more:

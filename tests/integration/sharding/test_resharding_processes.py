@@ -27,6 +27,7 @@ def progress(admin):
     return wait_until(lambda: list(admin.aggregate(wanted)), strict=True)[0]
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize(
     ("verb", "options"),
     [("Reshard", {"key": {"k": 1}}), long("Unshard", {}), long("Move", {"toShard": "shard1"})],

@@ -56,7 +56,7 @@ def first_session(client: pymongo.MongoClient, port: int, how: str) -> None:
     client.drop_database("world")
 
 
-# `make test` does this on shards of their own processes (tests/e2e/cluster/test_up.py).
+# CI always does this on shards of their own processes (tests/e2e/cluster/test_up.py).
 @pytest.mark.soak
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize("how", HOW)

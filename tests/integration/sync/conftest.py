@@ -16,7 +16,7 @@ from support.other_engines import MongoReplicaSet
 DATABASE_NUMBERS = itertools.count()
 
 
-@pytest.fixture(scope="package")
+@pytest.fixture(scope="module")
 def deployments(tmp_path_factory):
     """Return a function that starts a deployment on first use, by engine, role and size."""
     started = {}

@@ -26,6 +26,7 @@ def client(port: int) -> Any:
         yield connected
 
 
+@pytest.mark.workload
 def test_transfers_keep_the_total(client: MongoClient[dict[str, Any]]) -> None:
     """Clients that transfer money between a few accounts conflict constantly."""
     accounts = client.bank.accounts

@@ -1,6 +1,6 @@
 """The checkers detect each planted fault.
 
-`make test` plants a sample that PSDB_PLANTED_SEED selects, and `make soak` plants all faults.
+`make test-slice` plants a sample that PSDB_PLANTED_SEED selects, and `make soak` plants all faults.
 """
 
 from __future__ import annotations
@@ -51,6 +51,7 @@ def test_each_known_bug_has_evidence() -> None:
                 assert one in planted, one
 
 
+@pytest.mark.workload
 @pytest.mark.slow
 @pytest.mark.parametrize("name", SAMPLE)
 def test_a_planted_fault_is_detected(name: str) -> None:

@@ -86,6 +86,7 @@ def test_every_case_on_every_layout(clusters: dict[int, Cluster], layout: Layout
     assert unfit == 0
 
 
+@pytest.mark.workload
 @given(test_agg_properties.DOCS, test_agg_properties.PIPELINES, st.sampled_from(LAYOUTS[1:]))
 @settings(max_examples=EXAMPLES, deadline=None)
 def test_random_pipelines_on_one_and_three_shards(

@@ -53,6 +53,7 @@ def test_states_with_populations_above_ten_million(zips: list[Doc]) -> None:
     assert len(found) > 5
 
 
+@pytest.mark.workload
 @pytest.mark.slow
 def test_average_city_population_by_state(zips: list[Doc]) -> None:
     pipeline = [
@@ -69,6 +70,7 @@ def test_average_city_population_by_state(zips: list[Doc]) -> None:
     assert found == {state: sum(pops) / len(pops) for state, pops in states.items()}
 
 
+@pytest.mark.workload
 @pytest.mark.slow
 def test_largest_and_smallest_cities_by_state(zips: list[Doc]) -> None:
     pipeline = [

@@ -293,7 +293,16 @@ def test_calls(engine: Scripts, page: str, source: str, argument: Any, result: A
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("page", "source", "code", "message"), FAILURES)
-def test_failures(engine: Scripts, page: str, source: str, code: int, message: str) -> None:
+def test_failures(
+    engine: Scripts,
+    page: str,
+    source: str,
+    code: int,
+    message: str,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    if "took more than" in message:  # the call never ends, so a busy machine cannot matter
+        monkeypatch.setattr(scripting, "HERE_SECONDS", 0.5)
     with pytest.raises(MongoError) as caught:
         call(engine, source, None)
     assert caught.value.code == code, page
