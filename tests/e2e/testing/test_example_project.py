@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
@@ -29,7 +30,7 @@ def projects(tmp_path_factory: pytest.TempPathFactory) -> Path:
     [
         long("shop", 5, ()),
         pytest.param("shop", 5, ("-n", "4", "--psdb-share"), marks=pytest.mark.long),
-        long("frameworks", 6, ()),
+        long("frameworks", 6 if find_spec("beanie") else 5, ()),
     ],
     ids=["one by one", "at once", "frameworks"],
 )
