@@ -88,6 +88,7 @@ def test_a_long_request_leaves_no_huge_containers_to_the_next_collection() -> No
 
 
 @pytest.mark.slow
+@pytest.mark.skipif(sys.version_info >= (3, 12), reason="no collection interrupts a call into C")
 def test_no_collection_interrupts_the_decoding_of_many_containers() -> None:
     by_default, when_freezing = numbers_printed_by(CROWDED_DOCUMENT)
     assert by_default > 20
