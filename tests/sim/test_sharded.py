@@ -28,6 +28,7 @@ SEEDS = seeds("PSDB_SHARDED_SEEDS", 1, 4)
 SEEDS_UNTIL_FOUND = 40
 
 
+@pytest.mark.workload
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("seed", SEEDS)

@@ -113,6 +113,7 @@ INT_INDEXES_ONLY = (
 NO_GRANTS = ("psdb_shardsvr.catalog.access", "if op.grants is None or", "if True or")
 
 
+@pytest.mark.workload
 @pytest.mark.shows_bugs
 @pytest.mark.parametrize("has_second_line", [True, False])
 def test_a_rule_that_skips_long_indexes_is_detected(tmp_path, has_second_line):

@@ -261,6 +261,7 @@ def test_a_start_before_the_last_event_of_a_removed_shard(tmp_path: Path) -> Non
             assert caught.value.code == 286
 
 
+@pytest.mark.workload
 def test_a_large_event_is_split_by_the_router_and_resumed_within(client):
     things = client.large.create_collection("c", changeStreamPreAndPostImages={"enabled": True})
     things.insert_one({"_id": 1, "a": "x" * 9_000_000})

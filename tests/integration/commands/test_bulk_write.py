@@ -90,6 +90,7 @@ class GetMores(CommandListener):
         pass
 
 
+@pytest.mark.workload
 def test_results_that_exceed_a_reply_come_by_cursor(server: Server, db: Any) -> None:
     large = "x" * (8 * 1024 * 1024)
     listener = GetMores()

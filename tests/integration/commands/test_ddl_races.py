@@ -61,6 +61,7 @@ RACES: dict[str, tuple[list[Step], set[int]]] = {
 }
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("place", ["db", "member_db"])
 @pytest.mark.parametrize("race", RACES)
 def test_race(race: str, place: str, request: pytest.FixtureRequest) -> None:

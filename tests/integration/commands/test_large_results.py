@@ -44,6 +44,7 @@ def numbers(big: Coll) -> Coll:
     return coll
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize(
     "batch_size", [0, *(pytest.param(size, marks=pytest.mark.long) for size in (2, 1000))]
 )

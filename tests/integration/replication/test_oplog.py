@@ -121,6 +121,7 @@ def test_the_log_is_read_as_far_back_as_it_reaches(source: Client) -> None:
     things.drop()
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("direction", [1, -1])
 def test_a_cursor_reads_past_the_end_of_a_slice(source: Client, direction: int) -> None:
     things, start = source.sliced[f"things{direction}"], newest(source)

@@ -101,6 +101,7 @@ async def costs(dbpath: Path, chunks: int, monkeypatch: pytest.MonkeyPatch) -> d
     return found
 
 
+@pytest.mark.workload
 def test_costs_do_not_depend_on_the_chunk_count(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -50,6 +50,7 @@ RACES: dict[str, tuple[list[Step], set[int]]] = {
 }
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("race", RACES)
 def test_race(race: str, db: Any) -> None:
     steps, allowed = RACES[race]

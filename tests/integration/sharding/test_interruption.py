@@ -66,6 +66,7 @@ def started(client: RawClient, document: dict[str, Any]) -> tuple[threading.Thre
     return thread, replies
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("name", list(WORK))
 def test_long_work_over_shards_is_interrupted(sharded: Any, split: Any, name: str) -> None:
     address = ("127.0.0.1", sharded.ports[0])
@@ -86,6 +87,7 @@ def test_long_work_over_shards_is_interrupted(sharded: Any, split: Any, name: st
     wait_until(lambda: not rows(split, "gone"), interval=0.005, strict=True)
 
 
+@pytest.mark.workload
 def test_long_work_after_a_merge_is_charged_to_the_router(split: Any) -> None:
     """The steps must be charged to the router's operation, not to a finished shard operation."""
     pipeline = CURSORS["group"]["pipeline"]

@@ -41,6 +41,7 @@ def counts_of(collection):
     return {name: part["count"] for name, part in shards.items()}
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("many", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_every_layout_under_writes(db, run, other, many):
     run("shardCollection", key={"_id": "hashed"})

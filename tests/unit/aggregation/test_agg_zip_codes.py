@@ -39,6 +39,7 @@ def both(zips: list[Doc], pipeline: list[Doc]) -> list[Doc]:
     return whole
 
 
+@pytest.mark.workload
 @pytest.mark.slow
 def test_states_with_populations_above_ten_million(zips: list[Doc]) -> None:
     pipeline = [
