@@ -109,12 +109,7 @@ class TextFields(Struct, frozen=True):
         has_term = False
         normalized: list[str] = []
         for text, language, _weight in self.texts(document):
-            for term in terms(
-                text,
-                language,
-                case_sensitive=search.case_sensitive,
-                diacritic_sensitive=search.diacritic_sensitive,
-            ):
+            for term in search.exact_terms(text, language):
                 if term in search.negated:
                     return False
                 has_term = has_term or term in search.positive

@@ -45,11 +45,11 @@ class Search(Struct):
             or self.case_sensitive or self.diacritic_sensitive
         )  # fmt: skip
 
-    def exact_terms(self, text: str) -> Iterator[str]:
+    def exact_terms(self, text: str, language: Language) -> Iterator[str]:
         """Yield the terms of a string, preserving case and diacritics if they matter."""
         return terms(
             text,
-            self.language,
+            language,
             case_sensitive=self.case_sensitive,
             diacritic_sensitive=self.diacritic_sensitive,
         )
@@ -78,7 +78,7 @@ def parse_search(
             if not is_negated:
                 _add(search, part)
         elif is_negated:
-            search.negated.update(search.exact_terms(part))
+            search.negated.update(search.exact_terms(part, language))
         else:
             _add(search, part)
     search.bounds[:] = dict.fromkeys(paced(search.bounds))
@@ -89,7 +89,7 @@ def _add(search: Search, part: str) -> None:
     indexed = list(terms(part, search.language))
     search.bounds += indexed
     is_sensitive = search.case_sensitive or search.diacritic_sensitive
-    search.positive.update(search.exact_terms(part) if is_sensitive else indexed)
+    search.positive.update(search.exact_terms(part, search.language) if is_sensitive else indexed)
 
 
 def _parts(text: str, version: int) -> list[tuple[str, bool, bool]]:
