@@ -10,8 +10,8 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Callable, Iterable
-from itertools import pairwise
+from collections.abc import Callable, Iterable, Iterator
+from itertools import islice, pairwise
 from typing import Any, Final, TypeAlias
 
 from msgspec import Struct, field
@@ -52,35 +52,38 @@ def cover(clip: Clip, whole: ClippedShape, cells_max: int, finest: int = FINEST)
         finest: The deepest level to use.
     """
     done: list[Cell] = []
-    queue = deque(_boundary_cells(clip, ROOTS, whole, done))
+    queue: deque[tuple[Cell, ClippedShape]] = deque()
+
+    def add(cells: Iterable[tuple[Cell, ClippedShape]]) -> None:
+        for cell, part in cells:
+            if part is INSIDE:
+                done.append(cell)
+            else:
+                queue.append((cell, part))
+
+    add(_touched(clip, ROOTS, whole))
     while queue:
         cell, part = queue.popleft()
         if cell[1] >= finest:
             done.append(cell)
             continue
-        inside: list[Cell] = []
-        smaller = _boundary_cells(clip, children_of(cell), part, inside)
-        count = len(inside) + len(smaller)
-        if count > 1 and len(done) + len(queue) + count > cells_max:
+        room = max(1, cells_max - len(done) - len(queue))
+        smaller = list(islice(_touched(clip, children_of(cell), part), room + 1))
+        if len(smaller) > room:
             done.append(cell)
         else:
-            done += inside
-            queue += smaller
+            add(smaller)
     return done
 
 
-def _boundary_cells(
-    clip: Clip, cells: Iterable[Cell], part: ClippedShape, inside: list[Cell]
-) -> list[tuple[Cell, ClippedShape]]:
-    """Return the cells that may cross the shape's boundary; append interior ones to `inside`."""
-    found = []
+def _touched(
+    clip: Clip, cells: Iterable[Cell], part: ClippedShape
+) -> Iterator[tuple[Cell, ClippedShape]]:
+    """Yield the cells that may touch a shape, each with its part of the shape."""
     for cell in cells:
         kept = clip(center_of(cell), CELL_RADII[cell[1]], part)
-        if kept is INSIDE:
-            inside.append(cell)
-        elif kept is not None:
-            found.append((cell, kept))
-    return found
+        if kept is not None:
+            yield cell, kept
 
 
 def cover_cap(cap: Cap, cells_max: int = CELLS_MAX) -> list[Cell]:
@@ -155,9 +158,7 @@ def _bounding_cap(geometry: Geometry) -> tuple[Vector, float] | None:
         return None
     vertices = [*geometry.points, *(point for line in geometry.lines for point in line)]
     vertices += [vertex for polygon in geometry.polygons for vertex in polygon.outer.vertices]
-    total = (0.0, 0.0, 0.0)
-    for vertex in paced(vertices):
-        total = sphere.linear_combination(total, 1, vertex, 1)
+    total = sphere.total(paced(vertices))
     if sphere.length(total) < len(vertices) / 2:
         return None
     center = sphere.unit(total)

@@ -11,8 +11,9 @@ applies the exact predicates of `sphere` to the result.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
-from itertools import pairwise
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import pairwise, product
+from operator import add
 from typing import Final, NamedTuple, TypeAlias
 
 from psdb_base.pausing import pace, paced
@@ -25,6 +26,8 @@ _Plane: TypeAlias = tuple[float, float, float, float]
 """The unit normal of an arc's great circle, and the distance within which points may touch it."""
 
 _LEAF_EDGES: Final = 8
+_SCANNED_EDGES: Final = 256
+"""Up to this many edges, testing each vertex against an arc is faster than descending the tree."""
 _ROUNDING: Final = 4e-15
 """Bounds the error of a cross product. Divided by its length, it bounds the error of the normal."""
 _SQUARED_CHORD_MAX: Final = 3.9
@@ -87,6 +90,10 @@ class _Node:
         self.low = min(0.0, *heights) * scale - self.margin
         self.high = max(0.0, *heights) * scale + self.margin
 
+    @property
+    def edges(self) -> range:
+        return range(self.start, self.stop)
+
     def children(self) -> tuple[_Node, _Node]:
         if self._children is None:
             middle = (self.start + self.stop) // 2
@@ -113,6 +120,7 @@ class EdgeIndex:
         self.chords = [math.dist(a, b) for a, b in paced(self.edges)]
         self.planes = [_plane_of(a, b) for a, b in paced(self.edges, 3)]
         margins = [plane[3] for plane in self.planes]
+        self._reaches = list(map(add, self.chords, margins))
         self._root = _Node(
             _EdgeTable(points, self.chords, self.planes, margins), 0, len(self.edges)
         )
@@ -126,6 +134,8 @@ class EdgeIndex:
         if len(self.edges) <= _LEAF_EDGES:
             return list(range(len(self.edges)))
         plane = _plane_of(a, b)
+        if a != b and len(self.edges) <= _SCANNED_EDGES:
+            return self._meeting(plane, reach)
         margin = plane[3] + reach
         box = around((a, b), math.dist(a, b) ** 2 / 4 + margin)
         found: list[int] = []
@@ -136,39 +146,50 @@ class EdgeIndex:
                 continue
             if node.stop - node.start <= _LEAF_EDGES:
                 found += [
-                    at
-                    for at in range(node.start, node.stop)
-                    if not _on_one_side(self.planes[at], a, b, margin)
+                    at for at in node.edges if not _on_one_side(self.planes[at], a, b, margin)
                 ]
             elif not _plane_excludes(plane, node.bounds, reach):
                 stack += reversed(node.children())
         return found
 
+    def _meeting(self, plane: _Plane, reach: float) -> list[int]:
+        """Return the edges that may be within `reach` of a great circle."""
+        pace(len(self.edges) // 4)
+        x, y, z, thickness = plane
+        high = thickness + reach + self._root.margin
+        low = -high
+        heights = [x * px + y * py + z * pz for px, py, pz in self.points]
+        return [
+            at
+            for at, (first, second) in enumerate(pairwise(heights))
+            if (first <= high or second <= high) and (first >= low or second >= low)
+        ]
+
     def pairs(self, other: EdgeIndex) -> Iterator[tuple[int, int]]:
         """Yield the pairs of an edge of this polyline and an edge of `other` that may touch."""
         for first, second in _close_leaves(self._root, other._root):
-            for i in range(first.start, first.stop):
-                for j in self._touching(i, other, second.start, second.stop):
-                    yield i, j
+            yield from self._touching(other, product(first.edges, second.edges))
 
     def own_pairs(self) -> Iterator[tuple[int, int]]:
         """Yield the pairs `(i, j)` of edges that may touch and are not consecutive, with i < j."""
         for first, second in _close_leaves(self._root, self._root, ordered=True):
-            for i in range(first.start, first.stop):
-                for j in self._touching(i, self, max(second.start, i + 2), second.stop):
-                    yield i, j
+            pairs: Iterable[tuple[int, int]] = product(first.edges, second.edges)
+            if first.stop >= second.start:
+                pairs = [(i, j) for i, j in pairs if j > i + 1]
+            yield from self._touching(self, pairs)
 
-    def _touching(self, i: int, other: EdgeIndex, start: int, stop: int) -> list[int]:
-        """Return the edges in a range of `other` that edge `i` may touch."""
-        (a, b), plane = self.edges[i], self.planes[i]
-        reach = self.chords[i] + plane[3]
-        edges, chords, planes = other.edges, other.chords, other.planes
+    def _touching(
+        self, other: EdgeIndex, pairs: Iterable[tuple[int, int]]
+    ) -> list[tuple[int, int]]:
+        """Select the pairs of an edge of this polyline and an edge of `other` that may touch."""
+        points, reaches, edges, planes = self.points, self._reaches, self.edges, self.planes
+        other_points, other_reaches, dist = other.points, other._reaches, math.dist
         return [
-            j
-            for j in range(start, stop)
-            if math.dist(a, edges[j][0]) <= reach + chords[j] + planes[j][3]
-            and not _on_one_side(plane, *edges[j], planes[j][3])
-            and not _on_one_side(planes[j], a, b, plane[3])
+            (i, j)
+            for i, j in pairs
+            if dist(points[i], other_points[j]) <= reaches[i] + other_reaches[j]
+            and not _on_one_side(planes[i], *other.edges[j], other.planes[j][3])
+            and not _on_one_side(other.planes[j], *edges[i], planes[i][3])
         ]
 
 

@@ -110,8 +110,8 @@ def _check_antipodes(points: list[Vector], prefix: str, value: Any) -> None:
             raise shape_error(message)
 
 
-def _ring(value: Any, *, normalize: bool = True) -> Loop:
-    """Parse and validate a closed ring."""
+def _ring(value: Any, *, normalize: bool = True, may_cross: bool = False) -> Loop:
+    """Parse and validate a closed ring. With `may_cross`, its edges are not compared."""
     points = _coordinates(value)
     if not points:
         raise shape_error(f"Loop has no vertices: {text_of(value)}")
@@ -126,7 +126,7 @@ def _ring(value: Any, *, normalize: bool = True) -> Loop:
     if len(set(points)) != len(points):
         raise shape_error(f"Loop is not valid: {text_of(value)} Duplicate vertices")
     loop = Loop(points, normalize=normalize)
-    crossing = None if loop.is_simple() else self_crossing(points)
+    crossing = None if may_cross or loop.is_simple() else self_crossing(points)
     if crossing is not None:
         first, second = crossing
         raise shape_error(f"Loop is not valid: {text_of(value)} Edges {first} and {second} cross.")
@@ -146,14 +146,14 @@ def _antimeridian_sliver(ring: list[Any]) -> list[Vector]:
     ]
 
 
-def _polygon(value: Any) -> Polygon:
+def _polygon(value: Any, *, may_cross: bool) -> Polygon:
     if value.__class__ is not list:
         raise shape_error("Polygon coordinates must be an array")
     if not value:
         raise shape_error("Polygon has no loops.")
     loops: list[Loop] = []
     for ring in paced(value, 50):
-        loop = _ring(ring)
+        loop = _ring(ring, may_cross=may_cross)
         if loops and not Polygon(loops[0]).contains_polygon(Polygon(loop)):
             raise shape_error(
                 "Secondary loops not contained by first exterior loop - secondary loops must be "
@@ -265,11 +265,11 @@ def _read_line(shape: Document) -> Geometry:
     return Geometry(lines=(_line(shape.get("coordinates")),))
 
 
-def _read_polygon(shape: Document) -> Geometry:
+def _read_polygon(shape: Document, *, may_cross: bool = False) -> Geometry:
     coordinates = shape.get("coordinates")
     if _is_strict(shape, allowed=True):
         return Geometry(polygons=(_strict_polygon(coordinates),), strict=True)
-    return Geometry(polygons=(_polygon(coordinates),))
+    return Geometry(polygons=(_polygon(coordinates, may_cross=may_cross),))
 
 
 def _parts(shape: Document, name: str, field: str = "coordinates") -> Iterator[Any]:
@@ -297,10 +297,9 @@ def _read_multi_line(shape: Document) -> Geometry:
     )
 
 
-def _read_multi_polygon(shape: Document) -> Geometry:
-    return Geometry(
-        polygons=tuple(_polygon(part) for part in paced(_parts(shape, "MultiPolygon"), 100))
-    )
+def _read_multi_polygon(shape: Document, *, may_cross: bool = False) -> Geometry:
+    parts = paced(_parts(shape, "MultiPolygon"), 100)
+    return Geometry(polygons=tuple(_polygon(part, may_cross=may_cross) for part in parts))
 
 
 def _read_collection(shape: Document) -> Geometry:
@@ -350,15 +349,27 @@ def parse_geometry(shape: Any) -> Geometry:
     return reader(shape)
 
 
-def parse_stored(value: Any) -> Geometry | None:
-    """Parse a stored value as GeoJSON or a legacy point. Return None if it is neither."""
+def parse_stored(value: Any, *, may_cross: bool = False) -> Geometry | None:
+    """Parse a stored value as GeoJSON or a legacy point. Return None if it is neither.
+
+    With `may_cross`, the result can have rings that cross themselves; see `has_valid_rings`.
+    """
     try:
-        if value.__class__ is dict and _reader(value) is not None:
-            return parse_geometry(value)
-        return legacy_point(value, more=True)
+        reader = _reader(value) if value.__class__ is dict else None
+        if reader is _read_polygon:
+            return _read_polygon(value, may_cross=may_cross)
+        if reader is _read_multi_polygon:
+            return _read_multi_polygon(value, may_cross=may_cross)
+        return legacy_point(value, more=True) if reader is None else reader(value)
     except MongoError:
         raise_if_interrupted()
         return None
+
+
+def has_valid_rings(geometry: Geometry, value: Any) -> bool:
+    """Complete the validation of `parse_stored(value, may_cross=True)`, given its result."""
+    loops = (loop for polygon in geometry.polygons for loop in polygon.loops())
+    return all(map(Loop.is_simple, loops)) or parse_stored(value) is not None
 
 
 def read_stored(value: Any) -> Geometry:

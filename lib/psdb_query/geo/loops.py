@@ -11,13 +11,16 @@ import math
 from collections.abc import Iterable, Iterator
 from functools import cached_property
 from itertools import chain, pairwise
-from typing import Final
+from typing import Final, TypeAlias
 
 from psdb_base.pausing import paced
 from psdb_query.geo import boxes, sphere
 from psdb_query.geo.boxes import Bounds, BoxTree
 from psdb_query.geo.edge_index import Arc, EdgeIndex
 from psdb_query.geo.sphere import TOLERANCE, Vector
+
+_NearEdges: TypeAlias = dict[int, list[Arc]]
+"""The edges of a polygon that may touch a line, by the line's edge number."""
 
 _REFERENCE_OFFSET: Final = 0.01
 _PARALLEL: Final = 1e-9
@@ -26,7 +29,7 @@ _VOLUME_ERROR: Final = 4e-15
 
 
 class Loop:
-    """A closed polyline. Its predicates require that `is_simple` is true.
+    """A closed polyline. The results of its predicates are meaningless unless `is_simple` is true.
 
     Args:
         vertices: At least three distinct points, without repeating the first.
@@ -40,10 +43,10 @@ class Loop:
         self.edges = self.index.edges
         self._bound = self._find_bound() if normalize else None
 
-    @property
+    @cached_property
     def inside(self) -> Vector:
         """A point strictly inside the loop."""
-        return self._anchors[0]
+        return self._beside_edge(self._longest_edges[0], 1)
 
     @cached_property
     def outside(self) -> Vector:
@@ -59,14 +62,20 @@ class Loop:
         return boxes.padded(self.index.bounds, 1 - self._bound[1])
 
     @cached_property
-    def _anchors(self) -> list[Vector]:
-        """Interior reference points next to the longest edges."""
+    def _longest_edges(self) -> list[int]:
+        """The three longest edges, next to which the interior reference points lie."""
         # Angles are computed only for the longest chords, allowing for rounding errors.
         chords = self.index.chords
         shortest = sorted(chords)[-3] - TOLERANCE
         longest = [index for index, chord in enumerate(paced(chords)) if chord >= shortest]
         longest.sort(key=lambda index: -sphere.angle(*self.edges[index]))
-        return [self._beside_edge(index, 1) for index in longest[:3]]
+        return longest[:3]
+
+    def _anchors(self) -> Iterator[Vector]:
+        """Yield interior reference points. The first one is nearly always sufficient."""
+        yield self.inside
+        for index in self._longest_edges[1:]:
+            yield self._beside_edge(index, 1)
 
     def _beside_edge(self, index: int, side: int) -> Vector:
         """Return a point near the midpoint of an edge, on its left (1) or right (-1)."""
@@ -83,9 +92,7 @@ class Loop:
 
     def _find_bound(self) -> tuple[Vector, float] | None:
         """Return the center and cosine of a bounding cap smaller than a hemisphere, or None."""
-        total = (0.0, 0.0, 0.0)
-        for vertex in paced(self.vertices):
-            total = sphere.linear_combination(total, 1, vertex, 1)
+        total = sphere.total(paced(self.vertices))
         if sphere.length(total) < _PARALLEL:
             return None
         center = sphere.unit(total)
@@ -112,11 +119,11 @@ class Loop:
         return sphere.dot(center, p) >= cosine and boxes.overlap(self.bounds, (*p, *p))
 
     def _encloses(self, p: Vector) -> bool:
-        for anchor in self._anchors:
+        for anchor in self._anchors():
             plane = sphere.cross(anchor, p)
             if sphere.length(plane) > _PARALLEL:
                 return self._crossings(anchor, p, plane) % 2 == 0
-        return sphere.dot(self._anchors[0], p) > 0
+        return sphere.dot(self.inside, p) > 0
 
     def _crossings(self, start: Vector, end: Vector, plane: Vector) -> int:
         """Count the edges that an arc crosses. A vertex on the arc counts as being on one side."""
@@ -208,6 +215,9 @@ class Polygon:
     def _holes_near(self, box: Bounds) -> list[Loop]:
         return [self.holes[at] for at in self._hole_tree.search(box)]
 
+    def _loops_near(self, box: Bounds) -> list[Loop]:
+        return [self.outer, *self._holes_near(box)]
+
     def _holes_at(self, p: Vector) -> Iterable[Loop]:
         return self._holes_near((*p, *p)) if self.holes else ()
 
@@ -250,8 +260,7 @@ class Polygon:
         return (
             self._has_inside(other.outer.inside)
             or other._has_inside(self.outer.inside)
-            or self._is_entered(other)
-            or other._is_entered(self)
+            or self._either_is_entered(other)
         )
 
     def _has_inside(self, p: Vector) -> bool:
@@ -260,19 +269,30 @@ class Polygon:
             return False
         return not any(hole.contains(p) for hole in self._holes_at(p))
 
-    def _is_entered(self, other: Polygon) -> bool:
-        """Return whether any part of another polygon's boundary is strictly inside."""
-        lines = [loop.index for loop in (other.outer, *other._holes_near(self.outer.bounds))]
+    def _either_is_entered(self, other: Polygon) -> bool:
+        """Return whether any part of one polygon's boundary is strictly inside the other."""
+        ours: dict[Loop, _NearEdges] = {loop: {} for loop in self._loops_near(other.outer.bounds)}
+        for line in other._loops_near(self.outer.bounds):
+            near: _NearEdges = {}
+            for at, loop, edge in self._contacts(line.index):
+                near.setdefault(at, []).append(loop.edges[edge])
+                ours.setdefault(loop, {}).setdefault(edge, []).append(line.edges[at])
+            if any(map(self._has_inside, _samples(line.index, near))):
+                return True
         return any(
-            self._has_inside(p) for line in lines for p in _samples(line, self._edges_near(line))
+            other._has_inside(p) for loop, near in ours.items() for p in _samples(loop.index, near)
         )
 
-    def _edges_near(self, line: EdgeIndex) -> dict[int, list[Arc]]:
-        """Return the edges of this polygon that may touch a line, by the line's edge number."""
-        near: dict[int, list[Arc]] = {}
-        for loop in (self.outer, *self._holes_near(line.bounds)):
+    def _contacts(self, line: EdgeIndex) -> Iterator[tuple[int, Loop, int]]:
+        """Yield an edge number of a line, a loop and its edge number, if the edges may touch."""
+        for loop in self._loops_near(line.bounds):
             for at, edge in sorted(line.pairs(loop.index)):
-                near.setdefault(at, []).append(loop.edges[edge])
+                yield at, loop, edge
+
+    def _edges_near(self, line: EdgeIndex) -> _NearEdges:
+        near: _NearEdges = {}
+        for at, loop, edge in self._contacts(line):
+            near.setdefault(at, []).append(loop.edges[edge])
         return near
 
     def distance(self, p: Vector) -> float:
@@ -286,12 +306,12 @@ class Polygon:
         return math.pi - self.distance(sphere.opposite(p))
 
 
-def _samples(line: EdgeIndex, near: dict[int, list[Arc]]) -> Iterator[Vector]:
+def _samples(line: EdgeIndex, near: _NearEdges) -> Iterator[Vector]:
     """Yield a point of each part into which a polygon's edges divide a line.
 
-    `near` holds the polygon's edges that may touch each edge of the line. A run of edges that
-    touch none is entirely inside or outside, so one of its endpoints stands for all of it.
-    An edge that the polygon shares is skipped, since it is neither strictly inside nor outside.
+    A run of edges that touch none of the polygon's is entirely inside or outside, so one of its
+    endpoints stands for all of it. An edge that the polygon shares is skipped, since it is neither
+    strictly inside nor outside.
     """
     yield line.points[0]
     for at, edges in paced(near.items(), 20):

@@ -8,7 +8,7 @@ from typing import Any
 
 from psdb_base.values import Document
 from psdb_query.filters.traverse import Test, match_path
-from psdb_query.geo.geojson import on_sphere, parse_stored
+from psdb_query.geo.geojson import has_valid_rings, on_sphere, parse_stored
 from psdb_query.geo.regions import Cap, NearPoint, Region
 from psdb_query.geo.shapes import Geometry
 from psdb_query.geo.sphere import Vector, angle, from_degrees
@@ -38,13 +38,14 @@ def intersects(region: Region) -> Test:
 def _on_sphere(value: Any, relation: Callable[[Geometry], bool]) -> bool:
     if value.__class__ is not list and value.__class__ is not dict:
         return False
-    geometry = parse_stored(value)
+    geometry = parse_stored(value, may_cross=True)
     # A stored polygon with strict winding order never matches, nor does an out-of-range pair.
     if geometry is None or geometry.strict:
         return False
     if not (geometry.points or geometry.lines or geometry.polygons):
         return False
-    return relation(geometry)
+    # An invalid polygon never matches. Validation is the slower test, so it comes last.
+    return relation(geometry) and (not geometry.polygons or has_valid_rings(geometry, value))
 
 
 def distance_of_value(near: NearPoint) -> Callable[[Any], float | None]:

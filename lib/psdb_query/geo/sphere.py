@@ -64,6 +64,14 @@ def linear_combination(a: Vector, s: float, b: Vector, t: float) -> Vector:
     return (a[0] * s + b[0] * t, a[1] * s + b[1] * t, a[2] * s + b[2] * t)
 
 
+def total(vectors: Iterable[Vector]) -> Vector:
+    """Return the sum of vectors."""
+    x = y = z = 0.0
+    for dx, dy, dz in vectors:
+        x, y, z = x + dx, y + dy, z + dz
+    return (x, y, z)
+
+
 def opposite(a: Vector) -> Vector:
     """Return the antipode."""
     return (-a[0], -a[1], -a[2])
@@ -83,10 +91,14 @@ def middle(a: Vector, b: Vector) -> Vector:
 
 def distance_to_arc(p: Vector, a: Vector, b: Vector) -> float:
     """Return the angle between a point and the nearest point of the arc."""
-    normal = cross(a, b)
-    size = length(normal)
-    if size > _TINY and dot(cross(normal, a), p) >= 0 and dot(cross(b, normal), p) >= 0:
-        return math.asin(min(1.0, abs(dot(normal, p)) / size))
+    (px, py, pz), (ax, ay, az), (bx, by, bz) = p, a, b  # the products are inlined for speed
+    x, y, z = ay * bz - az * by, az * bx - ax * bz, ax * by - ay * bx
+    if (
+        (y * az - z * ay) * px + (z * ax - x * az) * py + (x * ay - y * ax) * pz >= 0
+        and (by * z - bz * y) * px + (bz * x - bx * z) * py + (bx * y - by * x) * pz >= 0
+        and (size := math.sqrt(x * x + y * y + z * z)) > _TINY
+    ):  # the point's projection onto the great circle lies between the endpoints
+        return math.asin(min(1.0, abs(x * px + y * py + z * pz) / size))
     return min(angle(p, a), angle(p, b))
 
 

@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from psdb_base.errors import MongoError
-from psdb_query.geo import sphere
+from psdb_query.geo import edge_index, match, sphere
 from psdb_query.geo.edge_index import EdgeIndex
-from psdb_query.geo.geojson import check_holes, parse_geometry
+from psdb_query.geo.geojson import check_holes, parse_geometry, parse_stored
 from psdb_query.geo.loops import Loop, Polygon, self_crossing
 from psdb_query.geo.shapes import Geometry
 from psdb_query.geo.sphere import TOLERANCE, Vector
@@ -100,7 +100,11 @@ def distance_between(a: Vector, b: Vector, c: Vector, d: Vector) -> float:
 
 
 @pytest.mark.parametrize("seed", range(30))
-def test_searches_find_every_touching_edge(seed: int) -> None:
+@pytest.mark.parametrize("scanned_edges", [0, 256])
+def test_searches_find_every_touching_edge(
+    seed: int, scanned_edges: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(edge_index, "_SCANNED_EDGES", scanned_edges)
     index = EdgeIndex(random_line(random.Random(seed)))
     touching = {
         (i, j)
@@ -155,6 +159,26 @@ def test_polygon_relations_agree_with_all_pairs(seed: int) -> None:
         assert left.intersects(right) == intersects(a, b)
         for p in b.outer.vertices:
             assert left.intersects(Geometry(points=(p,))) == (position(a, p) >= 0)
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_deferred_validation_matches_only_valid_polygons(seed: int) -> None:
+    rng = random.Random(seed)
+    query = shape("Polygon", [star(2, 2, [rng.uniform(1, 6)] * 9)])
+    for _ in range(20):  # on a small grid, most rings cross, touch or retrace themselves
+        corners = rng.sample([[x, y] for x in range(5) for y in range(5)], rng.randint(3, 6))
+        rings = [[*corners, corners[0]], *[star(2, 2, [0.2] * 4)] * rng.randrange(2)]
+        for kind, coordinates in ("Polygon", rings), ("MultiPolygon", [rings]):
+            value = {"type": kind, "coordinates": coordinates}
+            valid = parse_stored(value)
+            assert match.intersects(query)(value) == (valid is not None and query.intersects(valid))
+            assert match.within(query)(value) == (valid is not None and query.contains(valid))
+
+
+def test_a_polygon_that_does_not_match_is_not_validated() -> None:
+    test = match.intersects(shape("Polygon", [sawtooth(30, 10)]))
+    value = {"type": "Polygon", "coordinates": [sawtooth(0, 200)]}
+    assert calls_of(lambda: test(value)) < 0.6 * calls_of(lambda: parse_geometry(value))
 
 
 # -- growth ------------------------------------------------------------------------------------
@@ -213,7 +237,8 @@ def invalid_ring(count: int) -> None:
 def test_ten_times_the_vertices_take_at_most_fifteen_times_the_work(
     work: Callable[[int], None],
 ) -> None:
-    assert calls_of(lambda: work(1000)) <= 15 * calls_of(lambda: work(100))
+    # A smaller ring is scanned instead of searched, which takes fewer calls.
+    assert calls_of(lambda: work(2600)) <= 15 * calls_of(lambda: work(260))
 
 
 def test_a_densely_sampled_curve_costs_no_more_per_vertex() -> None:
