@@ -200,7 +200,7 @@ class FastPathCommand:
             return None
         context.fsync_lock.entered += 1
         context.epoch.end = context.epoch.end and journal.end
-        if context.replica_set is not None or journal.end.index > engine.versions.commit_index:
+        if not self._is_committed(engine):
             return self._when_committed(
                 template, connection, elements, engine.writer.term, lone=lone
             )
@@ -208,8 +208,21 @@ class FastPathCommand:
         if not reply:
             reply = context.node.success(template.request_id, elements)
             template.send(reply)
+        self._publish_commit(engine)
         self._count(template, connection, collection, started, reply)
         return SENT
+
+    def _is_committed(self, engine: Engine) -> bool:
+        """Return whether a reply need not wait. The caller then calls `_publish_commit`."""
+        replica_set = self.context.replica_set
+        if replica_set is None:
+            return engine.journal.end.index <= engine.versions.commit_index
+        return replica_set.driver is not None and replica_set.driver.has_committed_alone
+
+    def _publish_commit(self, engine: Engine) -> None:
+        """Make the entries that Raft has committed visible to majority reads, without yielding."""
+        if self.context.replica_set is not None:
+            engine.raft_log.commit_inline()
 
     def acknowledge(self, template: RequestTemplate, elements: bytes, at: int) -> None:
         """Reply to a write that committed at time `at` and takes effect in this loop iteration."""

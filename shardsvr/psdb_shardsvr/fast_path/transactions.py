@@ -113,10 +113,11 @@ class Ending(FastPathCommand):
         if elements is None:
             return None
         context.fsync_lock.entered += 1
-        if context.replica_set is not None or journal.end.index > engine.versions.commit_index:
+        if not self._is_committed(engine):
             return self._when_committed(
                 template, connection, elements, engine.writer.term, lone=lone
             )
+        self._publish_commit(engine)
         reply = node.success(template.request_id, elements)
         self._count(template, connection, None, started, reply)
         return reply

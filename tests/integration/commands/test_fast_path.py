@@ -13,6 +13,7 @@ import pytest
 from bson import Binary, Decimal128, Int64, Timestamp
 from pymongo import InsertOne, MongoClient
 from pymongo.errors import BulkWriteError
+from pymongo.read_concern import ReadConcern
 
 from psdb.testing import ReplicaSet, ShardedCluster
 from psdb_server.dispatch.templates import LEARN_EVERY
@@ -197,11 +198,12 @@ def test_middleware_conditions_apply_immediately(client):
 @pytest.mark.parametrize("options", [{}, {"compressors": "zlib"}])
 def test_an_early_reply_reports_only_visible_writes(client, options):
     client.early.c.drop()
-    client.early.create_collection("c")
+    committed = client.early.create_collection("c", read_concern=ReadConcern("majority"))
     before = express_count(client)
     with MongoClient(*client.address, **options) as writer, client.early.c.watch() as stream:
         for n in range(60):
             reply = writer.early.command("insert", "c", documents=[{"_id": n}])
+            assert committed.find_one(n) == {"_id": n}
             assert client.early.c.find_one(n) == writer.early.c.find_one(n) == {"_id": n}
             assert next(stream)["clusterTime"] == reply["operationTime"]
             assert reply["$clusterTime"]["clusterTime"] >= reply["operationTime"]

@@ -352,6 +352,13 @@ class Driver:
         index = self.noop_index
         return 0 < index <= self.engine.commit_index and self.core.priority > 0
 
+    @property
+    def has_committed_alone(self) -> bool:
+        """Whether this member leads as the only voter, and the core has committed the whole log."""
+        journal = self.engine.journal
+        is_leading = self.noop_index > 0 and not self.is_closed
+        return journal.is_sole_copy and is_leading and self.core.commit >= journal.end.index
+
     # -- linearizable reads ----------------------------------------------------------------------
 
     async def read_index(self) -> int | None:
