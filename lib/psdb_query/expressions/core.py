@@ -17,7 +17,7 @@ from __future__ import annotations
 import importlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cache, lru_cache
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeVar, cast
 
 from bson.decimal128 import Decimal128
 from msgspec import Struct, field
@@ -115,7 +115,7 @@ def compile_expression(spec: Any, ctx: CompileContext) -> Expr:
                     expr = replace(expr, operator=name, argument=argument)
                 if not operator.folds:
                     expr = replace(expr, variables=expr.variables | {VOLATILE})
-                return _folded(expr, ctx, folds=operator.folds)
+                return _folded(expr, ctx, folds=operator.folds) if expr.is_constant else expr
             break
         return _compile_object(spec, ctx)
     elif kind is list:
@@ -134,16 +134,21 @@ def derive(
     evaluate: Evaluate, operands: Iterable[Expr], operator: str = "", argument: Any = None
 ) -> Expr:
     """Build an expression with the dependencies of its operands; constant if they all are."""
-    is_constant, uncounted = True, 1
     operands = tuple(operands)
-    all_paths: set[str] = set()
-    all_variables: set[str] = set()
-    for operand in paced(operands):
-        is_constant = is_constant and operand.is_constant
-        uncounted += operand.uncounted
-        all_paths |= operand.paths
-        all_variables |= operand.variables
-    paths, variables = frozenset(all_paths), frozenset(all_variables)
+    if len(operands) == 1:
+        (only,) = operands
+        is_constant, uncounted = only.is_constant, only.uncounted + 1
+        paths, variables = only.paths, only.variables
+    else:
+        is_constant, uncounted = True, 1
+        all_paths: set[str] = set()
+        all_variables: set[str] = set()
+        for operand in operands if len(operands) <= _OPERANDS_PER_COUNT else paced(operands):
+            is_constant = is_constant and operand.is_constant
+            uncounted += operand.uncounted
+            all_paths |= operand.paths
+            all_variables |= operand.variables
+        paths, variables = frozenset(all_paths), frozenset(all_variables)
     if uncounted > _UNCOUNTED_MAX:
         evaluate, uncounted = counting(evaluate, uncounted), 0
     return Expr(
@@ -179,6 +184,7 @@ def _operator_of(spec: dict[str, Any], ctx: CompileContext) -> tuple[Operator, A
     return operator, argument
 
 
+@cache
 def find_operator(name: str) -> Operator:
     """Look up an operator, importing its module if necessary.
 
@@ -189,16 +195,9 @@ def find_operator(name: str) -> Operator:
     if family == "":
         raise MongoError(Code.INVALID_PIPELINE_OPERATOR, f"Unrecognized expression '{name}'")
     if family is not None:
-        return _operators_of(family)[name]
+        operators = importlib.import_module(f"psdb_query.expressions.{family}").OPERATORS
+        return cast("Operator", operators[name])
     raise MongoError(Code.NOT_IMPLEMENTED, f"The expression '{name}' is not supported")
-
-
-@cache
-def _operators_of(family: str) -> dict[str, Operator]:
-    rows: dict[str, Operator] = importlib.import_module(
-        f"psdb_query.expressions.{family}"
-    ).OPERATORS
-    return rows
 
 
 def _compile_object(spec: dict[str, Any], ctx: CompileContext) -> Expr:
@@ -518,7 +517,7 @@ def compile_args(
     compiled = []
     for operand in operands:  # a comprehension would add a frame to each level of nesting
         compiled.append(compile_expression(operand, ctx))  # noqa: PERF401
-    return with_counts(compiled)
+    return compiled if count <= _OPERANDS_PER_COUNT else with_counts(compiled)
 
 
 def with_counts(operands: list[Expr]) -> list[Expr]:

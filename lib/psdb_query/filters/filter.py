@@ -35,7 +35,6 @@ class Filter:
         spec: The filter as the client sent it.
         tree: Its syntax tree.
         matches: The predicate, a function of a document and an environment.
-        paths: The dotted paths that it reads; `""` stands for the whole document.
         is_scripted: Whether it should be evaluated off the event loop, because it is costly or
             loops over arrays and a script engine is available.
         has_expression: Whether it contains an `$expr`, which may read variables or fail.
@@ -52,6 +51,7 @@ class Filter:
         "_conditions",
         "_ctx",
         "_is_long",
+        "_paths",
         "_position",
         "guard",
         "has_expression",
@@ -60,7 +60,6 @@ class Filter:
         "is_trivial",
         "matches",
         "near",
-        "paths",
         "spec",
         "text",
         "tree",
@@ -72,7 +71,7 @@ class Filter:
         self._ctx = ctx
         self._conditions: list[Match] | None = None
         self._position: Position | None = None
-        self.paths: frozenset[str] = frozenset(_paths(node))
+        self._paths: frozenset[str] | None = None
         self.is_trivial = _is_trivial(node)
         self.is_costly = self.is_scripted = False
         self.guard: tree.GuardRule | None = None
@@ -138,6 +137,13 @@ class Filter:
     def answered_by_index(self) -> Filter:
         """Return a copy without the `$text` or `$near` condition, which an index has satisfied."""
         return Filter(self.spec, _replaced(self.tree, _INDEX_ONLY_NODES, _always), self._ctx)
+
+    @property
+    def paths(self) -> frozenset[str]:
+        """The dotted paths that it reads; `""` stands for the whole document."""
+        if self._paths is None:
+            self._paths = frozenset(_paths(self.tree))
+        return self._paths
 
     @property
     def context(self) -> CompileContext:
