@@ -39,7 +39,7 @@ import orjson
 ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT), str(ROOT / "tests"), str(ROOT / "bench")]
 
-from stall_cases import clusters, commands, coverage, expressions, queries  # noqa: E402
+from stall_cases import clusters, commands, coverage, expressions, queries, specifications  # noqa: E402
 from stall_cases.model import ROWS, SCANNED, Case, Deployment, Document, aggregate  # noqa: E402
 from stall_cases.probe import MEMBER, Cost, Probe, command_line  # noqa: E402
 
@@ -54,7 +54,8 @@ _LOADS_NUMPY = Case("stage", "$group", SCANNED, lambda _: aggregate({"$group": {
 
 def all_cases() -> list[Case]:
     """Return the cases, ordered so that consecutive ones can share their data."""
-    found = [*expressions.cases(), *queries.cases(), *commands.cases(), *clusters.cases()]
+    modules = expressions, queries, specifications, commands, clusters
+    found = [case for module in modules for case in module.cases()]
     return sorted(found, key=lambda case: (case.data.name, case.scales_data, case.modifies))
 
 

@@ -17,12 +17,49 @@ def split(path: str) -> tuple[str, ...]:
     return tuple(path.split("."))
 
 
+class PathSet:
+    """A trie of dotted paths. A path that lies within another one is not kept."""
+
+    __slots__ = ("_root",)
+
+    def __init__(self, paths: Iterable[str] = ()) -> None:
+        self._root: dict[str, Any] = {}  # a component maps to the next level or to a whole path
+        for path in paced(paths):
+            self.add(path)
+
+    def add(self, path: str) -> None:
+        *parents, last = path.split(".")
+        node = self._root
+        for name in parents:
+            node = node.setdefault(name, {})
+            if type(node) is not dict:
+                return
+        node[last] = path
+
+    def containing(self, path: str) -> str | None:
+        """Return the member that equals a path or is a prefix of it, if there is one."""
+        node = self._follow(path)
+        return node if type(node) is str else None
+
+    def overlapping(self, path: str) -> str | None:
+        """Return the member that contains a path, or else the first that lies within it."""
+        node = self._follow(path)
+        while type(node) is dict:
+            node = next(iter(node.values()))
+        return node if type(node) is str else None
+
+    def _follow(self, path: str) -> Any:
+        node: Any = self._root
+        for name in path.split("."):
+            node = node.get(name)
+            if type(node) is not dict:
+                break
+        return node
+
+
 def overlaps(path: str, others: Iterable[str]) -> bool:
     """Return whether a dotted path equals, contains or lies within one of the others."""
-    return any(
-        path == other or path.startswith(other + ".") or other.startswith(path + ".")
-        for other in others
-    )
+    return PathSet(others).overlapping(path) is not None
 
 
 def array_index(part: str) -> int | None:

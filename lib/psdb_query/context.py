@@ -101,7 +101,7 @@ class CompileContext(Struct, frozen=True):
     """
 
     collation: Collation | None = None
-    variables: frozenset[str] = frozenset()
+    variables: frozenset[str] | set[str] = frozenset()
     random: Callable[[], float] | None = None
     identifiers: Identifiers | None = None
     clock: Callable[[], DatetimeMS] | None = None

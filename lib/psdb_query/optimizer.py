@@ -33,7 +33,8 @@ from bson.objectid import ObjectId
 from bson.timestamp import Timestamp
 
 from psdb_base.errors import MongoError
-from psdb_base.paths import array_index, overlaps
+from psdb_base.paths import PathSet, array_index, overlaps
+from psdb_base.pausing import paced
 from psdb_base.values import Document
 from psdb_query.filters import tree
 from psdb_query.filters.filter import compile_filter, walk
@@ -118,8 +119,9 @@ def _push_match_down(first: Stage, match: MatchStage, context: StageContext) -> 
         return None
     moved: list[Document] = []
     remaining: list[Document] = []
-    for conjunct in conjuncts(match.spec):
-        earlier = _rewrite_for_input(first, conjunct, context)
+    inputs = _InputPaths(first.modified())
+    for conjunct in paced(conjuncts(match.spec), 50):
+        earlier = _rewrite_for_input(first, inputs, conjunct, context)
         if earlier is None:
             remaining.append(conjunct)
         else:
@@ -148,9 +150,9 @@ _PUSHDOWN_STAGES: Final = frozenset(
 def conjuncts(spec: Document) -> list[Document]:
     """Split a filter into its conjuncts, flattening nested `$and`s."""
     found: list[Document] = []
-    for name, value in spec.items():
+    for name, value in paced(spec.items()):
         if name == "$and" and type(value) is list:
-            for part in value:
+            for part in paced(value, 2):
                 found += conjuncts(part)
         elif name != "$comment":
             found.append({name: value})
@@ -161,13 +163,14 @@ def _conjunction(parts: list[Document]) -> Document:
     return parts[0] if len(parts) == 1 else {"$and": parts}
 
 
-def _rewrite_for_input(stage: Stage, conjunct: Document, context: StageContext) -> Document | None:
+def _rewrite_for_input(
+    stage: Stage, inputs: _InputPaths, conjunct: Document, context: StageContext
+) -> Document | None:
     """Rewrite a conjunct for evaluation before the stage, or return None if it cannot move."""
     filter_ = compile_filter(conjunct, context.expressions)
     nodes = list(walk(filter_.tree))
     if not all(_is_movable(node) for node in nodes) or "" in filter_.paths:
         return None
-    modified = stage.modified()
     if isinstance(stage, GroupStage):
         if stage.partial or stage.merging or not _is_constant_per_group(nodes, context):
             return None
@@ -177,8 +180,8 @@ def _rewrite_for_input(stage: Stage, conjunct: Document, context: StageContext) 
         ):
             return None
     renames: dict[str, str] = {}
-    for path in filter_.paths:
-        old = _input_path(path, modified)
+    for path in paced(filter_.paths, 5):
+        old = inputs.source_of(path)
         if old is None:
             return None
         if old != path:
@@ -186,17 +189,24 @@ def _rewrite_for_input(stage: Stage, conjunct: Document, context: StageContext) 
     return _renamed(conjunct, renames) if renames else conjunct
 
 
-def _input_path(path: str, modified: ModifiedPaths) -> str | None:
-    """Return the input path that holds the same value as an output path, or None."""
-    for new, old in modified.renames.items():
-        if path == new or path.startswith(new + "."):
-            return old + path[len(new) :]
-    source = _before_array_index(path)
-    if modified.everything and not any(
-        source == kept or source.startswith(kept + ".") for kept in modified.kept
-    ):
-        return None
-    return None if overlaps(source, modified.paths) else path
+class _InputPaths:
+    """Maps the output paths of a stage to its input paths."""
+
+    def __init__(self, modified: ModifiedPaths) -> None:
+        self._renames = modified.renames
+        self._renamed = PathSet(modified.renames)
+        self._changed = PathSet(modified.paths)
+        self._kept = PathSet(modified.kept) if modified.everything else None
+
+    def source_of(self, path: str) -> str | None:
+        """Return the input path that holds the same value as an output path, or None."""
+        new = self._renamed.containing(path)
+        if new is not None:
+            return self._renames[new] + path[len(new) :]
+        source = _before_array_index(path)
+        if self._kept is not None and self._kept.containing(source) is None:
+            return None
+        return path if self._changed.overlapping(source) is None else None
 
 
 def _before_array_index(path: str) -> str:
@@ -266,7 +276,6 @@ def _reads_only_partition_key(stage: SetWindowFieldsStage, paths: frozenset[str]
         and partition.path is not None
         and "." not in partition.path
         and paths == frozenset((partition.path,))
-        and not overlaps(partition.path, stage.output)
     )
 
 
@@ -365,10 +374,10 @@ def _merge_additions(
     names = ("$addFields", "$set")
     if first.name not in names or second.name not in names:
         return None
-    changed = first.modified().paths
-    if "" in second.reads or any(overlaps(path, changed) for path in second.reads):
+    changed = PathSet(first.modified().paths)
+    if "" in second.reads or any(map(changed.overlapping, paced(second.reads))):
         return None
-    roots = [{path.partition(".")[0] for path in stage.spec} for stage in (first, second)]
+    roots = [{path.partition(".")[0] for path in paced(stage.spec)} for stage in (first, second)]
     if roots[0] & roots[1]:
         return None
     spec = {**first.spec, **second.spec}

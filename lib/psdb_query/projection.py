@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any
 
 from psdb_base.errors import MongoError
@@ -31,6 +31,7 @@ class Projection:
         needs_meta: The names of the metadata that it reads with `$meta`, such as `textScore`.
         needs_position: Whether it uses the positional operator `$`, which reevaluates the filter.
         is_identity: Whether it leaves every document unchanged.
+        leaves: The leaves of its syntax tree, with their dotted paths.
         added: The dotted paths that expressions compute.
         removed: The dotted paths that it excludes.
         spec: The specification as the client sent it.
@@ -41,6 +42,7 @@ class Projection:
         "apply",
         "is_identity",
         "kind",
+        "leaves",
         "needs_meta",
         "needs_position",
         "paths",
@@ -56,15 +58,18 @@ class Projection:
         self.spec = spec
         self.kind = parsed.kind
         self.needs_meta = parsed.meta
-        leaves = list(_leaves(parsed.root, ""))
-        self.needs_position = any(isinstance(leaf, tree.Positional) for _, leaf in paced(leaves))
+        self.leaves = leaves = _leaves(parsed.root, "")
         self.is_identity = parsed.kind == "exclusion" and not leaves
-        self.added = frozenset(
-            path for path, leaf in paced(leaves) if isinstance(leaf, tree.Compute)
-        )
-        self.removed = frozenset(
-            path for path, leaf in paced(leaves) if isinstance(leaf, tree.Drop)
-        )
+        self.needs_position = False
+        added, removed = [], []
+        for path, leaf in paced(leaves):
+            if isinstance(leaf, tree.Compute):
+                added.append(path)
+            elif isinstance(leaf, tree.Drop):
+                removed.append(path)
+            elif isinstance(leaf, tree.Positional):
+                self.needs_position = True
+        self.added, self.removed = frozenset(added), frozenset(removed)
         self.paths = _dependencies(parsed.kind, leaves, filter_ if self.needs_position else None)
         locate = None if filter_ is None else filter_.match_position
         self.apply: Apply = compile_parsed(parsed, ctx, locate)
@@ -116,7 +121,7 @@ def compile_unset(spec: Any, ctx: CompileContext, stage: str = "$unset") -> Proj
     if not names:
         message = f"{stage} specification must be a string or an array with at least one field"
         raise MongoError(31119, message)
-    if any(name.__class__ is not str for name in names):
+    if any(name.__class__ is not str for name in paced(names)):
         message = (
             f"{stage} specification must be a string or an array containing only string values"
         )
@@ -124,7 +129,7 @@ def compile_unset(spec: Any, ctx: CompileContext, stage: str = "$unset") -> Proj
 
     def build() -> Projection:
         root = tree.Fields()
-        for name in names:
+        for name in paced(names, 5):
             add_at(root, split_path(name), tree.Drop())
         return Projection(
             dict.fromkeys(names, 0), tree.Parsed(root, "exclusion", frozenset()), ctx, None
@@ -142,13 +147,14 @@ def _prefixed(stage: str, build: Callable[[], Projection]) -> Projection:
         raise MongoError(error.code, message) from None
 
 
-def _leaves(fields: tree.Fields, prefix: str) -> Iterator[tuple[str, tree.Leaf]]:
+def _leaves(fields: tree.Fields, prefix: str) -> list[tuple[str, tree.Leaf]]:
+    found: list[tuple[str, tree.Leaf]] = []
     for name, child in paced(fields.children.items()):
-        path = prefix + name
         if isinstance(child, tree.Fields):
-            yield from _leaves(child, path + ".")
+            found += _leaves(child, prefix + name + ".")
         else:
-            yield path, child
+            found.append((prefix + name, child))
+    return found
 
 
 def _dependencies(

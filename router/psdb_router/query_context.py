@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from bson.datetime_ms import DatetimeMS
 from bson.timestamp import Timestamp
 
+from psdb_base.pausing import pausable
 from psdb_base.values import Document
 from psdb_query.context import CompileContext, Env, make_env
 from psdb_server.auth.grants import user_roles
@@ -38,6 +39,7 @@ class QueryContexts:
         self._scripts = scripts
         self._moment = moment
 
+    @pausable
     def for_command(
         self, body: Document, op: Operation | None = None
     ) -> tuple[CompileContext, Env]:

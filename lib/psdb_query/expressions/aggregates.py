@@ -155,7 +155,7 @@ def fractions_of(value: Any) -> list[float]:
     if type(value) is not list or not value:
         raise MongoError(7750301, message + value_text(value))
     fractions = []
-    for item in value:
+    for item in paced(value):
         if type(item) not in numeric.RANKS:
             raise MongoError(7750302, message + value_text(item))
         fraction = numeric.to_double(item)
@@ -213,7 +213,7 @@ def _compile_percentile(spec: Any, ctx: CompileContext) -> Expr:
     def evaluate(doc: Any, env: Env) -> list[float | None]:
         ordered = _sorted_numbers(values(doc, env))
         found = fractions_of(read_fractions(doc, env))
-        return [percentile(ordered, fraction) if ordered else None for fraction in found]
+        return [percentile(ordered, fraction) if ordered else None for fraction in paced(found)]
 
     return derive(evaluate, (source, fractions))
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from psdb_base.errors import Code, MongoError
 from psdb_base.pausing import paced
 from psdb_base.values import Document
@@ -105,7 +107,10 @@ def evaluate_let(spec: Document, ctx: CompileContext, env: Env) -> dict[str, Any
     document.
     """
     values: dict[str, Any] = {}
-    for name, value in spec.items():
+    # Both grow in place, because a copy for each variable would take quadratic time.
+    scope, env = set(ctx.variables), dict(env)
+    ctx = replace(ctx, variables=scope)
+    for name, value in paced(spec.items(), 5):
         if name in _SYSTEM_NAMES:
             code = Code.FAILED_TO_PARSE if name in ("REMOVE", "ROOT") else 4738901
             raise MongoError(code, f"Attempt to set internal constant: {name}")
@@ -114,14 +119,15 @@ def evaluate_let(spec: Document, ctx: CompileContext, env: Env) -> dict[str, Any
         except MongoError as error:
             message = f"Invalid 'let' parameter :: caused by :: {error.message}"
             raise MongoError(error.code, message) from None
-        expr = compile_expression(value, ctx.binding(*values))
+        expr = compile_expression(value, ctx)
         if expr.paths != EMPTY:
             raise MongoError(
                 4890500,
                 "Command let Expression tried to access a field, but this is not allowed because "
                 "Command let expressions run before the query examines any documents.",
             )
-        values[name] = expr.evaluate({}, env | values)
+        values[name] = env[name] = expr.evaluate({}, env)
+        scope.add(name)
     return values
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
 from typing import Any, TypeAlias
 
@@ -9,7 +10,7 @@ from bson.int64 import Int64
 
 from psdb_base import paths
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import paced
+from psdb_base.pausing import CHUNK, paced
 from psdb_base.values import MISSING, Document
 from psdb_query.describe import type_name
 from psdb_query.jsonschema import operands
@@ -58,7 +59,7 @@ def properties_rule(spec: Document, keyword: str, parse: Parse) -> Rule:
     def check(value: Any) -> bool:
         if value.__class__ is not dict:
             return True
-        for name, schema in plain:
+        for name, schema in plain if len(plain) <= CHUNK else paced(plain):
             item = value.get(name, MISSING)
             if when_missing.get(name) if item is MISSING else not schema.validates(item):
                 return False
@@ -259,14 +260,15 @@ def _dependency_names(name: str, value: list[Any]) -> list[str]:
     if not value:
         message = f"property '{name}' {where} cannot be an empty array"
         raise MongoError(Code.FAILED_TO_PARSE, message)
-    for item in value:
+    counts = Counter(item for item in paced(value) if item.__class__ is str)
+    for item in paced(value):
         if item.__class__ is not str:
             message = (
                 f"array '{name}' {where} can only contain strings, but found element of type: "
                 + type_name(item)
             )
             raise MongoError(Code.TYPE_MISMATCH, message)
-        if value.count(item) > 1:
+        if counts[item] > 1:
             message = f"array '{name}' {where} contains duplicate element: {item}"
             raise MongoError(Code.FAILED_TO_PARSE, message)
     return list(value)

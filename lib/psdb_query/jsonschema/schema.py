@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Final, TypeAlias
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import pace
 from psdb_base.values import Document
 from psdb_query.jsonschema import containers, operands, scalars
 from psdb_query.jsonschema.containers import Parse
@@ -123,6 +124,7 @@ def parse_schema(spec: Document) -> Schema:
 
 
 def _parse(spec: Document, depth: int) -> Schema:
+    pace(10)
     if depth > _DEPTH_MAX:
         message = f"Maximum depth of nested $jsonSchema exceeded: {_DEPTH_MAX}"
         raise MongoError(Code.FAILED_TO_PARSE, message)

@@ -16,7 +16,7 @@ from typing import Any, Final, TypeAlias
 from msgspec import Struct
 
 from psdb_base.errors import MongoError
-from psdb_base.pausing import paced
+from psdb_base.pausing import paced, with_pause_points
 from psdb_base.values import MISSING, Document
 from psdb_query.context import CompileContext, Env
 from psdb_query.projections import tree
@@ -97,6 +97,7 @@ class _Compiler(Struct, frozen=True):
             return None
         if len(steps) == 1:
             return steps[0]
+        steps = with_pause_points(steps)
 
         def set_all(root: Document, out: Document, env: Env) -> None:
             for step in steps:
@@ -270,7 +271,7 @@ def compile_parsed(parsed: tree.Parsed, ctx: CompileContext, locate: Locate | No
     compiler = _Compiler(parsed.kind, ctx)
     reshape = compiler.reshape(parsed.root)
     setter = compiler.setter(parsed.root)
-    trims = _trims(parsed.root, (), locate)
+    trims = with_pause_points(_trims(parsed.root, (), locate))
     if setter is None and not trims:
         return lambda document, _env: reshape(document)
 

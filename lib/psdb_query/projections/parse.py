@@ -14,6 +14,7 @@ from bson.int64 import Int64
 from msgspec import Struct, field
 
 from psdb_base.errors import Code, MongoError, code_name
+from psdb_base.paths import PathSet
 from psdb_base.pausing import paced
 from psdb_base.values import Document
 from psdb_query.context import CompileContext
@@ -346,20 +347,21 @@ def _parse_slice(value: Any) -> tree.Slice:
 
 
 def _check_additions(spec: Document) -> None:
-    seen: list[str] = []
+    """Raise error 40176 if a path equals another one or is a prefix of it."""
+    seen = PathSet()
     for path in _added_paths(spec, spec, ""):
-        for other in seen:
-            if path == other or path.startswith(other + ".") or other.startswith(path + "."):
-                message = (
-                    "specification contains two conflicting paths. Cannot specify both "
-                    f"'{path}' and '{other}': {text_of(spec)}"
-                )
-                raise MongoError(40176, message)
-        seen.append(path)
+        other = seen.overlapping(path)
+        if other is not None:
+            message = (
+                "specification contains two conflicting paths. Cannot specify both "
+                f"'{path}' and '{other}': {text_of(spec)}"
+            )
+            raise MongoError(40176, message)
+        seen.add(path)
 
 
 def _added_paths(level: Document, spec: Document, prefix: str) -> Iterator[str]:
-    for name, value in paced(level.items()):
+    for name, value in paced(level.items(), 5):
         if prefix and name.startswith("$"):
             if len(level) != 1:
                 message = (

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
+from psdb_base.pausing import paced
 from psdb_base.values import Document
 from psdb_query.context import Env
 from psdb_query.projections import tree
@@ -33,7 +34,9 @@ def overwritten_names(projection: Projection) -> frozenset[str]:
 def computed_names(projection: Projection) -> frozenset[str]:
     """Return the top-level fields that a `$set` replaces as a whole."""
     children = projection.tree.children if projection.kind == "addition" else {}
-    return frozenset(name for name, child in children.items() if isinstance(child, tree.Compute))
+    return frozenset(
+        name for name, child in paced(children.items()) if isinstance(child, tree.Compute)
+    )
 
 
 def _reads_root(node: tree.Fields | tree.Leaf) -> bool:
@@ -51,7 +54,7 @@ def removable_names(projection: Projection, *, after_changes: bool) -> frozenset
     """
     return frozenset(
         name
-        for name, child in projection.tree.children.items()
+        for name, child in paced(projection.tree.children.items(), 2)
         if (isinstance(child, tree.Compute) and may_be_missing(projection.spec.get(name)))
         or (isinstance(child, tree.Drop) and after_changes and projection.kind == "exclusion")
         or (isinstance(child, tree.Fields) and _drops_scalars(projection, child))
@@ -74,7 +77,9 @@ def with_placeholders(projection: Projection, placeholders: Mapping[str, Any]) -
     """Return a variant of `projection.apply` that leaves these values instead of no field."""
     apply, children = projection.apply, projection.tree.children
     computed = [
-        name for name, child in children.items() if isinstance(child, tree.Compute | tree.Fields)
+        name
+        for name, child in paced(children.items())
+        if isinstance(child, tree.Compute | tree.Fields)
     ]
     # An inclusion puts a computed field after the kept ones, even if the input has that field.
     moved = {name for name in computed if isinstance(children[name], tree.Compute)}

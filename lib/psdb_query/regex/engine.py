@@ -33,6 +33,8 @@ _SHORT_PATTERN: Final = 200
 _SHORT_TEXTS: Final = (100_000, 1_000)
 """The maximum input length for `re`, indexed by the number of repetitions in the pattern."""
 _OPTIONS: Final = frozenset("imsux")
+_PATTERN_STEPS: Final = 100
+"""The cost of compiling even the shortest pattern."""
 _CACHED_PATTERNS: Final = 512
 _CACHED_LARGE_PATTERNS: Final = 4
 _SMALL_PARTS: Final = 1000
@@ -134,7 +136,7 @@ def _compile(pattern: str, options: str) -> CompiledRegex:
         raise _invalid("Regular expression cannot contain an embedded null byte", bare=True)
     if len(pattern.encode("utf-8", "surrogatepass")) > PATTERN_BYTES_MAX:
         raise _invalid("regular expression is too large")
-    spend(expansion(pattern) * _PART_STEPS)
+    spend(_PATTERN_STEPS + expansion(pattern) * _PART_STEPS)
     return CompiledRegex(pattern, options)
 
 

@@ -10,6 +10,7 @@ from bson.int64 import Int64
 
 from psdb_base import order
 from psdb_base.errors import MongoError
+from psdb_base.pausing import paced
 from psdb_base.values import MISSING, Document
 from psdb_query.accumulators.core import compile_accumulator, values_of
 from psdb_query.context import CompileContext, Env
@@ -123,7 +124,7 @@ def _parse_bucket(spec: Any, context: StageContext) -> list[Stage]:
         raise MongoError(40198, "$bucket requires 'groupBy' and 'boundaries' to be specified.")
     _check_default(boundaries, default, ctx)
     accumulators = {
-        name: compile_accumulator(name, operand, ctx) for name, operand in output.items()
+        name: compile_accumulator(name, operand, ctx) for name, operand in paced(output.items(), 5)
     }
     key = BucketKey(spec["groupBy"], boundaries, default, ctx)
     group = GroupStage(key, accumulators, collation=ctx.collation)

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from psdb_base import order
 from psdb_base.errors import MongoError
+from psdb_base.pausing import paced
 from psdb_base.values import MISSING, Document
 from psdb_query.accumulators.core import Accumulator, compile_accumulator, null_if_missing
 from psdb_query.context import Env
@@ -48,7 +49,7 @@ class BucketAutoStage(Stage):
         self.rounder = rounder
         self.collation = collation
         paths = set(group_by.paths)
-        for accumulator in accumulators.values():
+        for accumulator in paced(accumulators.values()):
             paths |= accumulator.reads
         self.reads = frozenset(paths)
 
@@ -129,15 +130,15 @@ class _BucketBuilder:
         else:
             self.least = value if rounder is None else rounder.down(value)
         self.columns = [
-            accumulator.new_column() for accumulator in self.stage.accumulators.values()
+            accumulator.new_column() for accumulator in paced(self.stage.accumulators.values(), 3)
         ]
-        for column in self.columns:
+        for column in paced(self.columns):
             column.open([None])
         self.boundary = MISSING
 
     def _flush(self) -> None:
         slots = [0] * len(self.pending)
-        for column in self.columns:
+        for column in paced(self.columns, 10):
             column.take(slots, self.pending, self.env)
         self.pending = []
 
@@ -201,7 +202,7 @@ def _parse_bucket_auto(spec: Any, context: StageContext) -> list[Stage]:
         raise MongoError(40246, "$bucketAuto requires 'groupBy' and 'buckets' to be specified.")
     output = output or {"count": {"$sum": 1}}
     accumulators = {
-        name: compile_accumulator(name, operand, ctx) for name, operand in output.items()
+        name: compile_accumulator(name, operand, ctx) for name, operand in paced(output.items(), 5)
     }
     group_by = compile_expression(spec["groupBy"], ctx)
     return [BucketAutoStage(spec, group_by, buckets, accumulators, rounder, ctx.collation)]

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Mapping
 from typing import Any, Final, Protocol
 
 from psdb_base.errors import MongoError
-from psdb_base.pausing import hosted
+from psdb_base.pausing import hosted, paced
 from psdb_base.values import Document
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import check_field_name
@@ -52,7 +52,7 @@ class FacetStage(Stage):
     ) -> Document:
         """Run sub-pipelines concurrently over the same batches, and return all their results."""
         tee = _Tee(source)
-        outputs = [_Output(pipeline, tee.branch(), run) for pipeline in pipelines.values()]
+        outputs = [_Output(pipeline, tee, run) for pipeline in pipelines.values()]
         failure: BaseException | None = None
         try:
             async with asyncio.TaskGroup() as group:
@@ -107,14 +107,16 @@ def _check_size(size_bytes: int) -> None:
 class _Output:
     """Collects the results of one sub-pipeline."""
 
-    def __init__(self, pipeline: SubPipeline, source: AsyncIterator[Batch], run: Run) -> None:
+    def __init__(self, pipeline: SubPipeline, tee: _Tee, run: Run) -> None:
         self.documents: Batch = []
         self.size_bytes = 0
-        self._source = source
-        self._stream = pipeline.run(source, run)
+        self._turn = _Turn(tee.lock)
+        self._source = tee.branch(self._turn)
+        self._stream = pipeline.run(self._source, run)
 
     async def collect(self) -> None:
         try:
+            await self._turn.begin()
             async for batch in self._stream:
                 self.documents += batch
                 parts = sum(check_expanded(document, "$facet") for document in batch)
@@ -124,7 +126,31 @@ class _Output:
                     self.size_bytes += sizes_of(batch)
                 _check_size(self.size_bytes)
         finally:
+            self._turn.end()
             await close(self._source)
+
+
+class _Turn:
+    """The right of one sub-pipeline to run.
+
+    If all of them ran in each iteration of the event loop, other clients would wait for the sum of
+    their slices.
+    """
+
+    def __init__(self, lock: asyncio.Lock) -> None:
+        self._lock = lock
+        self._is_held = False
+
+    async def begin(self) -> None:
+        is_free = not self._lock.locked()
+        self._is_held = await self._lock.acquire()
+        if is_free:  # the previous turn may have ended in this iteration
+            await asyncio.sleep(0)
+
+    def end(self) -> None:
+        if self._is_held:
+            self._is_held = False
+            self._lock.release()
 
 
 class _Tee:
@@ -132,29 +158,33 @@ class _Tee:
 
     The fastest branch reads the next batch once all others have taken the current one, so at most
     one batch is buffered. A branch that ends early, as with `$limit`, no longer blocks the others.
+    A branch gives up its turn while it waits for a batch.
     """
 
     def __init__(self, source: AsyncIterator[Batch]) -> None:
+        self.lock = asyncio.Lock()
         self._source = source
         self._branches: list[_Branch] = []
         self._changed = asyncio.Event()
         self._reading = False
         self._ended = False
 
-    def branch(self) -> AsyncIterator[Batch]:
+    def branch(self, turn: _Turn) -> AsyncIterator[Batch]:
         branch = _Branch()
         self._branches.append(branch)
-        return self._read(branch)
+        return self._read(branch, turn)
 
-    async def _read(self, branch: _Branch) -> AsyncIterator[Batch]:
+    async def _read(self, branch: _Branch, turn: _Turn) -> AsyncIterator[Batch]:
         try:
             while True:
-                while branch.batch is None:
-                    if self._ended:
-                        return
+                turn.end()
+                while branch.batch is None and not self._ended:
                     await self._advance()
                 batch, branch.batch = branch.batch, None
                 self._wake()
+                await turn.begin()
+                if batch is None:
+                    return
                 yield batch
         finally:
             branch.open = False
@@ -198,7 +228,7 @@ def _parse_facet(spec: Any, context: StageContext) -> list[Stage]:
     if type(spec) is not dict or not spec:
         raise MongoError(40169, "the $facet specification must be a non-empty object")
     pipelines = {}
-    for name, value in spec.items():
+    for name, value in paced(spec.items(), 50):
         check_field_name(name)
         if type(value) is not list:
             raise MongoError(

@@ -38,7 +38,7 @@ def emulate(stages: list[Stage]) -> None:
     for at, stage in enumerate(paced(stages, len(stages))):  # each looks at all later ones
         is_source_query = is_source_query and stage.name in _KEEP_DOCUMENTS
         if not is_source_query:
-            read |= {path.partition(".")[0] for path in paced(stage.reads)}
+            read |= _roots(stage.reads)
         if stage is end:
             is_projected = False
         if is_projected and isinstance(stage, ProjectionStage):
@@ -61,7 +61,7 @@ def _keep_positions(stage: Stage, later: list[Stage], *, after_changes: bool) ->
     end = next((each for each in later if each.reads_exhaustive), None)
     if end is not None and not isinstance(end, ProjectionStage) and needed_paths(later) is not None:
         return  # a stage such as `$group` discards the order
-    values: dict[str, Any] = {name: None for name in paced(names) if _is_set_unread(name, later)}
+    values: dict[str, Any] = dict.fromkeys(_set_unread(names, later))
     if later and isinstance(later[0], ProjectionStage):
         overwritten = placeholders.overwritten_names(later[0].projection)
         values |= dict.fromkeys(names & overwritten, MISSING)
@@ -80,26 +80,28 @@ def _removable_names(stage: Stage, *, after_changes: bool) -> frozenset[str]:
     if isinstance(stage, ReplaceRootStage) and type(stage.spec) is dict:
         return frozenset(
             name
-            for name, spec in stage.spec.items()
+            for name, spec in paced(stage.spec.items(), 2)
             if not name.startswith("$") and placeholders.may_be_missing(spec)
         )
     return NOTHING
 
 
-def _is_set_unread(name: str, stages: list[Stage]) -> bool:
-    """Return whether a top-level field is replaced before null and missing are distinguished."""
+def _set_unread(names: frozenset[str], stages: list[Stage]) -> set[str]:
+    """Select the top-level fields that are replaced before null and missing are distinguished."""
+    undecided, replaced = set(names), set[str]()
     for stage in paced(stages, 5):
-        if stage.name not in _PASS_FIELDS or stage.reads_exhaustive:
-            return False
+        if not undecided or stage.name not in _PASS_FIELDS or stage.reads_exhaustive:
+            break
         if isinstance(stage, Transform) and stage.checks_expansion:
-            return False
-        if _touches(_distinguishing_reads(stage), name):
-            return False
-        if _touches(stage.modified().paths, name):
-            if isinstance(stage, ProjectionStage):
-                return name in placeholders.computed_names(stage.projection)
-            return stage.name == _WINDOWS and name in cast("SetWindowFieldsStage", stage).always_set
-    return False
+            break
+        undecided -= _touched(undecided, _distinguishing_reads(stage))
+        modified = _touched(undecided, stage.modified().paths)
+        if isinstance(stage, ProjectionStage):
+            replaced |= modified & placeholders.computed_names(stage.projection)
+        elif stage.name == _WINDOWS:
+            replaced |= modified & cast("SetWindowFieldsStage", stage).always_set
+        undecided -= modified
+    return replaced
 
 
 def _distinguishing_reads(stage: Stage) -> frozenset[str]:
@@ -109,5 +111,11 @@ def _distinguishing_reads(stage: Stage) -> frozenset[str]:
     return stage.reads
 
 
-def _touches(paths: frozenset[str], name: str) -> bool:
-    return any(path.partition(".")[0] in ("", name) for path in paths)
+def _touched(names: set[str], paths: frozenset[str]) -> set[str]:
+    """Select the top-level fields that contain one of the paths."""
+    roots = _roots(paths)
+    return set(names) if "" in roots else names & roots
+
+
+def _roots(paths: frozenset[str]) -> set[str]:
+    return {path.partition(".")[0] for path in paced(paths)}

@@ -83,7 +83,7 @@ class GroupKey:
     def columns(self, batch: Batch, env: Env) -> list[list[Any]]:
         """Evaluate `_id` for a batch, returning one column per component."""
         if len(self.fields) > 1:
-            return [values(batch, env) for values in self._columns]
+            return [values(batch, env) for values in paced(self._columns, len(batch) or 1)]
         path = self.path
         if path is not None and "." not in path:
             return [column_of(batch, path, None)]
@@ -93,7 +93,7 @@ class GroupKey:
         """Return hashable keys that are equal exactly when the `_id` values are."""
         if len(columns) == 1:
             return keys_of(columns[0], self._collation)
-        return zip(*[keys_of(column, self._collation) for column in columns], strict=True)
+        return zip(*[keys_of(column, self._collation) for column in paced(columns, 5)], strict=True)
 
     def id_at(self, columns: list[list[Any]], at: int) -> Any:
         """Assemble the `_id` of the document at position `at`."""
@@ -101,7 +101,7 @@ class GroupKey:
             return columns[0][at]
         return {
             name: column[at]
-            for name, column in zip(self.fields, columns, strict=True)
+            for name, column in zip(paced(self.fields), columns, strict=True)
             if column[at] is not MISSING
         }
 
@@ -145,7 +145,7 @@ class GroupStage(Stage):
         self.merging = merging
         self.collation = collation
         paths = set(key.reads)
-        for accumulator in accumulators.values():
+        for accumulator in paced(accumulators.values()):
             paths |= accumulator.reads
         self.reads = frozenset(("",)) if merging else frozenset(paths)
 
@@ -243,7 +243,7 @@ class GroupTable:
         self.ids: list[Any] = []
         self.ids_bytes = 0
         self.columns: list[Column] = [
-            accumulator.new_column() for accumulator in self.stage.accumulators.values()
+            accumulator.new_column() for accumulator in paced(self.stage.accumulators.values(), 3)
         ]
         if self.stage.slot_based:
             for column in self.columns:
@@ -412,7 +412,7 @@ def make_group(spec: Document, context: StageContext) -> GroupStage:
 def _with_shared_sorts_last(accumulators: dict[str, Accumulator]) -> dict[str, Accumulator]:
     """Order the fields as MongoDB does after it combines `$top` or `$bottom` with equal sorts."""
     by_sort: dict[str, list[str]] = {}
-    for field, accumulator in accumulators.items():
+    for field, accumulator in paced(accumulators.items()):
         if accumulator.name in ("$bottom", "$bottomN", "$top", "$topN"):
             spec = accumulator.argument
             signature = repr((accumulator.name, spec["sortBy"], spec.get("n")))

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from typing import Any, Final
 
+from psdb_base.pausing import paced
 from psdb_base.values import Document
 from psdb_query.context import CompileContext, Env
 from psdb_query.expressions.core import Expr, check_user_variable, compile_expression, split_path
@@ -78,7 +79,7 @@ class LookupStage(Stage):
         self.as_path: str = spec["as"]
         self._as_parts = split_path(self.as_path)
         paths = set() if equality is None else {equality[0]}
-        for expr in let.values():
+        for expr in paced(let.values()):
             paths |= expr.paths
         self.reads = frozenset(paths)
 
@@ -233,7 +234,7 @@ class LookupStage(Stage):
 
     def bind(self, doc: Document, env: Env) -> Env:
         """Return the sub-pipeline's environment for one local document."""
-        values = {name: expr.evaluate(doc, env) for name, expr in self.let.items()}
+        values = {name: expr.evaluate(doc, env) for name, expr in paced(self.let.items())}
         return {**env, **values}
 
 
@@ -280,7 +281,7 @@ def _build(spec: Document, database: str, collection: str, context: StageContext
 
 def compile_let(let: Document, ctx: CompileContext) -> dict[str, Expr]:
     """Compile the variables of a sub-pipeline."""
-    for name in let:
+    for name in paced(let, 2):
         check_user_variable(name)
     return {name: compile_expression(value, ctx) for name, value in let.items()}
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import AsyncIterator
 from typing import Any, Final
 
@@ -9,6 +10,7 @@ from msgspec import Struct
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import WRITE_BATCH_COUNT_MAX
+from psdb_base.pausing import paced
 from psdb_base.values import MISSING, UNDEFINED, Document
 from psdb_query.context import Env
 from psdb_query.describe import type_name
@@ -329,14 +331,14 @@ def _on(value: Any) -> tuple[str, ...]:
         raise MongoError(
             51187, "If explicitly specifying $merge 'on', must include at least one field"
         )
-    for name in value:
+    for name in paced(value, 3):
         if type(name) is not str:
             raise MongoError(
                 51134, f"$merge 'on' array elements must be strings, but found {type_name(name)}"
             )
         split_path(name)
-    if len(dict.fromkeys(value)) != len(value):
-        repeated = next(name for name in value if value.count(name) > 1)
+    repeated = next((name for name, count in Counter(value).items() if count > 1), None)
+    if repeated is not None:
         raise MongoError(31465, f"Found a duplicate field '{repeated}'")
     return tuple(value)
 

@@ -41,7 +41,7 @@ class ProjectionStage(Transform):
         self.spec = spec
         self.projection = projection
         self.reads_exhaustive = projection.kind == "inclusion"
-        leaves = list(paced(tree_leaves(projection.tree, ""), 2))
+        leaves = projection.leaves
         if self.reads_exhaustive:
             self.reads = EVERYTHING if projection.paths is None else projection.paths
         else:
@@ -51,8 +51,8 @@ class ProjectionStage(Transform):
                 if isinstance(leaf, tree.Compute)
                 for path in leaf.expression.paths
             )
-        self._modified = _modified(projection, leaves)
-        self._top_level_projection = _top_level_projection(projection, leaves)
+        self._modified: ModifiedPaths | None = None
+        self._top_level_projection = _top_level_projection(projection)
 
     def leave_placeholders(self, placeholders: Mapping[str, Any]) -> None:
         """Set `placeholders`. Only the compiler may call this method."""
@@ -69,6 +69,8 @@ class ProjectionStage(Transform):
         return [apply(doc, env) for doc in batch]
 
     def modified(self) -> ModifiedPaths:
+        if self._modified is None:
+            self._modified = _modified(self.projection)
         return self._modified
 
     @property
@@ -93,25 +95,12 @@ def _without(document: Document, name: str) -> Document:
     return {other: value for other, value in document.items() if other != name}
 
 
-def tree_leaves(fields: tree.Fields, prefix: str) -> list[tuple[str, tree.Leaf]]:
-    """Return the leaves of a projection with their dotted paths."""
-    found: list[tuple[str, tree.Leaf]] = []
-    for name, child in paced(fields.children.items()):
-        if isinstance(child, tree.Fields):
-            found += tree_leaves(child, prefix + name + ".")
-        else:
-            found.append((prefix + name, child))
-    return found
-
-
-def _top_level_projection(
-    projection: Projection, leaves: list[tuple[str, tree.Leaf]]
-) -> Callable[[Batch, Env], Batch] | None:
+def _top_level_projection(projection: Projection) -> Callable[[Batch, Env], Batch] | None:
     """Compile a fast path for a projection of top-level fields only; otherwise return None."""
     kept: set[str] = set()
     dropped: set[str] = set()
     columns: list[tuple[str, Values]] = []
-    for path, leaf in paced(leaves):
+    for path, leaf in paced(projection.leaves):
         if "." in path:
             return None
         if isinstance(leaf, tree.Keep):
@@ -142,11 +131,11 @@ def _top_level_projection(
     return project
 
 
-def _modified(projection: Projection, leaves: list[tuple[str, tree.Leaf]]) -> ModifiedPaths:
+def _modified(projection: Projection) -> ModifiedPaths:
     renames: dict[str, str] = {}
     changed: set[str] = set()
     kept: set[str] = set()
-    for path, leaf in paced(leaves):
+    for path, leaf in paced(projection.leaves):
         if isinstance(leaf, tree.Compute):
             changed.add(path.partition(".")[0])
             source = leaf.expression.path

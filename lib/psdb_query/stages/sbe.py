@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 from psdb_base.errors import MongoError
+from psdb_base.pausing import pace
 from psdb_query.filters import tree
 from psdb_query.filters.filter import Filter, walk
 from psdb_query.stages.group import GroupStage
@@ -107,6 +108,7 @@ def _operators(stage: GroupStage) -> Iterator[str]:
         *(accumulator.argument for accumulator in stage.accumulators.values()),
     ]
     while pending:
+        pace(2)
         value = pending.pop()
         if type(value) is dict:
             yield from (name for name in value if name.startswith("$"))

@@ -7,6 +7,8 @@ from itertools import groupby, islice
 from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.paths import PathSet
+from psdb_base.pausing import paced
 from psdb_base.values import MISSING, Document
 from psdb_query.accumulators.core import Values
 from psdb_query.accumulators.keys import key_of
@@ -68,12 +70,12 @@ class SetWindowFieldsStage(Stage):
         self.output = output
         self.context = ctx
         self.collation = ctx.collation
-        self.paths = [split_path(path) for path in output]
+        self.paths = [split_path(path) for path in paced(output, 3)]
         reads = set() if partition_by is None else set(partition_by.paths)
         if sorter is not None:
             reads |= sorter.paths
         gaps: set[str] = set()
-        for path, function in output.items():
+        for path, function in paced(output.items(), 3):
             is_fill = any(spec["output"][path].get(name) == f"${path}" for name in _FILLS)
             (gaps if is_fill else reads).update(function.reads)
         self.reads = frozenset(reads | gaps)
@@ -191,7 +193,7 @@ class _PartitionBuffer:
     def _evaluate(self, batch: Batch, env: Env) -> None:
         stage, partition = self.stage, self.partition
         partition.count += len(batch)
-        for at, function in enumerate(stage.output.values()):
+        for at, function in paced(enumerate(stage.output.values()), len(batch)):
             if function.values is None:
                 continue
             try:
@@ -215,7 +217,7 @@ class _PartitionBuffer:
         functions = self.stage.output.values()
         results = [
             function.compute(column, self.partition)
-            for function, column in zip(functions, self.columns, strict=True)
+            for function, column in paced(zip(functions, self.columns, strict=True), 20)
         ]
         metas = self.metas
         at = 0
@@ -229,20 +231,13 @@ class _PartitionBuffer:
         self._reset()
 
     def _with_results(self, docs: Batch, results: list[Iterator[Any]]) -> Batch:
-        output_docs = docs
-        for parts, result in zip(self.stage.paths, results, strict=True):
-            values = list(islice(result, len(docs)))
-            pairs = zip(output_docs, values, strict=True)
-            if len(parts) == 1:
-                name = parts[0]
-                output_docs = [
-                    doc if value is MISSING else {**doc, name: value} for doc, value in pairs
-                ]
-            else:
-                output_docs = [
-                    doc if value is MISSING else assign(doc, parts, value) for doc, value in pairs
-                ]
-        return output_docs
+        copies: Batch = list(map(dict, docs))
+        for parts, result in paced(zip(self.stage.paths, results, strict=True), len(docs) or 1):
+            name, rest = parts[0], parts[1:]
+            for doc, value in zip(copies, islice(result, len(docs)), strict=True):
+                if value is not MISSING:
+                    doc[name] = assign(doc.get(name), rest, value) if rest else value
+        return copies
 
 
 def assign(value: Any, parts: tuple[str, ...], new: Any) -> Any:
@@ -282,7 +277,7 @@ def _parse(spec: Any, context: StageContext) -> list[Stage]:
     _check_conflicts(list(spec["output"]))
     output = {
         path: compile_window_function(operand, sorter, sort_path, ctx, path)
-        for path, operand in spec["output"].items()
+        for path, operand in paced(spec["output"].items(), 20)
     }
     stage = SetWindowFieldsStage(spec, partition, sorter, sort_path, output, ctx)
     before = _sort_before(partition, spec.get("partitionBy"), sorter, ctx)
@@ -296,13 +291,13 @@ def _sort_path(sorter: Sorter | None, ctx: CompileContext) -> Expr | None:
 
 
 def _check_conflicts(paths: list[str]) -> None:
-    for at, path in enumerate(paths):
-        for other in paths[:at]:
-            if path.startswith(other + ".") or other.startswith(path + "."):
-                raise MongoError(
-                    6307900,
-                    "$setWindowFields 'output' specification contains two conflicting paths",
-                )
+    seen = PathSet()
+    for path in paced(paths, 2):
+        if seen.overlapping(path) is not None:
+            raise MongoError(
+                6307900, "$setWindowFields 'output' specification contains two conflicting paths"
+            )
+        seen.add(path)
 
 
 def _sort_before(

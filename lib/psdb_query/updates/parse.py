@@ -179,7 +179,7 @@ _IDENTIFIER: Final = re.compile(r"[a-z][a-zA-Z0-9]*\Z")
 def parse_array_filters(specs: list[Document], ctx: CompileContext) -> dict[str, ElementTest]:
     """Compile array filters by identifier. Raises FailedToParse (9) or BadValue (2)."""
     tests: dict[str, ElementTest] = {}
-    for spec in specs:
+    for spec in paced(specs, 30):
         name = _identifier_of(spec)
         if not name:
             raise MongoError(

@@ -9,6 +9,7 @@ from bson.objectid import ObjectId
 
 from psdb_base import order
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import paced
 from psdb_base.values import SCALAR_TYPES, Document
 from psdb_query.context import CompileContext
 from psdb_query.describe import type_name
@@ -35,17 +36,17 @@ def initial_document(
         if type(filter_.get("_id")) in SCALAR_TYPES:
             return dict(filter_)
     found: dict[str, Any] = {}
-    for path, value in equalities(filter_, ctx):
+    for path, value in paced(equalities(filter_, ctx), 2):
         if id_only and path != "_id":
             continue
         if path in found:
             raise _not_single(f"path '{path}' is matched twice")
         found[path] = value
     paths = sorted(found)
-    parts = [tuple(path.split(".")) for path in paths]
+    parts = [tuple(path.split(".")) for path in paced(paths)]
     _check_no_prefixes(paths, parts)
     doc: Document = {}
-    for path, names in zip(paths, parts, strict=True):
+    for path, names in paced(zip(paths, parts, strict=True), 3):
         _put(doc, names, found[path])
     return doc
 
@@ -98,7 +99,7 @@ def _not_single(reason: str) -> MongoError:
 def _check_no_prefixes(paths: list[str], parts: list[Path]) -> None:
     """Reject a path that is a prefix of another one."""
     known = dict(zip(parts, paths, strict=True))
-    for names, path in zip(parts, paths, strict=True):
+    for names, path in paced(zip(parts, paths, strict=True), 2):
         for end in range(1, len(names)):
             outer = known.get(names[:end])
             if outer is not None:

@@ -12,6 +12,7 @@ from typing import Any
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.order import Collation, descending, key
+from psdb_base.paths import PathSet
 from psdb_base.pausing import declare_pure, pace
 from psdb_base.values import UNDEFINED, Document
 from psdb_store.indexes.keys import KeyMaker, MultikeyPaths, make_plain, sign_of
@@ -76,7 +77,7 @@ class _Coverage:
         self._root = root
         paths = projected_paths(projection or {})
         self._id = paths.pop("_id", False)
-        self._listed = list(paths)
+        self._listed = PathSet(paths)
         # `{_id: true}` on its own is an inclusion projection.
         self._include = any(paths.values()) or (self._id and not paths)
 
@@ -108,14 +109,11 @@ class _Coverage:
         below = f"{path}."
         if self._root and self._root.startswith(below):
             return True
-        return self._include and any(name.startswith(below) for name in self._listed)
+        return self._include and self._listed.overlapping(path) is not None
 
     def _covers(self, path: str) -> bool:
         if self._root:
             return path == self._root or path.startswith(f"{self._root}.")
         if path == "_id" or path.startswith("_id."):
             return self._id
-        if not self._listed:
-            return not self._include
-        listed = any(path == name or path.startswith(f"{name}.") for name in self._listed)
-        return listed == self._include
+        return (self._listed.containing(path) is not None) == self._include

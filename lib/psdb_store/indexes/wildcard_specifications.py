@@ -12,6 +12,8 @@ from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.paths import PathSet
+from psdb_base.pausing import paced
 from psdb_base.values import Document
 from psdb_query.context import DEFAULT_CONTEXT
 
@@ -146,14 +148,15 @@ def _check_excluded(regular: list[str], projection: Document) -> None:
 
 
 def _check_overlap(paths: list[str]) -> None:
-    for path in paths:
-        for other in paths:
-            if path != other and _is_within(path, other):
-                raise MongoError(
-                    _PATHS_OVERLAP,
-                    "Fields in Wildcard Projection cannot overlap, however "
-                    f"'{other}' is overlapped with '{path}'",
-                )
+    outermost = PathSet(paths)
+    for path in paced(paths):
+        other = outermost.containing(path)
+        if other != path:
+            raise MongoError(
+                _PATHS_OVERLAP,
+                "Fields in Wildcard Projection cannot overlap, however "
+                f"'{other}' is overlapped with '{path}'",
+            )
 
 
 def _is_within(path: str, root: Any) -> bool:

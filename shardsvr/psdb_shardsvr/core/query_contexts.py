@@ -11,6 +11,7 @@ from bson.timestamp import Timestamp
 
 from psdb_base.bson_codec import encode
 from psdb_base.extjson import document_line
+from psdb_base.pausing import pausable
 from psdb_base.values import Document
 from psdb_query.context import Collation, CompileContext, Env, make_env
 from psdb_server.auth.grants import user_roles
@@ -80,6 +81,7 @@ class QueryContexts:
             vectorized=self._parameters["enableVectorizedExecution"],
         )
 
+    @pausable
     def env(self, let: Document | None = None, op: Operation | None = None) -> Env:
         """Return the environment of one execution, with the `let` variables evaluated.
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from typing import Any
 
 import pytest
@@ -87,3 +88,16 @@ def test_get_is_among_the_values(doc: dict[str, Any], parts: list[str]) -> None:
     value = paths.get(doc, tuple(parts))
     along = paths.values_along(doc, tuple(parts))
     assert value is MISSING or any(found is value for found in along)
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_a_path_set_agrees_with_comparing_all_pairs(seed: int) -> None:
+    rng = random.Random(seed)
+    universe = [".".join(rng.choices(["a", "ab", "b"], k=rng.randint(1, 3))) for _ in range(30)]
+    members = universe[: rng.randrange(5)]
+    trie = paths.PathSet(members)
+    for path in universe:
+        containing = [each for each in members if f"{path}.".startswith(f"{each}.")]
+        within = [each for each in members if each.startswith(f"{path}.")]
+        assert trie.containing(path) == min(containing, key=len, default=None)
+        assert trie.overlapping(path) in (containing or within or [None])

@@ -14,7 +14,7 @@ from psdb_query.columnar.stages.model import ColumnTransform
 from psdb_query.context import Env
 from psdb_query.projections import tree
 from psdb_query.projections.execute import has_computed
-from psdb_query.stages.projection import ProjectionStage, ReplaceRootStage, tree_leaves
+from psdb_query.stages.projection import ProjectionStage, ReplaceRootStage
 
 
 class Project(ColumnTransform[ProjectionStage]):
@@ -26,7 +26,7 @@ class Project(ColumnTransform[ProjectionStage]):
             is_vectorizable(leaf.expression)
             if isinstance(leaf, tree.Compute)
             else isinstance(leaf, (tree.Drop, tree.Keep))
-            for _, leaf in tree_leaves(self.stage.projection.tree, "")
+            for _, leaf in self.stage.projection.leaves
         )
 
     def transform(self, batch: Column, env: Env) -> Column:
