@@ -44,7 +44,7 @@ class _Compiler(Struct, frozen=True):
     def reshape(self, fields: tree.Fields) -> Reshape:
         nested = {
             name: self.reshape_value(child)
-            for name, child in paced(fields.children.items())
+            for name, child in paced(fields.children.items(), 10)
             if isinstance(child, tree.Fields)
         }
         if self.kind == "inclusion":
@@ -167,7 +167,7 @@ def has_computed(fields: tree.Fields) -> bool:
     """Return whether the subtree contains a computed field."""
     return any(
         has_computed(child) if isinstance(child, tree.Fields) else isinstance(child, _COMPUTED)
-        for child in fields.children.values()
+        for child in paced(fields.children.values())
     )
 
 

@@ -45,7 +45,7 @@ class BucketKey(GroupKey):
                 },
                 "then": {"$const": lower},
             }
-            for lower, upper in pairwise(boundaries)
+            for lower, upper in pairwise(paced(boundaries, 10))
         ]
         switch: Document = {"branches": branches}
         if default is not MISSING:
@@ -56,7 +56,7 @@ class BucketKey(GroupKey):
         self.boundaries = boundaries
         self._values = values_of(self.group_by)
         self._lower = boundaries[:-1]
-        self._keys = [order.key(boundary, ctx.collation) for boundary in boundaries]
+        self._keys = [order.key(boundary, ctx.collation) for boundary in paced(boundaries)]
         self.default = default
         self._ctx = ctx
         kinds = set(map(type, boundaries))
@@ -164,7 +164,7 @@ def _boundaries(value: Any, ctx: CompileContext) -> list[Any]:
             "The $bucket 'boundaries' field must have at least 2 values, but found "
             f"{len(found)} value(s).",
         )
-    for at in range(1, len(found)):
+    for at in paced(range(1, len(found)), 3):
         _check_pair(found[at - 1], found[at], at, ctx)
     return found
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import paced
 from psdb_base.values import Document
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import split_path
@@ -41,7 +42,7 @@ def parse_spec(spec: Any) -> tuple[Document, Document]:
         )
     windows: Document = {}
     values: Document = {}
-    for field, options in output.items():
+    for field, options in paced(output.items(), 5):
         _parse_output(field, options, windows, values)
     return windows, values
 
@@ -93,7 +94,7 @@ def _partition(spec: Document) -> Any:
     if "partitionByFields" not in spec:
         return None
     names = check_strings("$fill.partitionByFields", spec["partitionByFields"])
-    for name in names:
+    for name in paced(names, 2):
         split_path(name)
     return {str(at): f"${name}" for at, name in enumerate(names)}
 

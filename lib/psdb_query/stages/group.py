@@ -73,12 +73,14 @@ class GroupKey:
         self.reads = whole.paths
         self.path = whole.path
         if named:
-            self.fields = {name: compile_expression(value, ctx) for name, value in spec.items()}
+            # Constant folding leaves no operands.
+            operands = whole.operands or [compile_expression(value, ctx) for value in spec.values()]
+            self.fields = dict(zip(spec, operands, strict=True))
         if whole.is_constant:
             value = null_if_missing(whole.value)
             self.constant = {**dict.fromkeys(spec), **value} if len(self.fields) == 1 else value
         self.expressions = list(self.fields.values()) or [whole]
-        self._columns: list[Values] = list(map(values_of, self.expressions))
+        self._columns: list[Values] = list(map(values_of, paced(self.expressions, 2)))
 
     def columns(self, batch: Batch, env: Env) -> list[list[Any]]:
         """Evaluate `_id` for a batch, returning one column per component."""

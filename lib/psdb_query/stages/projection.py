@@ -26,6 +26,8 @@ from psdb_query.stages.model import (
 )
 from psdb_query.stages.ports import Batch
 
+_FIELDS_PER_STEP: Final = 8
+
 
 class ProjectionStage(Transform):
     """`$project`, `$addFields`, `$set` or `$unset`.
@@ -114,12 +116,13 @@ def _top_level_projection(projection: Projection) -> Callable[[Batch, Env], Batc
 
     def project(batch: Batch, env: Env) -> Batch:
         found = [(name, values(batch, env)) for name, values in paced(columns, len(batch))]
+        docs = paced(batch, 1 + sum(map(len, batch)) // (_FIELDS_PER_STEP * len(batch) or 1))
         if projection.kind == "inclusion":
-            result = [{n: v for n, v in doc.items() if n in kept} for doc in batch]
+            result = [{n: v for n, v in doc.items() if n in kept} for doc in docs]
         elif dropped:
-            result = [{n: v for n, v in doc.items() if n not in dropped} for doc in batch]
+            result = [{n: v for n, v in doc.items() if n not in dropped} for doc in docs]
         else:
-            result = list(map(dict, batch))
+            result = list(map(dict, docs))
         for name, values in paced(found, len(batch)):
             for doc, value in zip(result, values, strict=True):
                 if value is not MISSING:

@@ -6,6 +6,7 @@ import re
 from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.large_requests import retain
 from psdb_base.pausing import paced
 from psdb_base.values import Document
 from psdb_query.context import CompileContext
@@ -178,7 +179,7 @@ _IDENTIFIER: Final = re.compile(r"[a-z][a-zA-Z0-9]*\Z")
 
 def parse_array_filters(specs: list[Document], ctx: CompileContext) -> dict[str, ElementTest]:
     """Compile array filters by identifier. Raises FailedToParse (9) or BadValue (2)."""
-    tests: dict[str, ElementTest] = {}
+    tests: dict[str, ElementTest] = retain({})  # first, because only a few values are retained
     for spec in paced(specs, 30):
         name = _identifier_of(spec)
         if not name:
