@@ -136,7 +136,10 @@ ARRAY = Data("array", lambda n: [{"_id": 0, "a": numbers(n)}], ELEMENTS_MAX)
 NESTED = Data("subdocuments", lambda n: [{"_id": 0, "a": items(n)}], SUBDOCUMENTS_MAX)
 MEDIUM = Data(
     "medium documents",
-    lambda n: [{"_id": at, "n": at, "a": items(min(n, 4000))} for at in range(max(1, n // 4000))],
+    lambda n: [
+        {"_id": at, "n": at, "a": items(min(n - done, 4000))}
+        for at, done in enumerate(range(0, n, 4000))
+    ],
     400_000,
     ({"n": 1},),
 )

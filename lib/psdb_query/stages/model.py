@@ -181,18 +181,19 @@ class Transform(Stage):
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
         """Transform each batch, keeping metadata with its document."""
         checkpoint = run.ports.checkpoint
-        async for batch in _split_large_batches(source):
-            await checkpoint(len(batch))
-            try:
-                result = await self._apply(batch, run)
-            except MongoError as error:
-                if run.limited and len(batch) > 1 and is_deferrable(error):
-                    for at in range(len(batch)):
-                        if result := await self._apply(cut(batch, at, at + 1), run):
-                            yield result
-                raise
-            if result:
-                yield result
+        async for whole in source:
+            for batch in _split_if_large(whole):
+                await checkpoint(len(batch))
+                try:
+                    result = await self._apply(batch, run)
+                except MongoError as error:
+                    if run.limited and len(batch) > 1 and is_deferrable(error):
+                        for at in range(len(batch)):
+                            if result := await self._apply(cut(batch, at, at + 1), run):
+                                yield result
+                    raise
+                if result:
+                    yield result
 
     async def _apply(self, batch: Batch, run: Run) -> Batch:
         if type(batch) is MetaBatch:
@@ -224,14 +225,11 @@ def is_deferrable(error: MongoError) -> bool:
     return error.code not in _INTERRUPTIONS
 
 
-async def _split_large_batches(source: AsyncIterator[Batch]) -> AsyncIterator[Batch]:
-    """Split large batches, such as the output of a sort, so that other tasks can run in between."""
-    async for batch in source:
-        if len(batch) <= YIELD_DOCUMENTS or type(batch) is MetaBatch:
-            yield batch
-            continue
-        for at in range(0, len(batch), YIELD_DOCUMENTS):
-            yield batch[at : at + YIELD_DOCUMENTS]
+def _split_if_large(batch: Batch) -> list[Batch]:
+    """Split a large batch, such as the output of a sort, so that other tasks can run in between."""
+    if len(batch) <= YIELD_DOCUMENTS or type(batch) is MetaBatch:
+        return [batch]
+    return [batch[at : at + YIELD_DOCUMENTS] for at in range(0, len(batch), YIELD_DOCUMENTS)]
 
 
 async def close(source: AsyncIterator[object]) -> None:
