@@ -296,7 +296,7 @@ def _conjuncts(children: tuple[tree.Node, ...], ctx: CompileContext) -> list[Mat
     for child in paced(children):
         by_path.setdefault(_equality_path(child), []).append(child)
     matches: list[Match] = []
-    for child in paced(children, 2):
+    for child in paced(children, 10):
         path = _equality_path(child)
         group = by_path[path]
         if path is None or len(group) < _EQUALITY_SET_MIN:

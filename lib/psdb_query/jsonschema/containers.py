@@ -222,7 +222,7 @@ def additional_properties_rule(spec: Document, keyword: str, parse: Parse) -> Ru
 def dependencies_rule(spec: Document, keyword: str, parse: Parse) -> Rule:
     """Compile `dependencies`, whose requirements apply if a given field is present."""
     needs: list[tuple[str, list[str] | Schema]] = []
-    for name, value in operands.document(spec, keyword).items():
+    for name, value in paced(operands.document(spec, keyword).items(), 5):
         if value.__class__ is dict:
             needs.append((name, parse(value)))
         elif value.__class__ is list:
@@ -236,7 +236,7 @@ def dependencies_rule(spec: Document, keyword: str, parse: Parse) -> Rule:
 
     def failing(value: Document) -> list[Document]:
         out: list[Document] = []
-        for name, need in needs:
+        for name, need in paced(needs):
             if not _has(value, name):
                 continue
             if isinstance(need, Schema):

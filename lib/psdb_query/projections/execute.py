@@ -84,7 +84,7 @@ class _Compiler(Struct, frozen=True):
 
     def setter(self, fields: tree.Fields) -> Setter | None:
         steps: list[Setter] = []
-        for name, child in paced(fields.children.items()):
+        for name, child in paced(fields.children.items(), 10):
             if isinstance(child, tree.Fields):
                 inner = self.setter(child)
                 if inner is not None:

@@ -16,7 +16,7 @@ from bson.int64 import Int64
 
 from psdb_base import order
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import Pause, pace, paced
+from psdb_base.pausing import CHUNK, Pause, pace, paced
 from psdb_base.values import MISSING, Document
 from psdb_query.accumulators.core import (
     COLUMNS,
@@ -283,7 +283,10 @@ class GroupTable:
                 self._open([key.constant])
                 self.slots[None] = 0
             return [0] * len(parts[0])
-        slots = list(map(self.slots.__getitem__, key.keys(parts)))
+        keys = key.keys(parts)
+        if len(parts) > CHUNK:  # hashing even one such key takes long
+            keys = paced(keys, len(parts))
+        slots = list(map(self.slots.__getitem__, keys))
         if len(self.slots) > len(self.ids):
             self._open([key.id_at(parts, at) for at in self._first_positions(slots)])
         return slots

@@ -12,6 +12,7 @@ first change below it, so inputs are never modified and unchanged values are sha
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from operator import itemgetter
 from typing import Any, Final, TypeAlias
 
 from psdb_base.diff import POSITION, Appended, EachElement, Rewritten, Written, WrittenPaths
@@ -223,9 +224,9 @@ class ArrayNode:
     def _node_for(self, element: Any, env: Env, path: Path, index: int) -> Node | None:
         items = self._items
         if items is None:
-            items = self._items = sorted(self.children.items())
+            items = self._items = paced_sorted(self.children.items(), key=itemgetter(0))
         tests = self.tests
-        chosen = tuple(name for name, _node in items if not name or tests[name](element, env))
+        chosen = tuple(name for name, _ in paced(items, 5) if not name or tests[name](element, env))
         if not chosen:
             return None
         if len(chosen) == 1:
@@ -234,7 +235,7 @@ class ArrayNode:
         if merged is None:
             here = (*path, str(index))
             merged = self.children[chosen[0]]
-            for name in chosen[1:]:
+            for name in paced(chosen[1:], 5):
                 merged = merge(merged, self.children[name], here)
             self._merged[chosen] = merged
         return merged
