@@ -85,7 +85,7 @@ class GroupKey:
     def columns(self, batch: Batch, env: Env) -> list[list[Any]]:
         """Evaluate `_id` for a batch, returning one column per component."""
         if len(self.fields) > 1:
-            return [values(batch, env) for values in paced(self._columns, len(batch) or 1)]
+            return [values(batch, env) for values in paced(self._columns, len(batch))]
         path = self.path
         if path is not None and "." not in path:
             return [column_of(batch, path, None)]

@@ -193,7 +193,7 @@ class _PartitionBuffer:
     def _evaluate(self, batch: Batch, env: Env) -> None:
         stage, partition = self.stage, self.partition
         partition.count += len(batch)
-        for at, function in paced(enumerate(stage.output.values()), len(batch)):
+        for at, function in enumerate(paced(stage.output.values(), len(batch))):
             if function.values is None:
                 continue
             try:
@@ -217,7 +217,7 @@ class _PartitionBuffer:
         functions = self.stage.output.values()
         results = [
             function.compute(column, self.partition)
-            for function, column in paced(zip(functions, self.columns, strict=True), 20)
+            for function, column in zip(functions, paced(self.columns, 20), strict=True)
         ]
         metas = self.metas
         at = 0
@@ -232,7 +232,7 @@ class _PartitionBuffer:
 
     def _with_results(self, docs: Batch, results: list[Iterator[Any]]) -> Batch:
         copies: Batch = list(map(dict, docs))
-        for parts, result in paced(zip(self.stage.paths, results, strict=True), len(docs) or 1):
+        for parts, result in zip(paced(self.stage.paths, len(docs)), results, strict=True):
             name, rest = parts[0], parts[1:]
             for doc, value in zip(copies, islice(result, len(docs)), strict=True):
                 if value is not MISSING:

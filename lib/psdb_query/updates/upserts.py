@@ -46,7 +46,7 @@ def initial_document(
     parts = [tuple(path.split(".")) for path in paced(paths)]
     _check_no_prefixes(paths, parts)
     doc: Document = {}
-    for path, names in paced(zip(paths, parts, strict=True), 3):
+    for path, names in zip(paced(paths, 3), parts, strict=True):
         _put(doc, names, found[path])
     return doc
 
@@ -99,7 +99,7 @@ def _not_single(reason: str) -> MongoError:
 def _check_no_prefixes(paths: list[str], parts: list[Path]) -> None:
     """Reject a path that is a prefix of another one."""
     known = dict(zip(parts, paths, strict=True))
-    for names, path in paced(zip(parts, paths, strict=True), 2):
+    for names, path in zip(paced(parts, 2), paths, strict=True):
         for end in range(1, len(names)):
             outer = known.get(names[:end])
             if outer is not None:
