@@ -8,7 +8,7 @@ from __future__ import annotations
 import argparse
 import os
 from functools import cache
-from typing import TYPE_CHECKING, NoReturn
+from typing import NoReturn
 
 from psdb.cli import tls_options
 from psdb.cli.exit_codes import EXIT_BAD_OPTIONS
@@ -16,11 +16,9 @@ from psdb.cli.passwords import without_passwords
 from psdb.cli.server_options import DEFAULT_PORTS, add_servers, add_up
 from psdb.cli.tool_options import add_tools
 from psdb.launch import first_user
+from psdb.launch.shape import Shape
 from psdb_base.limits import PROFILING_MODES
 from psdb_base.values import Document
-
-if TYPE_CHECKING:
-    from psdb.launch.layout import Shape
 
 
 class Parser(argparse.ArgumentParser):
@@ -117,8 +115,6 @@ def _check_testing(options: argparse.Namespace) -> None:
 
 def shape_of(options: argparse.Namespace) -> Shape:
     """Return the topology that the flags of `psdb up` request."""
-    from psdb.launch.layout import Shape
-
     return Shape(
         options.replset, options.replicas, options.shards, options.configsvrs, options.routers
     )

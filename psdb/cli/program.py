@@ -58,6 +58,7 @@ def _dispatch_tool(options: argparse.Namespace) -> int:
 def _run_server(options: argparse.Namespace, arguments: list[str]) -> int:
     from psdb.cli.options import as_document, shape_of
     from psdb.launch import first_user
+    from psdb.launch.imports import importing_server
 
     if options.command == "up":
         if options.auth and options.first_user is None:
@@ -70,11 +71,10 @@ def _run_server(options: argparse.Namespace, arguments: list[str]) -> int:
             )
             return EXIT_BAD_OPTIONS
         if not shape.is_one_process:
-            from psdb.launch.supervisor import supervise
+            with importing_server():
+                from psdb.launch.supervisor import supervise
 
             return supervise(options, shape, main)
-    from psdb.launch.imports import importing_server
-
     with importing_server():
         from psdb.launch.serve import serve
 

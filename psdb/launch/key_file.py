@@ -20,6 +20,7 @@ KEY_CHARACTERS_MAX: Final = 1024
 _KEYS_MAX: Final = 2
 _KEY_BYTES: Final = 48
 _BASE64: Final = re.compile(r"[A-Za-z0-9+/=]*")
+_BARE_KEY: Final = re.compile(r"[A-Za-z0-9+/= \t\n]*")
 
 
 class KeyFileError(Exception):
@@ -28,21 +29,28 @@ class KeyFileError(Exception):
 
 def read_keys(path: str) -> tuple[bytes, ...]:
     """Return the keys in a file. Raises KeyFileError if the file is unusable."""
-    import yaml
-
     try:
         if system.has_open_permissions(path):
             raise _invalid(path, "its permissions are too open; run chmod 600 on it")
-        text = Path(path).read_text(encoding="utf-8").replace("\t", " ")  # YAML forbids tabs
-        content = yaml.load(text, yaml.BaseLoader)  # noqa: S506 -- builds only strings and containers
+        text = Path(path).read_text(encoding="utf-8")
     except (OSError, UnicodeDecodeError) as error:
         raise _invalid(path, str(error)) from None
-    except yaml.YAMLError:
-        raise _invalid(path, "it is neither a key nor a list of keys") from None
+    # A bare key is the usual content, and the YAML parser would cost each server a megabyte.
+    content = text.strip() if _BARE_KEY.fullmatch(text) else _parse_yaml(path, text)
     keys = content if type(content) is list else [content]
     if len(keys) > _KEYS_MAX:
         raise _invalid(path, f"it contains more than {_KEYS_MAX} keys")
     return tuple(_key(path, key) for key in keys)
+
+
+def _parse_yaml(path: str, text: str) -> object:
+    import yaml
+
+    text = text.replace("\t", " ")  # YAML forbids tabs
+    try:
+        return yaml.load(text, yaml.BaseLoader)  # noqa: S506 -- builds only strings and containers
+    except yaml.YAMLError:
+        raise _invalid(path, "it is neither a key nor a list of keys") from None
 
 
 def _key(path: str, text: object) -> bytes:

@@ -240,10 +240,10 @@ async def _start(servers: _Servers, options: argparse.Namespace) -> None:
         config = LocalChannel(servers.nodes[1].handle, lambda: 0)
         await first_user.ensure(partial(config.command, "admin"), options.first_user)
     if not options.auth:
-        await _warn_about_open_access(servers.nodes[0], options)
+        await _warn_about_open_access(servers, options)
 
 
-async def _warn_about_open_access(front: Node, options: argparse.Namespace) -> None:
+async def _warn_about_open_access(servers: _Servers, options: argparse.Namespace) -> None:
     # A supervised server's stderr is its log file.
     to_stderr = not options.supervised
     if to_stderr and first_user.without_variables(os.environ) != dict(os.environ):
@@ -251,10 +251,12 @@ async def _warn_about_open_access(front: Node, options: argparse.Namespace) -> N
             f"WARNING: psdb {options.command} ignores MONGO_INITDB_ROOT_*, and authentication is "
             "disabled. Only psdb up and the container's entry point use these variables"
         )
+    # Asking the router of `psdb up` would run `usersInfo`, and so import all command modules.
+    node = servers.nodes[1 if options.command == "up" else 0]
     if options.command == "router" or getattr(options, "replSet", ""):
-        front.spawn(access_warning.warn_when_users_are_known(front, to_stderr=to_stderr))
+        node.spawn(access_warning.warn_when_users_are_known(node, to_stderr=to_stderr))
     else:
-        await access_warning.warn_if_users_exist(front, to_stderr=to_stderr)
+        await access_warning.warn_if_users_exist(node, to_stderr=to_stderr)
 
 
 async def _stop(servers: _Servers, log: Logger) -> int:

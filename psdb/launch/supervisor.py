@@ -26,7 +26,8 @@ from psdb.launch.child_arguments import command_line
 from psdb.launch.cluster_setup import AS_CLIENT, BootstrapTimeoutError, ClusterBootstrap
 from psdb.launch.fork_server import Child, ForkServer, Main
 from psdb.launch.key_file import KeyFileError, read_keys
-from psdb.launch.layout import HOST, Layout, Process, Shape
+from psdb.launch.layout import HOST, Layout, Process
+from psdb.launch.shape import Shape
 from psdb_base.errors import MongoError
 from psdb_wire.handshake import member_handshake
 from psdb_world.platforms import system

@@ -16,7 +16,8 @@ from psdb.cli.options import parse
 from psdb.launch.child_arguments import command_line
 from psdb.launch.cluster_setup import BootstrapTimeoutError, ClusterBootstrap
 from psdb.launch.fork_server import Child, Launcher
-from psdb.launch.layout import MEMBERS_MAX, Layout, Process, Shape
+from psdb.launch.layout import Layout, Process
+from psdb.launch.shape import MEMBERS_MAX, Shape
 from psdb.testserver.ports import Ports
 from psdb_base.addresses import split_address
 from psdb_base.collection_definitions import INTERNAL_DATABASES

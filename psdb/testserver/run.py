@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, TypeAlias
 
 from psdb.launch.fork_server import ForkServer, Launcher, Main
+from psdb.launch.imports import importing_server
 
 if TYPE_CHECKING:
     from psdb.testserver.service import Service
@@ -35,7 +36,8 @@ def run(work: Work, main: Main) -> int:
 
 async def _serve(work: Work, directory: Path, launcher: Launcher) -> int:
     # Imported after the fork, so that it overlaps with the fork server's larger imports.
-    from psdb.testserver.service import Service
+    with importing_server():
+        from psdb.testserver.service import Service
 
     service = Service(directory, launcher)
     await service.begin()

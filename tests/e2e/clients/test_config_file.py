@@ -10,7 +10,8 @@ from pymongo import MongoClient
 from psdb.cli.config_file import ConfigError, expanded
 from psdb.cli.options import parse
 from psdb.launch.child_arguments import command_line
-from psdb.launch.layout import Layout, Shape
+from psdb.launch.layout import Layout
+from psdb.launch.shape import Shape
 from support.servers import Server
 
 WHOLE = """

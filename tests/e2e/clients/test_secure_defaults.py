@@ -19,7 +19,8 @@ from psdb.cli.options import parse
 from psdb.cli.passwords import without_passwords
 from psdb.launch.child_arguments import command_line
 from psdb.launch.key_file import write_key
-from psdb.launch.layout import Layout, Shape
+from psdb.launch.layout import Layout
+from psdb.launch.shape import Shape
 from psdb.tools import status
 from support.servers import Server
 from support.waiting import wait_until

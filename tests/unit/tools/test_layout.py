@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 
 from psdb.launch import data_directory
-from psdb.launch.layout import Layout, Shape
+from psdb.launch.layout import Layout
+from psdb.launch.shape import Shape
 
 
 def ports() -> Callable[[], int]:
