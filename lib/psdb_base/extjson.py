@@ -255,7 +255,7 @@ def plain_lines(
         text = joined_lines(docs)
     except orjson.JSONEncodeError:
         return None
-    lines = text.split(LINE_SEPARATOR) if docs else []
+    lines = text.split(LINE_SEPARATOR) if len(docs) > 1 else [b"%b" % text] * len(docs)
     if b"null" in text:  # orjson also writes NaN and infinity as null
         for raw, doc, line in zip(raws, docs, lines, strict=True):
             if b"null" in line and not bson_codec.is_plain(raw, doc):

@@ -15,6 +15,7 @@ from typing import Final, TypeAlias
 
 from psdb_base import bson_codec
 from psdb_base.exact_codec import skip_value
+from psdb_base.pausing import pace
 from psdb_base.possessive import any_number_of
 from psdb_base.values import Document
 
@@ -44,6 +45,11 @@ def _short_elements() -> re.Pattern[bytes]:
     )
     pattern = any_number_of(rb"%b|\x02[^\0]*+\0(?:%b)|[\x03\x04][^\0]*+\0(?:%b)")
     return re.compile(pattern % (fixed, values(4), values(0)), re.DOTALL)
+
+
+def skip_short_elements(raw: bytes, start: int, end: int) -> int:
+    """Return the offset after the run of common, short elements in `raw[start:end]`."""
+    return _short_elements().match(raw, start, end).end()  # type: ignore[union-attr]
 
 
 class FieldSelector:
@@ -82,6 +88,7 @@ class FieldSelector:
                     break
                 if found < at:
                     found = raw.find(name, at + 1) - 1
+                pace(1)
         spans.sort()
         return spans
 

@@ -16,6 +16,7 @@ from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.pausing import pausable
 from psdb_base.shard_keys import KeyPattern
 from psdb_base.values import Document
+from psdb_store.indexes.index import Index
 from psdb_store.log import effects
 from psdb_store.records.change_set import ChangeSet, NotPlannableError, Version
 from psdb_store.records.collection import Collection
@@ -52,15 +53,31 @@ class WritePlan:
         """Make the plan depend on a collection's options, before a check that uses them."""
         self._shard_key(c)
 
+    def key_fields(self, c: Collection) -> list[str]:
+        """Return the fields that suffice for a document whose JSON is given as well.
+
+        The collection's indexes must be ordinary, and the plan depends on them from now on.
+        """
+        self.changes.of(c)
+        return key_fields(self._shard_key(c), c.secondary)
+
     @pausable
-    def insert(self, c: Collection, raw: bytes, doc: Document, *, upsert: bool = False) -> int:
+    def insert(
+        self,
+        c: Collection,
+        raw: bytes,
+        doc: Document,
+        *,
+        upsert: bool = False,
+        line: bytes | None = None,
+    ) -> int:
         """Plan an insert, and return the record id that is now reserved for it."""
         pattern, rid = self._shard_key(c), c.next_rid
         c.next_rid += 1
         if c.is_capped:
             assert c not in self._capped, "a plan inserts one document into a capped collection"
             self._capped[c] = _extent(c)
-        line = document_line(raw, doc)
+        line = line or document_line(raw, doc)
         self.changes.add(c, rid, None, Version(raw, doc, not line.startswith(EXACT_PREFIX), line))
         self.effects.append(effects.inserted(c, rid, line, pattern, doc, upsert=upsert))
         if c.is_capped:
@@ -100,6 +117,14 @@ class WritePlan:
         plain = not line.startswith(EXACT_PREFIX) and (old.is_plain or is_plain(raw, doc))
         self.changes.add(c, rid, old.document, Version(raw, doc, plain))
         self._log(c, effect, old)
+
+    @pausable
+    def replace(self, c: Collection, rid: int, new: Version, old: Version) -> None:
+        """Plan a replacement by a document whose JSON is known."""
+        assert new.line is not None
+        key = effects.key_line(self._shard_key(c), old.document)
+        self.changes.add(c, rid, old.document, new)
+        self._log(c, effects.replaced(c, rid, key, new.line), old)
 
     @pausable
     def delete(self, c: Collection, rid: int, old: Version, by: str = "") -> None:
@@ -151,6 +176,12 @@ class WritePlan:
     def _settings_of(self, c: Collection) -> tuple[object, Document, bytes]:
         pattern = self._writer.shard_key(c)  # possibly a new object each time
         return None if pattern is None else list(pattern.spec.items()), c.options, c.log_insert
+
+
+def key_fields(shard_key: KeyPattern | None, indexes: list[Index]) -> list[str]:
+    """Return the top-level fields of the document key and of some ordinary indexes."""
+    names = ["_id", *(path.partition(".")[0] for path in (shard_key.names if shard_key else ()))]
+    return names + [name for index in indexes for name in index.key_fields or ()]
 
 
 def _extent(c: Collection) -> tuple[int, int, int]:

@@ -20,7 +20,7 @@ from psdb_base.session_id import SessionId
 from psdb_base.shard_keys import KeyPattern
 from psdb_base.values import MISSING, Document
 from psdb_store.indexes.builds import keys_or_none
-from psdb_store.indexes.index import Index, duplicate_key_error
+from psdb_store.indexes.index import duplicate_key_error
 from psdb_store.indexes.maintenance import plan_change, plan_keys, reindex_batch
 from psdb_store.log import effects
 from psdb_store.log.effects import key_line
@@ -30,7 +30,7 @@ from psdb_store.records.collection import Collection
 from psdb_store.records.mvcc import Applied, undo_effects
 from psdb_store.records.record import NOT_PLAIN, Record, peek_all
 from psdb_store.records.sessions import pack_statements
-from psdb_store.write_plan import EXACT_PREFIX, WritePlan
+from psdb_store.write_plan import EXACT_PREFIX, WritePlan, key_fields
 
 if TYPE_CHECKING:
     from psdb_store.log.log_writer import Acknowledge, LogWriter
@@ -210,7 +210,7 @@ class WriteUnit:
         affected = [index for index in c.secondary if index.depends_on(names)]
         if not self._takes_batches(c) or not all(index.is_ordinary for index in affected):
             return None
-        return self._key_fields(c, affected) + sorted(names)
+        return key_fields(self._shard_key(c), affected) + sorted(names)
 
     def update_all(
         self,
@@ -250,7 +250,8 @@ class WriteUnit:
         if not self._takes_batches(c):
             return False
         is_ordinary = all(index.is_ordinary for index in c.secondary)
-        docs = peek_all(records, self._key_fields(c, c.secondary) if is_ordinary else None)
+        fields = key_fields(self._shard_key(c), c.secondary) if is_ordinary else None
+        docs = peek_all(records, fields)
         rids = [record.rid for record in records]
         encoded = effects.all_deleted(c, rids, effects.key_lines(self._shard_key(c), docs))
         for index, (entries, _) in [(index, index.entries_of(docs, rids)) for index in c.secondary]:
@@ -269,12 +270,6 @@ class WriteUnit:
             and not (c.building or c.is_timeseries or c.keeps_pre_images)
             and self._writer.entry_format > 1
         )
-
-    def _key_fields(self, c: Collection, indexes: list[Index]) -> list[str]:
-        """Return the top-level fields of the document key and of some ordinary indexes."""
-        pattern = self._shard_key(c)
-        names = ["_id", *(path.partition(".")[0] for path in (pattern.names if pattern else ()))]
-        return names + [name for index in indexes for name in index.key_fields or ()]
 
     def delete(self, c: Collection, record: Record, by: str = "") -> None:
         """Delete a record, given its latest version. `by` overrides the unit's origin."""

@@ -85,8 +85,16 @@ if TYPE_CHECKING:
     from psdb_shardsvr.writes.selections import DocumentSelector
     from psdb_shardsvr.writes.statement_batches import StatementBatches
     from psdb_shardsvr.writes.updates import UpdateExecutor
+    from psdb_shardsvr.writes.wide_replacements import WideReplacements
 
-_PLANNING_COMPONENTS: Final = ("deletes", "pipelines", "selector", "statement_batches", "updates")
+_PLANNING_COMPONENTS: Final = (
+    "deletes",
+    "pipelines",
+    "selector",
+    "statement_batches",
+    "updates",
+    "wide_replacements",
+)
 """These are built on first use, so that a server can listen before it has imported the planner."""
 
 
@@ -259,6 +267,12 @@ class Member(Node):
         from psdb_shardsvr.writes.selections import DocumentSelector
 
         return DocumentSelector(self.collections, self.contexts, self.versions)
+
+    @cached_property
+    def wide_replacements(self) -> WideReplacements:
+        from psdb_shardsvr.writes.wide_replacements import WideReplacements
+
+        return WideReplacements(self.selector, self.world.random)
 
     @cached_property
     def updates(self) -> UpdateExecutor:

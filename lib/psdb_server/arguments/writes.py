@@ -10,6 +10,7 @@ from psdb_base.pausing import paced, pausable
 from psdb_base.values import Document
 from psdb_server.arguments.fields import Field, FieldSet
 from psdb_server.arguments.namespaces import check_collection_name, split_namespace
+from psdb_server.arguments.replacements import PLACEHOLDER, replacement_of
 
 if TYPE_CHECKING:
     from psdb_server.dispatch.command import Request
@@ -72,7 +73,13 @@ _OPERATIONS: Final = {"delete": _DELETE, "insert": _INSERT, "update": _UPDATE}
 
 @pausable
 def update_statements(request: Request) -> list[Document]:
-    return [UPDATE_STATEMENT.parse(statement) for statement in paced(request.args["updates"], 3)]
+    """Validate the statements of `update`. A large replacement may be a `WideDocument`."""
+    statements = [UPDATE_STATEMENT.parse(row) for row in paced(request.args["updates"], 3)]
+    for index, statement in enumerate(statements):
+        if statement["u"] is PLACEHOLDER:
+            raw = request.sequences["updates"][index]
+            statements[index] = {**statement, "u": replacement_of(raw)}
+    return statements
 
 
 class BulkNamespace(NamedTuple):

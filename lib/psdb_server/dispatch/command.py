@@ -62,8 +62,8 @@ class Request(Struct, typing.Generic[NodeT_co]):
     Attributes:
         target: The value of the first field, which for most commands is the collection name.
         args: The validated command fields.
-        sequences: The raw documents of OP_MSG document sequences, by name. Kept only for `insert`
-            and for sequences that were decoded as one batch.
+        sequences: The raw documents of OP_MSG document sequences, by name. Kept only for `insert`,
+            for deferred replacements, and for sequences that were decoded as one batch.
     """
 
     node: NodeT_co
@@ -124,6 +124,8 @@ class Command(Struct, frozen=True, dict=True):
         passes_lock: Is not blocked by the `fsync` lock. Such a command sets `writes` only so that
             its reply waits for the log: it either just reads, or checks the lock itself before
             writing.
+        defers_replacements: Large replacements in its document sequence are left undecoded; see
+            `psdb_server.arguments.replacements`.
         help: A one-line description for `listCommands`.
         rule: The required privileges. Defaults to the entry in `psdb_server.auth.rule_table`.
     """
@@ -144,6 +146,7 @@ class Command(Struct, frozen=True, dict=True):
     quiet: bool = False
     forwarded: bool = False
     passes_lock: bool = False
+    defers_replacements: bool = False
     help: str = ""
     rule: Rule = UNDECLARED
 

@@ -6,9 +6,10 @@ from typing import TYPE_CHECKING, Final
 
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import paced, pausable
+from psdb_base.pausing import LARGE_BYTES, paced, pausable
 from psdb_base.values import Document
 from psdb_server.arguments.generic import GENERIC_FIELDS, Generic, parse_generic
+from psdb_server.arguments.replacements import without_large_replacement
 from psdb_server.arguments.writes import check_batch_size
 from psdb_server.auth.authorization import check_authenticated
 from psdb_server.auth.grants import AUDIT_FIELD, read_audit_field
@@ -158,6 +159,9 @@ def _take_sequences(command: Command, body: Document, message: Message) -> dict[
             )
         if name == "documents" and command.name == "insert":
             body[name], sequences[name] = [], documents
+        elif command.defers_replacements and max(map(len, documents), default=0) >= LARGE_BYTES:
+            body[name] = list(map(without_large_replacement, paced(documents, 5)))
+            sequences[name] = documents
         elif (decoded := bson_codec.try_decode_batch(documents)) is not None:
             body[name], sequences[name] = decoded, documents
         else:

@@ -106,7 +106,12 @@ def updated(
             (line,) = document_lines([delta])
             return line, b'%b%d,"k":%b,"diff":%b}' % (c.log_update, rid, key, line)
     line = document_line(raw, doc, is_source=is_source)
-    return line, b'%b%d,"k":%b,"o":%b}' % (c.log_update, rid, key, line)
+    return line, replaced(c, rid, key, line)
+
+
+def replaced(c: Collection, rid: int, key: bytes, line: bytes) -> bytes:
+    """Encode an update that is logged as the whole document."""
+    return b'%b%d,"k":%b,"o":%b}' % (c.log_update, rid, key, line)
 
 
 def all_updated(

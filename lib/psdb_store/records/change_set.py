@@ -151,6 +151,7 @@ class CollectionChanges:
         self._indexes = list(map(_IndexChanges, c.secondary))
         # Consecutive inserts, an update's new version, or consecutive deletes by `_id` key.
         self._steps: list[_Inserts | Record | dict[bytes, int]] = []
+        self._lines: dict[Record, bytes] = {}  # of updates
         self._id_changes: _IndexChanges | None = None
 
     @pausable
@@ -170,6 +171,8 @@ class CollectionChanges:
         if old is not None:
             self._step_keys.append(b"")
             steps.append(record)
+            if new.line is not None:
+                self._lines[record] = new.line
             return
         inserts = steps[-1] if steps else None
         if not isinstance(inserts, _Inserts) or rid < inserts.records[-1].rid:
@@ -264,7 +267,7 @@ class CollectionChanges:
             if isinstance(step, Record):
                 old = c.records[step.rid]
                 step.at, step.prev = at, old
-                c.replace(step, old)
+                c.replace(step, old, self._lines.get(step))
                 applied.append((c, step, old))
             elif isinstance(step, dict):
                 applied += zip(repeat(c), repeat(None), c.mark_all_deleted(step, at))
@@ -288,12 +291,16 @@ class ChangeSet:
     def __iter__(self) -> Iterator[CollectionChanges]:
         return iter(self._parts.values())
 
+    def of(self, c: Collection) -> CollectionChanges:
+        """Return the changes to a collection. They depend on its indexes at the first call."""
+        if c not in self._parts:
+            self._parts[c] = CollectionChanges(c)
+        return self._parts[c]
+
     @pausable
     def add(self, c: Collection, rid: int, old: Document | None, new: Version | None) -> None:
         """Add a change. `old` is None for an insert, and `new` is None for a delete."""
-        if c not in self._parts:
-            self._parts[c] = CollectionChanges(c)
-        self._parts[c].add(rid, old, new)
+        self.of(c).add(rid, old, new)
         pace(10)
 
     @pausable

@@ -339,14 +339,14 @@ class Collection:
         self.count += len(records)
         self.data_size_bytes += size
 
-    def replace(self, record: Record, old: Record) -> None:
-        """Replace the latest version of a record."""
+    def replace(self, record: Record, old: Record, line: bytes | None = None) -> None:
+        """Replace the latest version of a record. `line` is its JSON, if available."""
         if old.cached_file is not None:
             old.cached_file.detach(old)
         self.records[record.rid] = record
         if self.column_cache is not None:
             self.column_cache.changed(record.rid)
-        self.dirty[record.rid] = record
+        self.dirty[record.rid] = line or record
         for observer in self.observers:
             observer(record.rid, record)
         self.data_size_bytes += len(record.raw) - len(old.raw)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from psdb_base import order
 from psdb_base.shard_keys import KeyPattern, Range, Ranges
 from psdb_base.shard_versions import ShardVersion
 from psdb_base.values import Document
@@ -47,6 +48,13 @@ class Ownership:
             **row,
             "ranges": [{"min": bounds[low], "max": bounds[high]} for low, high in ranges.pairs],
         }
+
+    def keeps_key(self, old: Document, new: Document) -> bool:
+        """Return whether an update leaves the shard key as it is.
+
+        As in MongoDB, another numeric type is a change, although the document stays in its chunk.
+        """
+        return order.identical(self.pattern.bound(new), self.pattern.bound(old))
 
     def owns(self, document: Document) -> bool:
         """Return whether a document's shard key is in an owned range."""

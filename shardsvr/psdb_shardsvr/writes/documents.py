@@ -66,6 +66,11 @@ def _dollar_name(value: Any) -> str | None:
     return None
 
 
+def may_have_empty_timestamp(raw: bytes, line: bytes) -> bool:
+    """Return whether `Timestamp(0, 0)` occurs at any depth, given a document's BSON and JSON."""
+    return 0x11 in raw and _EMPTY_TIMESTAMP in line
+
+
 def try_plain_document(raw: bytes) -> tuple[Document, bytes] | None:
     """Return a document and its JSON line, if `prepare_insert` would not change it."""
     if raw[4:9] not in _PLAIN_IDS:
@@ -74,7 +79,7 @@ def try_plain_document(raw: bytes) -> tuple[Document, bytes] | None:
         bson_codec.check_depth(raw, NESTING_STORED_MAX)
     document = bson_codec.try_decode_fast(raw)
     line = None if document is None else extjson.try_plain_line(raw, document)
-    if document is None or line is None or (0x11 in raw and _EMPTY_TIMESTAMP in line):
+    if document is None or line is None or may_have_empty_timestamp(raw, line):
         return None
     return document, line
 
@@ -130,6 +135,9 @@ class DocumentPreparer:
         self._clock = clock
         self._random = random
 
+    def new_id(self) -> ObjectId:
+        return self._random.object_id()
+
     @pausable
     def prepare_insert(self, raw: bytes, *, fills: bool = True) -> tuple[bytes, Document]:
         """Validate a document for insertion, and move or generate its `_id` as the first field.
@@ -157,7 +165,7 @@ class DocumentPreparer:
     def _with_id_first(self, raw: bytes, document: Document) -> bytes:
         """Move `_id` to the front, or generate one, leaving all other bytes unchanged."""
         if "_id" not in document:
-            elements = _ID_ELEMENT + self._random.object_id().binary + raw[4:-1]
+            elements = _ID_ELEMENT + self.new_id().binary + raw[4:-1]
         else:
             elements = b""
             for name, _kind, value_start, end in bson_codec.iterate(raw):

@@ -10,8 +10,9 @@ from typing import Final
 
 from psdb_base.batching import cache_sized
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import LARGE_BYTES, pausable
+from psdb_base.pausing import LARGE_BYTES, hosted, pausable
 from psdb_base.values import Document
+from psdb_base.wide_documents import try_wide_document
 from psdb_query.context import Env
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import INTERRUPTION_CODES
@@ -23,10 +24,11 @@ from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
 from psdb_shardsvr.transactions.waiting import ended
-from psdb_shardsvr.writes import documents, large_documents, units
+from psdb_shardsvr.writes import documents, large_documents, units, wide_writes
 from psdb_shardsvr.writes.documents import DocumentPreparer
 from psdb_shardsvr.writes.large_documents import PreparedWrite
 from psdb_shardsvr.writes.validation import Validators
+from psdb_shardsvr.writes.wide_writes import WideWrite
 from psdb_shardsvr.writes.writer import Plan, Unit, Writer
 from psdb_store.records.collection import Collection
 from psdb_store.transactions.write_intents import IntentConflictError
@@ -82,6 +84,7 @@ class InsertRun:
         self._conflict: IntentConflictError | None = None
         self._decoded: list[Document] | None = None
         self._prepared: PreparedWrite | None = None
+        self._declined: bytes | None = None  # by `_insert_wide`
 
     async def run(self, raws: list[bytes], decoded: list[Document] | None = None) -> None:
         """Insert `raws`. `decoded` holds the same documents, if the caller has decoded them."""
@@ -100,7 +103,11 @@ class InsertRun:
                 self._refuse(error, len(raws))
                 return
             if self._needs_preparing(raws[self.done]):
-                self._prepared = await self._prepare(collection, raws[self.done])
+                raw = raws[self.done]
+                if self._declined is raw:
+                    self._prepared = await self._prepare(collection, raw)
+                elif not await hosted(self._insert_wide(collection, raw)):
+                    self._declined = raw
                 continue
             if self._prepared is not None and self._prepared.is_stale:
                 with large_documents.sole_writer(collection):
@@ -118,6 +125,25 @@ class InsertRun:
         return len(raw) >= LARGE_BYTES and (
             self._prepared is None or self._prepared.source is not raw
         )
+
+    @pausable
+    async def _insert_wide(self, collection: Collection, raw: bytes) -> bool:
+        """Insert the next document if it is wide and needs no special handling."""
+        executor, op, index = self._executor, self.request.op, self.first + self.done
+        if self.writer.fresh_numbers(index, 1) is None or not wide_writes.accepts(op, collection):
+            return False
+        wide = try_wide_document(raw)
+        if wide is None:
+            return False
+        write = WideWrite(
+            op, collection, executor.versions.scope(self.request, self.name), self.writer
+        )
+        identifier = wide.id_field["_id"] if wide.id_field else executor.preparer.new_id()
+        if not write.store(wide, identifier, index, {"n": 1}):
+            return False
+        self.done += 1
+        self.count += 1
+        return True
 
     @pausable
     async def _prepare(self, collection: Collection, raw: bytes) -> PreparedWrite:

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from psdb_base import order
 from psdb_base.errors import Code, MongoError
 from psdb_base.shard_keys import KeyPattern, cross_shard_upsert_error
 from psdb_base.values import Document
@@ -35,8 +34,7 @@ def moves_to_other_shard(
     if owned is None:
         return False
     key = _new_key(owned.pattern, new)
-    # As in MongoDB, another numeric type is a change, although the document stays in its chunk.
-    if order.identical(owned.pattern.bound(new), owned.pattern.bound(old)):
+    if owned.keeps_key(old, new):
         return False
     if multi:
         raise MongoError(

@@ -5,9 +5,12 @@ from __future__ import annotations
 from typing import Any
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.large_requests import retain
 from psdb_base.pausing import pausable
 from psdb_base.values import MISSING, Document
+from psdb_base.wide_documents import WideDocument
 from psdb_server.arguments.empty_timestamps import update_with_current_time
+from psdb_server.arguments.replacements import PLACEHOLDER
 from psdb_server.arguments.writes import check_batch_size, update_statements
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.operations import INTERRUPTION_CODES
@@ -16,6 +19,7 @@ from psdb_shardsvr.commands.targets import name_of
 from psdb_shardsvr.maintenance import profiler
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.writes import updates
+from psdb_shardsvr.writes.selections import Selection
 from psdb_shardsvr.writes.shard_key_change import LEAVING
 from psdb_shardsvr.writes.statement_batches import RunAhead
 from psdb_shardsvr.writes.updates import UpdateResult
@@ -47,7 +51,7 @@ async def update(request: Request[Member]) -> Reply:
                 request, name, statement, writer, index
             )
         except MongoError as error:
-            profiler.note(request.op, begun, statement, {}, error)
+            profiler.note(request.op, begun, _shown(statement), {}, error)
             if error.code in INTERRUPTION_CODES:
                 raise
             errors.append(write_error(index, error))
@@ -55,7 +59,7 @@ async def update(request: Request[Member]) -> Reply:
                 break
             continue
         if begun is not None:
-            profiler.note(request.op, begun, statement, _counts(result))
+            profiler.note(request.op, begun, _shown(statement), _counts(result))
         matched += result.matched
         modified += result.modified
         if result.upserted_id is not MISSING:
@@ -70,6 +74,11 @@ async def update(request: Request[Member]) -> Reply:
     if errors:
         reply["writeErrors"] = errors
     return reply | writer.retried()
+
+
+def _shown(statement: Document) -> Document:
+    """Return a statement for the profiler, which truncates large ones."""
+    return {**statement, "u": PLACEHOLDER} if type(statement["u"]) is WideDocument else statement
 
 
 def _counts(result: UpdateResult) -> Document:
@@ -137,6 +146,30 @@ async def run_statement(
         for_update=True,
     )
     selection.env.update(statement.get("c", {}))
+    result = None
+    if type(wide := statement["u"]) is WideDocument:
+        result = await request.node.wide_replacements.execute(
+            request, name, selection, statement, writer, index
+        )
+        if result is None:
+            statement = {**statement, "u": retain(wide.decode())}
+    if result is None:
+        result = await _execute(request, name, selection, statement, writer, index)
+    upserted = result.upserted_id is not MISSING
+    request.node.operations.counters.updated(result.modified, upserted=upserted)
+    return result
+
+
+@pausable
+async def _execute(
+    request: Request[Member],
+    name: str,
+    selection: Selection,
+    statement: Document,
+    writer: Writer,
+    index: int,
+) -> UpdateResult:
+    multi = statement.get("multi", False)
     compiled = updates.compile_update_statement(
         update_with_current_time(statement, request.args, request.node.clock), selection
     )
@@ -144,7 +177,7 @@ async def run_statement(
         raise MongoError(
             Code.FAILED_TO_PARSE, "multi update is not supported for replacement-style update"
         )
-    result = await request.node.updates.execute(
+    return await request.node.updates.execute(
         request,
         name,
         selection,
@@ -155,11 +188,16 @@ async def run_statement(
         index=index,
         validate=not request.args.get("bypassDocumentValidation", False),
     )
-    upserted = result.upserted_id is not MISSING
-    request.node.operations.counters.updated(result.modified, upserted=upserted)
-    return result
 
 
 COMMANDS = (
-    Command("update", update, writes=True, write_concern=True, api_v1=True, retryable=True),
+    Command(
+        "update",
+        update,
+        writes=True,
+        write_concern=True,
+        api_v1=True,
+        retryable=True,
+        defers_replacements=True,
+    ),
 )

@@ -15,8 +15,17 @@ from bisect import bisect_right
 from operator import itemgetter
 from typing import Any, Final
 
+from psdb_base.bson_codec import decode_plain
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import paced, pausable
+from psdb_base.pausing import (
+    LARGE_BYTES,
+    LONG_SCAN_BYTES,
+    LargeDocuments,
+    pace_bytes,
+    paced,
+    pausable,
+)
+from psdb_base.raw_fields import FieldSelector
 from psdb_base.values import Document
 from psdb_query.bounds.ranges import KeyRanges
 from psdb_query.context import Env
@@ -28,6 +37,9 @@ from psdb_store.records.states import State
 
 rid_of_entry: Final = itemgetter(1)
 _AFTER_ALL_KEYS: Final = b"\xff" * 8
+_SELECTED_FIELDS_MAX: Final = 4
+_SEARCH_SPEEDUP: Final = 4
+"""Locating that many fields in a document is at least this much faster than decoding it."""
 
 
 class Stage:
@@ -177,13 +189,28 @@ class Selector:
 
     @pausable
     def matches(self, record: Record) -> bool:
-        return self._filter.matches(record.document(), self._env)
+        is_large = record.doc is None and len(record.raw) >= LARGE_BYTES
+        document = self._fields_of(record) if is_large else record.document()
+        return self._filter.matches(document, self._env)
+
+    @pausable
+    def _fields_of(self, record: Record) -> Document:
+        """Return the fields of a large record that the filter reads, and possibly the others."""
+        paths = self._filter.paths
+        if len(paths) <= _SELECTED_FIELDS_MAX and "" not in paths:
+            raw = FieldSelector(path.partition(".")[0] for path in paths).select(record.raw)
+            pace_bytes(len(record.raw) // _SEARCH_SPEEDUP)
+            if len(raw) < LONG_SCAN_BYTES:  # otherwise decoding pays, because the result is cached
+                return decode_plain(raw)
+        return record.document()
 
     @pausable
     def select(self, records: list[Record]) -> list[Record]:
         """Return the matching records in order."""
         if len(records) < 4:
             return [record for record in records if self.matches(record)]
+        if LargeDocuments.seen and any(len(record.raw) >= LARGE_BYTES for record in records):
+            return [record for record in paced(records) if self.matches(record)]
         docs = documents_of(records)
         kept = self._filter.batch(docs, self._env)
         if len(kept) == len(docs):
