@@ -1,8 +1,8 @@
 """Returning freed heap memory from glibc to the operating system.
 
-Memory freed in the middle of a glibc heap stays resident until `malloc_trim` is called. Large
-blocks are allocated with `mmap` instead, so they are returned as soon as they are freed. The
-allocators of other platforms either do this themselves or offer no such control.
+Memory freed in the middle of a glibc heap stays resident until `malloc_trim` is called. Until then
+it is reused, which for a buffer of several megabytes is much faster than mapping new pages. The
+allocators of other platforms either return memory themselves or offer no such control.
 """
 
 from __future__ import annotations
@@ -14,11 +14,22 @@ from psdb_world.platforms import system
 
 TRIM_BYTES_MIN: Final = 32 * 2**20
 """Trim only when this much is free. That blocks allocation in other threads for about 10 ms."""
-MMAP_BYTES_MIN: Final = 2**20
-"""Blocks of at least this size use `mmap`. By default glibc raises this threshold over time."""
-_MMAP_THRESHOLD: Final = -3
-_TRIM_THRESHOLD: Final = -1
-"""`M_MMAP_THRESHOLD` and `M_TRIM_THRESHOLD` of `mallopt`."""
+_SETTINGS: Final = {
+    # M_ARENA_MAX. `malloc_trim` cannot shrink the arenas of other threads, and the interpreter lock
+    # leaves little contention for a single one.
+    -8: 1,
+    # M_MMAP_THRESHOLD, at its maximum. Smaller blocks come from the heap.
+    -3: 32 * 2**20,
+    # M_TRIM_THRESHOLD. `free` itself returns the end of the heap once this much of it is unused.
+    -1: 64 * 2**20,
+}
+
+
+def configure() -> None:
+    """Set the parameters of `mallopt`. Call this before the process starts other threads."""
+    library: Any = ctypes.CDLL(None)
+    for parameter, value in _SETTINGS.items():
+        library.mallopt(parameter, value)
 
 
 class _Mallinfo2(ctypes.Structure):
@@ -37,8 +48,6 @@ class Glibc:
 
     def __init__(self) -> None:
         library: Any = ctypes.CDLL(None)
-        library.mallopt(_MMAP_THRESHOLD, MMAP_BYTES_MIN)
-        library.mallopt(_TRIM_THRESHOLD, 16 * MMAP_BYTES_MIN)
         self._trim = library.malloc_trim
         self._trim.argtypes = [ctypes.c_size_t]
         self._mallinfo2 = getattr(library, "mallinfo2", None)  # since glibc 2.33

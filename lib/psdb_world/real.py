@@ -353,7 +353,7 @@ class RealMemory:
         return self._heaps.trim()
 
 
-def _has_glibc() -> bool:
+def has_glibc() -> bool:
     """Return whether `psdb_world.heaps` works on this platform."""
     try:
         return bool(os.confstr("CS_GNU_LIBC_VERSION")) and os.access("/proc/self/statm", os.R_OK)
@@ -385,7 +385,7 @@ def real_world(
         log,
         _Scripts(),
         RealLiveness(tls),
-        RealMemory() if _has_glibc() else None,
+        RealMemory() if has_glibc() else None,
         secrets.token_bytes,
         tls=tls,
     )

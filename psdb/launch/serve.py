@@ -39,7 +39,7 @@ from psdb_world.log import Logger
 from psdb_world.log_writer import Output, RealLog
 from psdb_world.platforms import system
 from psdb_world.ports import World
-from psdb_world.real import FILES, RealClock, real_world
+from psdb_world.real import FILES, RealClock, has_glibc, real_world
 from psdb_world.stalls import RealStallMonitor
 from psdb_world.tls import Tls, TlsError
 
@@ -71,6 +71,10 @@ def serve(options: argparse.Namespace, document: Document, host: Host | None = N
     """
     if getattr(options, "dbpath", None):
         options.dbpath = str(Path(options.dbpath).absolute())
+    if has_glibc():
+        from psdb_world import heaps
+
+        heaps.configure()
     stdout = Output(sys.stdout.fileno()) if sys.stdout is not None else None
     try:
         log = _open_log(options, stdout)
