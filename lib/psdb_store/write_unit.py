@@ -16,6 +16,7 @@ from psdb_base.bson_codec import decode, encode, is_plain
 from psdb_base.diff import WrittenPathsGetter, diff
 from psdb_base.errors import Code, MongoError
 from psdb_base.extjson import document_line, document_lines
+from psdb_base.pausing import LARGE_BYTES
 from psdb_base.session_id import SessionId
 from psdb_base.shard_keys import KeyPattern
 from psdb_base.values import MISSING, Document
@@ -278,7 +279,10 @@ class WriteUnit:
         assert c.records.get(rid) is record, "a deletion of a version that is not the latest"
         if c.intents is not None:
             c.intents.check_record(rid, self._by)
-        doc = record.peek()
+        if len(record.raw) < LARGE_BYTES or c.secondary or c.keeps_pre_images:
+            doc = record.peek()
+        else:
+            (doc,) = peek_all([record], key_fields(self._shard_key(c), []))
         for index in c.secondary:
             index.discard(keys_or_none(index, doc), rid)
         c.mark_deleted(record, c.key_of(doc, rid), self._at)

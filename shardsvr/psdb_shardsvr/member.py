@@ -77,7 +77,8 @@ from psdb_world.ports import World
 
 if TYPE_CHECKING:
     from psdb_shardsvr.fast_path.base import FastPathContext
-    from psdb_shardsvr.pipelines.output import OutputStages
+    from psdb_shardsvr.pipelines.merge import MergeExecutor
+    from psdb_shardsvr.pipelines.out import OutExecutor
     from psdb_shardsvr.pipelines.ports import PipelineRunner
     from psdb_shardsvr.replication.replica_set import ReplicaSet
     from psdb_shardsvr.replication.service import ReplicationService
@@ -325,18 +326,14 @@ class Member(Node):
         self.spawn(TtlMonitor(self.world, self.parameters, storage, view.write_admission).run())
         return view
 
-    def _output_stages(self) -> OutputStages:
-        from psdb_shardsvr.pipelines.output import OutputStages
+    def _output_stages(self) -> tuple[OutExecutor, MergeExecutor]:
+        from psdb_shardsvr.pipelines.merge import MergeExecutor
+        from psdb_shardsvr.pipelines.out import OutExecutor
 
-        return OutputStages(
-            self.storage,
-            self.catalog,
-            self.collections,
-            self.contexts,
-            self.validators,
-            self.preparer,
-            self.clock,
-            self.world.random,
+        shared = self.collections, self.contexts, self.validators, self.preparer
+        return (
+            OutExecutor(self.storage, self.catalog, *shared, self.world.random),
+            MergeExecutor(self.storage, *shared, self.clock, self.world.random),
         )
 
     def _wire_middleware(self) -> None:

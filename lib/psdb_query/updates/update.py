@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from copy import copy
 from typing import Any, Literal, TypeAlias
 
 from bson.objectid import ObjectId
@@ -198,6 +199,14 @@ class PipelineUpdate(Update):
         self._constants = dict(constants)
         self._supplied = None if supplied is None else Replacement(supplied, ctx)
         self._stages = compile_stages(spec, ctx.binding(*constants))
+
+    def with_constants(self, constants: Mapping[str, Any]) -> Update:
+        """Return the same update with other values of its constants, without compiling it again."""
+        other = copy(self)
+        other._constants = dict(constants)  # noqa: SLF001
+        if self._supplied is not None:
+            other._supplied = Replacement(constants["new"], self._ctx)  # noqa: SLF001
+        return other
 
     def apply(
         self,

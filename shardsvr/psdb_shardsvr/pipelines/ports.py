@@ -49,7 +49,8 @@ from psdb_world.ports import World
 
 if TYPE_CHECKING:
     from psdb_query.search.model import SearchSource
-    from psdb_shardsvr.pipelines.output import OutputStages
+    from psdb_shardsvr.pipelines.merge import MergeExecutor
+    from psdb_shardsvr.pipelines.out import OutExecutor
 
 T = TypeVar("T")
 SourceRows: TypeAlias = Callable[[Operation, str, Any, str, str | None], Batch]
@@ -61,7 +62,7 @@ class PipelineRunner:
     """The collaborators shared by the `Ports` of all pipelines.
 
     Args:
-        make_output: Called for the first `$out` or `$merge`, whose module is imported lazily.
+        make_output: Called for the first `$out` or `$merge`, whose modules are imported lazily.
 
     """
 
@@ -74,7 +75,7 @@ class PipelineRunner:
         collections: CollectionAccess,
         contexts: QueryContexts,
         versions: ShardVersionCheck,
-        make_output: Callable[[], OutputStages],
+        make_output: Callable[[], tuple[OutExecutor, MergeExecutor]],
     ) -> None:
         self.world = world
         self.parameters = parameters
@@ -87,8 +88,12 @@ class PipelineRunner:
         self._make_output = make_output
 
     @cached_property
-    def output(self) -> OutputStages:
-        return self._make_output()
+    def outs(self) -> OutExecutor:
+        return self._make_output()[0]
+
+    @cached_property
+    def merges(self) -> MergeExecutor:
+        return self._make_output()[1]
 
 
 class Ports:
@@ -199,16 +204,16 @@ class Ports:
         return self.foreign(database, collection).run(pipeline, env)
 
     async def out(self, target: Any, batches: AsyncIterator[Batch]) -> None:
-        """Replace a collection; see `psdb_shardsvr.pipelines.output`."""
-        await self.runner.output.out(self.op, target, batches, validates=self.validates)
+        """Replace a collection; see `psdb_shardsvr.pipelines.out`."""
+        await self.runner.outs.out(self.op, target, batches, validates=self.validates)
 
     async def merge_key(self, target: Any) -> Any:
-        """Return the key that `$merge` matches on; see `psdb_shardsvr.pipelines.output`."""
-        return self.runner.output.merge_key(self.op, target)
+        """Return the key that `$merge` matches on; see `psdb_shardsvr.pipelines.merge`."""
+        return self.runner.merges.merge_key(self.op, target)
 
     async def merge(self, target: Any, key: Any, batch: Batch, env: Env) -> MongoError | None:
-        """Write a batch into a collection; see `psdb_shardsvr.pipelines.output`."""
-        return await self.runner.output.merge(
+        """Write a batch into a collection; see `psdb_shardsvr.pipelines.merge`."""
+        return await self.runner.merges.merge(
             self.op, target, key, batch, env, validates=self.validates
         )
 

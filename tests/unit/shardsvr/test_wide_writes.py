@@ -62,6 +62,16 @@ def test_no_write_decodes_a_whole_document(decoded_sizes, sharded):
     on_deployment(scenario)
 
 
+def test_a_delete_decodes_only_the_id(decoded_sizes):
+    async def scenario(server):
+        await server.run(insert(wide(_id=1), wide(_id=2, k=2)))
+        await server.run({"delete": "c", "deletes": [{"q": {"k": None}, "limit": 1}]})
+        assert max(decoded_sizes) < LARGE_BYTES // 4
+        assert [document["_id"] for document in await stored(server)] == [2]
+
+    on_deployment(scenario)
+
+
 SCRIPTS = {
     "ids": [
         insert(wide(k=1, _id=1), {"_id": 2} | wide(k=2), {"_id": 3, "k": 3}),
