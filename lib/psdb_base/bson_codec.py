@@ -267,11 +267,13 @@ def encode_plain(docs: list[Document]) -> list[bytes]:
 
 def array_of(raws: list[bytes]) -> bytes:
     """Build a complete BSON array from encoded documents."""
-    names = _ARRAY_ELEMENT_HEADERS[: len(raws)]
-    names += map(b"\x03%d\0".__mod__, range(len(names), len(raws)))
-    parts = [b"\0"] * (2 * len(raws) + 1)
-    parts[:-1:2], parts[1::2] = names, raws
-    return with_size(b"".join(parts))
+    count = len(raws)
+    parts: list[Any] = [b"\0"] * (2 * count + 1)
+    if count <= len(_ARRAY_ELEMENT_HEADERS):
+        parts[:-1:2], parts[1::2] = _ARRAY_ELEMENT_HEADERS[:count], raws
+        return with_size(b"".join(parts))
+    parts[:-1:2], parts[1::2] = range(count), raws
+    return with_size((b"\x03%d\0%b" * count + b"%b") % tuple(parts))
 
 
 def with_size(rest: bytes) -> bytes:

@@ -7,9 +7,9 @@ from itertools import pairwise
 from typing import TypeAlias
 
 from psdb_base.numpy_import import np
-from psdb_query.columnar.bson_reader import BSON_ARRAY, BSON_OBJECT, BsonValues
+from psdb_query.columnar.bson_reader import BSON_ARRAY, BSON_OBJECT, BsonValues, Buffer
 from psdb_query.columnar.fallback import require
-from psdb_query.columnar.segments import Array, Ints, offsets_of, ranges
+from psdb_query.columnar.segments import Ints, offsets_of
 from psdb_query.projection import Projection
 from psdb_query.projections import tree
 
@@ -45,18 +45,8 @@ def project(raws: list[bytes], selection: Selection, *, including: bool = True) 
     documents = BsonValues.of_documents(raws)
     copier = _Copier(including=including)
     sizes = copier.add_objects(documents, selection)
-    output = copier.copy(documents.buffer.bytes)
+    output = copier.copy(documents.buffer)
     return [output[start:end] for start, end in pairwise(offsets_of(sizes).tolist())]
-
-
-def _gather(source: Array, starts: Ints, lengths: Ints) -> Array:
-    """Concatenate ascending byte ranges."""
-    # An index takes eight bytes for each byte of output, and a mask one for each byte of input.
-    if 3 * lengths.sum() < len(source):
-        return source.take(ranges(starts, lengths))
-    runs = np.diff(np.column_stack((starts, starts + lengths)).ravel(), prepend=0)
-    mask = np.repeat(np.tile((False, True), len(starts)), runs)
-    return source[: len(mask)].compress(mask)
 
 
 class _Copier:
@@ -103,12 +93,12 @@ class _Copier:
         self._headers.append((starts, sizes))
         return sizes
 
-    def copy(self, source: Array) -> bytes:
+    def copy(self, source: Buffer) -> bytes:
         """Copy the ranges, and write the new size at the start of each object."""
         starts, lengths = np.concatenate(self._starts), np.concatenate(self._lengths)
         order = np.argsort(starts, kind="stable")
         starts, lengths = starts[order], lengths[order]
-        output = _gather(source, starts, lengths)
+        output = source.copied(starts, lengths)
         int32 = np.ndarray(len(output) - 3, "<i4", output, strides=(1,))
         offsets = offsets_of(lengths)
         for objects, sizes in self._headers:

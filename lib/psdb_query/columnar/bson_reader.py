@@ -9,10 +9,10 @@ The input must be valid BSON without duplicate field names.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import cached_property
 from itertools import count
-from typing import Final
+from typing import Any, Final
 
 from msgspec import Struct
 
@@ -20,7 +20,7 @@ from psdb_base.numpy_import import np
 from psdb_query.columnar import column as tags
 from psdb_query.columnar.column import Column
 from psdb_query.columnar.fallback import require
-from psdb_query.columnar.segments import Array, Ints, Mask, factorize, offsets_of, ranges
+from psdb_query.columnar.segments import Array, Ints, Mask, factorize, offsets_of, owners_of
 
 BSON_OBJECT: Final = 0x03
 BSON_ARRAY: Final = 0x04
@@ -51,6 +51,8 @@ _TYPES: Final = {
 }
 _BY_TYPE: Final = [_TYPES.get(code, (tags.OTHER, 0, False)) for code in range(256)]
 _TAG, _FIXED_SIZE, _IS_SIZED = (np.array(part, np.int64) for part in zip(*_BY_TYPE, strict=True))
+_TYPE_OF_TAG: Final = np.zeros(tags.OTHER + 1, np.uint8)
+_TYPE_OF_TAG[_TAG[_TAG != tags.OTHER]] = np.flatnonzero(_TAG != tags.OTHER)
 
 _STEPS_MAX: Final = 512
 """The most elements in one object or array. Decoding is faster than that many NumPy steps."""
@@ -62,18 +64,38 @@ _SHORT_STRING_BYTES: Final = 24
 """Strings up to this length are deduplicated as integers before any of them is decoded."""
 _MOSTLY_DISTINCT: Final = 0.9
 """Above this share of distinct strings, removing the duplicates gains nothing."""
-_PADDING: Final = bytes(32)
+_BLOCK_BYTES: Final = 64
+_PADDING: Final = bytes(_BLOCK_BYTES)
+
+
+def bson_types(type_tags: Array) -> Array:
+    """Return the BSON type of each tag, or 0 for `OTHER`."""
+    types: Array = _TYPE_OF_TAG[type_tags]
+    return types
 
 
 class Buffer:
     """Concatenated documents, with views that read an integer at any byte offset."""
 
-    def __init__(self, raws: list[bytes]) -> None:
+    def __init__(self, raws: Sequence[Any]) -> None:
         self.raw = b"".join([*raws, _PADDING])
         self.starts = offsets_of(np.fromiter(map(len, raws), np.int64))[:-1]
         self.bytes = np.frombuffer(self.raw, np.uint8)
         self.int32 = np.ndarray(len(self.raw) - 3, "<i4", self.raw, strides=(1,))
         self.words = np.ndarray(len(self.raw) - 7, "<u8", self.raw, strides=(1,))
+
+    def copied(self, starts: Ints, lengths: Ints) -> Array:
+        """Concatenate byte ranges.
+
+        They are copied in blocks of a fixed size, which takes a fifth of the time of indexing each
+        byte. The excess of a range's last block is overwritten, as NumPy assigns in index order.
+        """
+        counts, offsets = (lengths + (_BLOCK_BYTES - 1)) // _BLOCK_BYTES, offsets_of(lengths)
+        owners = owners_of(counts)
+        within = (np.arange(len(owners)) - offsets_of(counts)[owners]) * _BLOCK_BYTES
+        output = np.empty(offsets[-1] + _BLOCK_BYTES, np.uint8)
+        _blocks(output)[offsets[owners] + within] = _blocks(self.bytes)[starts[owners] + within]
+        return output[:-_BLOCK_BYTES]
 
     def string_ends(self, starts: Ints) -> Ints:
         """Return the offset after the NUL that ends each C string."""
@@ -98,6 +120,11 @@ class Buffer:
         if len(regexes := np.flatnonzero(types == _BSON_REGEX)):
             ends[regexes] = self.string_ends(self.string_ends(starts[regexes]))
         return ends
+
+
+def _blocks(data: Array) -> Array:
+    """Return a view with the block that begins at each byte offset."""
+    return np.ndarray(len(data) - _BLOCK_BYTES + 1, f"V{_BLOCK_BYTES}", data, strides=(1,))
 
 
 def _common_string(words: Array) -> bytes | None:
@@ -166,6 +193,9 @@ class BsonValues:
 
     def __len__(self) -> int:
         return len(self.types)
+
+    def take(self, rows: Ints) -> BsonValues:
+        return BsonValues(self.buffer, self.types[rows], self.offsets[rows])
 
     def _missing(self, size: int) -> BsonValues:
         return BsonValues(self.buffer, np.zeros(size, np.uint8), np.zeros(size, np.int64))
@@ -278,7 +308,7 @@ def _encoded(texts: list[str]) -> tuple[Ints, list[str]]:
 
 def _read_object_ids(buffer: Buffer, offsets: Ints) -> tuple[Ints, list[str]]:
     codes, first = _deduplicate(buffer, offsets, np.full(len(offsets), 12))
-    distinct = buffer.bytes[ranges(offsets[first], np.full(len(first), 12))]
+    distinct = buffer.copied(offsets[first], np.full(len(first), 12))
     return codes, distinct.tobytes().hex(" ", 12).split()
 
 

@@ -18,11 +18,11 @@ a column of objects. Columns and heaps are immutable.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cached_property
 from itertools import chain, repeat
 from types import NoneType
-from typing import Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
@@ -35,6 +35,9 @@ from psdb_base.values import Document
 from psdb_query.columnar.fallback import require
 from psdb_query.columnar.segments import Array, Floats, Ints, Mask, offsets_of, ranges
 from psdb_query.numeric import INT32_MAX, INT32_MIN
+
+if TYPE_CHECKING:
+    from psdb_query.columnar.bson_reader import BsonValues
 
 MISSING, NULL, INT, LONG, DOUBLE, STRING, OBJECT, ARRAY, OBJECT_ID, BOOL, DATE, OTHER = range(12)
 """The type tags. Except for `OTHER`, which stands for all rarer types, they are in BSON order."""
@@ -75,6 +78,10 @@ class Heap:
 
     def values(self, slots: Ints, names: Names = None) -> list[Any]:
         """Return Python values. Objects may lack the fields that are not in `names`."""
+        raise NotImplementedError
+
+    def located(self, slots: Ints, bytes_max: int) -> BsonValues:
+        """Return the positions of stored values, unless their records have too many bytes."""
         raise NotImplementedError
 
 
@@ -415,13 +422,17 @@ class ConcatHeap(Heap):
         lengths, elements = zip(*[part.elements() for part in self._parts], strict=True)
         return np.concatenate(lengths), Column.concat(elements)
 
-    def values(self, slots: Ints, names: Names = None) -> list[Any]:
+    def split(self, slots: Ints) -> Iterator[tuple[Ints, Heap, Ints]]:
+        """Yield for each part in use: the positions in `slots`, the part, and its own slots."""
         numbers = np.searchsorted(self._starts, slots, side="right") - 1
-        found = np.empty(len(slots), object)
         for number in np.unique(numbers).tolist():
             rows = np.flatnonzero(numbers == number)
-            values = self._parts[number].values(slots[rows] - self._starts[number], names)
-            found[rows] = np.fromiter(values, object)
+            yield rows, self._parts[number], slots[rows] - self._starts[number]
+
+    def values(self, slots: Ints, names: Names = None) -> list[Any]:
+        found = np.empty(len(slots), object)
+        for rows, part, own in self.split(slots):
+            found[rows] = np.fromiter(part.values(own, names), object)
         return list(found)
 
 

@@ -33,7 +33,7 @@ class ArrayHeap(Heap):
 class ObjectHeap(Heap):
     """Objects that keep fields of other objects and then set fields, as a projection does.
 
-    Args:
+    Attributes:
         base: The original values. A row that is not an object counts as an empty one.
         kept: The names of the original fields to keep, or None for all.
         fields: The fields to set, in order. A kept field retains its position, and a missing value
@@ -42,28 +42,32 @@ class ObjectHeap(Heap):
 
     def __init__(self, base: Column, kept: Names, fields: Mapping[str, Column]) -> None:
         self.size = len(base)
-        self._base = base
-        self._kept = kept
-        self._fields = fields
+        self.base = base
+        self.kept = kept
+        self.fields = fields
 
     def field(self, name: str) -> Column:
-        if name in self._fields:
-            return self._fields[name]
-        if self._kept is None or name in self._kept:
-            return self._base.field(name)
+        if name in self.fields:
+            return self.fields[name]
+        if self.kept is None or name in self.kept:
+            return self.base.field(name)
         return super().field(name)
 
     def values(self, slots: Ints, names: Names = None) -> list[Any]:
-        documents = self._kept_fields(self._base.take(slots), names)
-        for name, column in self._fields.items():
+        documents = self._kept_fields(self.base.take(slots), names)
+        for name, column in self.fields.items():
             if names is None or name in names:
                 _assign(documents, name, column.take(slots))
         return documents
 
+    def kept_among(self, names: Names) -> Names:
+        """Return the original fields that a consumer of `names` sees."""
+        if names is None or self.kept is None:
+            return self.kept if names is None else names
+        return self.kept & names
+
     def _kept_fields(self, base: Column, names: Names) -> list[Document]:
-        kept = self._kept
-        if names is not None:
-            kept = names if kept is None else kept & names
+        kept = self.kept_among(names)
         if kept is None:
             return [dict(value) if type(value) is dict else {} for value in base.values()]
         if len(kept) > 1:
@@ -77,7 +81,7 @@ class ObjectHeap(Heap):
         documents: list[Document] = [{} for _ in range(len(base))]
         for name in kept:
             column = base.field(name)
-            if name in self._fields:  # only its position matters
+            if name in self.fields:  # only its position matters
                 column = column.blank(column.tags != MISSING, NULL)
             _assign(documents, name, column)
         return documents

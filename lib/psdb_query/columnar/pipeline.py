@@ -4,16 +4,21 @@ from __future__ import annotations
 
 import importlib
 from collections.abc import AsyncIterator, Sequence
-from typing import Any
+from typing import Any, Final
 
 from msgspec.structs import replace
 
 from psdb_base.values import Document
-from psdb_query.columnar.stages.model import Batches, ColumnStage, Needs, materialized
+from psdb_query.columnar.bson_writer import encode_documents
+from psdb_query.columnar.fallback import attempt
+from psdb_query.columnar.stages.model import Batches, ColumnStage, Needs, materialized, stream_of
 from psdb_query.stages.model import Run, Stage, close
 from psdb_query.stages.pipeline import Pipeline
-from psdb_query.stages.ports import Batch
+from psdb_query.stages.ports import Batch, EncodedBatch
 from psdb_query.stages.table import STAGES
+
+_ENCODED_ROWS_MIN: Final = 32
+_ENCODED_ROWS_MAX: Final = 2048
 
 
 class ColumnPipeline:
@@ -41,8 +46,10 @@ class ColumnPipeline:
                 break
         self._first_row_stage = skip_stages + len(self.stages)
 
-    def run(self, source: Batches, run: Run) -> AsyncIterator[Batch]:
-        """Run all stages; see `Pipeline.run`."""
+    def run(self, source: Batches, run: Run, *, encodes: bool = False) -> AsyncIterator[Batch]:
+        """Run all stages; see `Pipeline.run`. With `encodes`, a batch may be an `EncodedBatch`."""
+        if encodes and self._first_row_stage == len(self._pipeline.stages):
+            return self._encoded(source, run)
         documents = self._documents(source, run)
         return self._pipeline.run(documents, run, skip_stages=self._first_row_stage)
 
@@ -67,6 +74,26 @@ class ColumnPipeline:
         try:
             async for documents in materialized(batches, needs, run):
                 yield documents
+        finally:
+            await close(batches)
+
+    async def _encoded(self, source: Batches, run: Run) -> AsyncIterator[Batch]:
+        """Write the results as BSON. After each failure the steps shrink, until they do not pay."""
+        batches, rows = self.run_vectorized(source, run), _ENCODED_ROWS_MAX
+        try:
+            async for batch in batches:
+                start = 0
+                while min(rows, len(batch) - start) >= _ENCODED_ROWS_MIN:
+                    raws = attempt(encode_documents, batch.take(slice(start, start + rows)))
+                    await run.ports.checkpoint(rows)
+                    if raws is None:
+                        rows //= 4
+                    else:
+                        start += len(raws)
+                        yield EncodedBatch(raws)
+                rest = stream_of([batch.take(slice(start, None))])
+                async for documents in materialized(rest, Needs(), run):
+                    yield documents
         finally:
             await close(batches)
 

@@ -29,6 +29,10 @@ A `MetaBatch` also carries metadata; see `psdb_query.stages.meta`.
 """
 
 
+class EncodedBatch(list[Any]):
+    """The BSON of some results, which a pipeline yields in place of a batch only if asked to."""
+
+
 class ForeignSource(Protocol):
     """Another collection or view, as read by `$lookup`, `$graphLookup` and `$unionWith`."""
 

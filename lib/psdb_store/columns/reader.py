@@ -52,6 +52,7 @@ class ColumnReader:
         self._collection = state.collection
         self._opened: tuple[Chunk, BsonValues | Column] | None = None
         self._last_changes: tuple[Chunk, Array, Ints, Chunk] | None = None
+        self._last_opened: tuple[Chunk, Ints, BsonValues] | None = None
         self._last_decoded: dict[Record, Document] = {}
         COLUMN_BUDGET.scans += 1
 
@@ -137,6 +138,15 @@ class ColumnReader:
                 raws[at] = encode(records[at].peek())
         return raws
 
+    def opened(self, chunk: Chunk, rows: Ints, bytes_max: int) -> BsonValues:
+        """Return the BSON of some records. It is kept, because a projection reads several paths."""
+        known = self._last_opened
+        if known is None or known[0] is not chunk or not np.array_equal(known[1], rows):
+            raws = self._raws(chunk.records[rows].tolist())
+            require(sum(map(len, raws)) <= bytes_max)
+            known = self._last_opened = chunk, rows, BsonValues.of_documents(raws)
+        return known[2]
+
     def documents(self, selected: Array, names: Names) -> list[Document]:
         """Decode records, or at least the fields `names`."""
         records: list[Record] = selected.tolist()
@@ -212,20 +222,40 @@ class RecordHeap(Heap):
             names = frozenset([str(self._path[0])])
         elif names is not None and not names:
             return [{}] * len(slots)
-        positions = []
-        for offsets in reversed(self._offsets):
-            owners = np.searchsorted(offsets, slots, side="right") - 1
-            positions.append((slots - offsets[owners]).tolist())
-            slots = owners
-        rows, repeats = np.unique(slots, return_inverse=True)
+        rows, repeats, positions = self._owners(slots)
         documents = self._reader.documents(self.chunk.records[rows], names)
         found = list(map(documents.__getitem__, repeats.tolist()))
         for step in self._path:
             if step is Into.ELEMENTS:
-                found = [array[at] for array, at in zip(found, positions.pop(), strict=True)]
+                pairs = zip(found, positions.pop().tolist(), strict=True)
+                found = [array[at] for array, at in pairs]
             else:
                 found = [value[step] for value in found]
         return found
+
+    def located(self, slots: Ints, bytes_max: int) -> BsonValues:
+        rows, found, positions = self._owners(slots)
+        values = self._reader.opened(self.chunk, rows, bytes_max)
+        for step in self._path:
+            if isinstance(step, str):
+                values = values.field(step)
+            else:
+                lengths, values = values.elements()
+                found = offsets_of(lengths)[found] + positions.pop()
+        return values.take(found)
+
+    def _owners(self, slots: Ints) -> tuple[Ints, Ints, list[Ints]]:
+        """Return the distinct rows of the slots' records, and each slot's index among those.
+
+        The third result has the slots' positions in the arrays on the path, innermost first.
+        """
+        positions = []
+        for offsets in reversed(self._offsets):
+            owners = np.searchsorted(offsets, slots, side="right") - 1
+            positions.append(slots - offsets[owners])
+            slots = owners
+        rows, repeats = np.unique(slots, return_inverse=True)
+        return rows, repeats, positions
 
     def _arrays_of_scalars(self, slots: Ints) -> list[Any]:
         """Build arrays from the column of their elements, which is faster than decoding."""

@@ -92,7 +92,7 @@ class ColumnSource:
                 yield reader.batch_of(records)
 
 
-def may_use_columns(pipeline: Pipeline, found: PlannedSource) -> bool:
+def may_use_columns(pipeline: Pipeline, found: PlannedSource, *, encodes: bool) -> bool:
     """Return whether a pipeline is a candidate for vectorized execution, without loading NumPy."""
     if found.near is not None or found.wanted or not may_vectorize(found.plan.query):
         return False
@@ -101,4 +101,4 @@ def may_use_columns(pipeline: Pipeline, found: PlannedSource) -> bool:
         return False  # only the first documents are needed
     scripts = pipeline.context.expressions.javascript
     has_loops = scripts is not None and scripts.used  # they can cost more than decoding
-    return has_loops or gains_from_columns(stages)
+    return has_loops or gains_from_columns(stages, encodes=encodes)

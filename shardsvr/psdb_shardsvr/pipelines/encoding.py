@@ -9,7 +9,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX, YIELD_BYTES, YIELD_DOCUMENTS
 from psdb_base.pausing import pausable
 from psdb_base.values import Document
-from psdb_query.stages.ports import Batch
+from psdb_query.stages.ports import Batch, EncodedBatch
 from psdb_shardsvr.pipelines.ports import Ports
 
 
@@ -22,6 +22,9 @@ async def encode_batches(ports: Ports, batches: AsyncIterator[Batch]) -> AsyncIt
     """
     encode = bson_codec.encode
     async for batch in batches:
+        if type(batch) is EncodedBatch:
+            yield batch
+            continue
         chunk: list[bytes] = []
         size = 0
         for document in batch:

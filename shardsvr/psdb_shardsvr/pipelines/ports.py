@@ -19,7 +19,7 @@ from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.stages.meta import MetaBatch
 from psdb_query.stages.model import Run, close
 from psdb_query.stages.pipeline import Pipeline, needed_paths
-from psdb_query.stages.ports import Batch
+from psdb_query.stages.ports import Batch, EncodedBatch
 from psdb_server.auth.grants import Access
 from psdb_server.dispatch.operations import Operation
 from psdb_server.execution.scripting import Scripts
@@ -356,8 +356,12 @@ def run_over(
     *,
     hint: Any = None,
     allow_disk_use: bool = True,
+    encodes: bool = False,
 ) -> AsyncIterator[Batch]:
-    """Run a pipeline over a collection, pushing its leading match and sort into the planner."""
+    """Run a pipeline over a collection, pushing its leading match and sort into the planner.
+
+    With `encodes`, a batch may be an `EncodedBatch`.
+    """
     run = ports.start(pipeline, env, allow_disk_use=allow_disk_use)
     if pipeline.source_stage is not None or collection is None:
         return pipeline.run(nothing(), run)
@@ -374,8 +378,12 @@ def run_over(
     execution = found.plan.open()
     ports.op.ran(execution)
     needs_fields = needed is None or bool(needed)
-    if may_use_columns(pipeline, found):
-        return _run_adaptively(ports, pipeline, found, execution, run, needs_fields=needs_fields)
+    if encodes and found.done == len(pipeline.stages) and not found.wanted:
+        return _stored_documents(ports, execution)
+    if may_use_columns(pipeline, found, encodes=encodes):
+        return _run_adaptively(
+            ports, pipeline, found, execution, run, needs_fields=needs_fields, encodes=encodes
+        )
     source = scan(
         ports,
         execution,
@@ -383,6 +391,15 @@ def run_over(
         meta=record_meta(found.plan, execution, found.wanted) if found.wanted else None,
     )
     return pipeline.run(source, run, skip_stages=found.done)
+
+
+@pausable
+async def _stored_documents(ports: Ports, execution: Any) -> AsyncIterator[Batch]:
+    """Yield the results of a query plan as they are stored, as `find` does."""
+    while not execution.done:
+        if records := await next_records(execution, ports.op, YIELD_DOCUMENTS):
+            yield EncodedBatch([record.raw for record in records])
+        await ports.checkpoint(len(records) or YIELD_DOCUMENTS)
 
 
 @pausable
@@ -394,13 +411,15 @@ async def _run_adaptively(
     run: Run,
     *,
     needs_fields: bool,
+    encodes: bool,
 ) -> AsyncIterator[Batch]:
     """Run a pipeline on columns, or on rows if its plan turns out to return few documents."""
     source = ColumnSource(found.plan.query, execution)
     if await source.is_large(ports.op):
         from psdb_query.columnar.pipeline import ColumnPipeline
 
-        results = ColumnPipeline(pipeline, found.done).run(source.batches(lambda: ports.op), run)
+        batches = source.batches(lambda: ports.op)
+        results = ColumnPipeline(pipeline, found.done).run(batches, run, encodes=encodes)
     else:
         rows = scan(ports, execution, needs_fields=needs_fields, read_ahead=source.read_ahead)
         results = pipeline.run(rows, run, skip_stages=found.done)

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
+from contextlib import suppress
 
 import pytest
 
+from psdb_base.bson_codec import encode
 from psdb_base.errors import MongoError
 from psdb_query.columnar import ordering
+from psdb_query.columnar import pipeline as column_pipeline
 from psdb_query.columnar.column import batch_of
 from psdb_query.columnar.pipeline import ColumnPipeline
 from psdb_query.columnar.stages import group, unwind
@@ -16,6 +19,7 @@ from psdb_query.columnar.stages.model import stream_of
 from psdb_query.context import CompileContext, make_env
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.stages.model import Run
+from psdb_query.stages.ports import EncodedBatch
 from psdb_store.columns import reader
 from support.agg_world import NOW, World, batches
 from support.analytic_queries import Generator, comparable, difference
@@ -33,6 +37,18 @@ async def outcome(stream):
         return f"{error.code}: {error.message.partition('Input document')[0]}"
 
 
+async def encoded(stream, counts):
+    """Return the results as BSON, or None after an error."""
+    raws = []
+    with suppress(MongoError):
+        async for batch in stream:
+            is_encoded = type(batch) is EncodedBatch
+            counts["encoded" if is_encoded else "decoded"] += len(batch)
+            raws += batch if is_encoded else map(encode, batch)
+        return raws
+    return None
+
+
 async def compare(generator, documents, spec, counts, *, is_sliced):
     world = World()
     world.collections["db", "other"] = documents[:6]
@@ -43,7 +59,7 @@ async def compare(generator, documents, spec, counts, *, is_sliced):
     run, size = Run(world, make_env(NOW)), generator.choice([DOCUMENTS, 23])
     make = generator.choice([stored_batch, stored_batch, batch_of])
     parts = [make(documents[at : at + size]) for at in range(0, DOCUMENTS, size)]
-    columns = ColumnPipeline(pipeline)
+    columns, again = ColumnPipeline(pipeline), (list(parts), list(parts))
     expected = await outcome(pipeline.run(batches(documents, size), run))
     found = await outcome(columns.run(stream_of(parts), run))
     if (
@@ -57,6 +73,10 @@ async def compare(generator, documents, spec, counts, *, is_sliced):
     for stage in columns.stages:
         counts["vectorized"] += stage.vectorized_rows
         counts["fallback"] += stage.fallback_rows
+    if type(expected) is not str:
+        written = ColumnPipeline(pipeline).run(stream_of(again[0]), run, encodes=True)
+        materialized = ColumnPipeline(pipeline).run(stream_of(again[1]), run)
+        assert await encoded(written, counts) == await encoded(materialized, Counter()), spec
 
 
 @pytest.mark.slow
@@ -64,6 +84,7 @@ async def compare(generator, documents, spec, counts, *, is_sliced):
 def test_generated_pipelines_agree(seed, monkeypatch):
     monkeypatch.setattr(reader, "_ENCODED_ROWS_MIN", 2)
     monkeypatch.setattr(reader, "_is_small", lambda _collection: seed % 4 > 1)
+    monkeypatch.setattr(column_pipeline, "_ENCODED_ROWS_MIN", 1)
     if seed % 2:  # make these small inputs take the paths of large ones
         monkeypatch.setattr(ordering, "_PIVOT_SAMPLE", 5)
         monkeypatch.setattr(group, "_FEW_GROUPS", 0)
@@ -82,3 +103,4 @@ def test_generated_pipelines_agree(seed, monkeypatch):
 
     asyncio.run(scenario())
     assert counts["vectorized"] > 2 * counts["fallback"]
+    assert counts["encoded"] > counts["decoded"] / 4

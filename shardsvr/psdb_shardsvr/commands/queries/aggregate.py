@@ -53,7 +53,7 @@ async def aggregate(request: Request[Member]) -> Reply:
     apply_query_settings(request.node.settings, request)
     _check_local(request)
     aggregation = Aggregation(request, name, args["pipeline"], args)
-    source = PipelineSource(aggregation.ports, aggregation.run())
+    source = PipelineSource(aggregation)
     writing = aggregation.pipeline.writes
     if writing is None:
         return await first_batch(request, source, ns, size, writes=False)

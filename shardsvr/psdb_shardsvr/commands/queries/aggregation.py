@@ -24,7 +24,7 @@ from psdb_shardsvr.catalog.collections import VIEW_DEPTH_MAX, view_collation_err
 from psdb_shardsvr.commands.queries.pipeline_ports import ports_for
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.pipelines.encoding import encode_batches
-from psdb_shardsvr.pipelines.ports import Ports, run_over
+from psdb_shardsvr.pipelines.ports import run_over
 from psdb_shardsvr.planning.indexes import same_collation
 from psdb_shardsvr.reads.metadata import check_distance, check_search_scores, no_score
 from psdb_store.records.collection import Collection
@@ -33,9 +33,10 @@ from psdb_store.records.collection import Collection
 class PipelineSource(BatchSource):
     """A cursor source over a running pipeline, whose work is charged to the fetching operation."""
 
-    def __init__(self, ports: Ports, batches: AsyncIterator[Batch]) -> None:
-        super().__init__(encode_batches(ports, batches))
-        self._ports = ports
+    @pausable
+    def __init__(self, aggregation: Aggregation) -> None:
+        super().__init__(encode_batches(aggregation.ports, aggregation.run(encodes=True)))
+        self._ports = aggregation.ports
 
     async def fetch(self, op: Operation, count: int) -> list[bytes]:
         """Return up to `count` documents."""
@@ -118,13 +119,14 @@ class Aggregation:
         )
 
     @pausable
-    def run(self) -> AsyncIterator[Batch]:
-        """Start the pipeline."""
+    def run(self, *, encodes: bool = False) -> AsyncIterator[Batch]:
+        """Start the pipeline; see `run_over`."""
         return run_over(
             self.ports,
             self.collection,
             self.pipeline,
             self.env,
+            encodes=encodes,
             hint=self.args.get("hint"),
             allow_disk_use=self.args.get(
                 "allowDiskUse", self.ports.runner.parameters["allowDiskUseByDefault"]

@@ -250,7 +250,7 @@ async def _run_stages(
     """
     pipeline, ports, read_ahead = aggregation.pipeline, aggregation.ports, None
     run = ports.start(pipeline, aggregation.env, allow_disk_use=True)
-    if may_use_columns(pipeline, found):
+    if may_use_columns(pipeline, found, encodes=True):
         from psdb_query.columnar.pipeline import ColumnPipeline
 
         columns = ColumnPipeline(pipeline, found.done)

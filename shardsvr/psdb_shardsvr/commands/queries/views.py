@@ -67,7 +67,7 @@ def open_find(request: Request[Member], view: Collection) -> PipelineSource:
         spec.append({"$project": args["projection"]})
     options: Document = {key: args[key] for key in ("collation", "let", "hint") if key in args}
     aggregation = Aggregation(request, view.name, spec, options)
-    return PipelineSource(aggregation.ports, aggregation.run())
+    return PipelineSource(aggregation)
 
 
 async def count(request: Request[Member], view: Collection) -> int:
