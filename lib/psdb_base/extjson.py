@@ -53,6 +53,8 @@ EXACT: Final = "$psdbExact"
 LINE_SEPARATOR: Final = b",\n,"
 """The separator in `joined_lines`. Compact JSON has no raw newlines, so it is unambiguous."""
 
+_SEPARATE_LINE_BYTES: Final = 512
+"""For documents of this size, a call for each costs less than splitting the text of all."""
 _ISO_END_MS: Final = 253_402_300_800_000
 """The first millisecond of the year 10000."""
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
@@ -252,11 +254,15 @@ def plain_lines(
     if docs is None:
         return None
     try:
-        text = joined_lines(docs)
+        if len(joined) >= _SEPARATE_LINE_BYTES * len(docs):
+            lines = [b"%b" % orjson.dumps(doc, _hook, _OPTIONS) for doc in docs]
+            may_have_null = True
+        else:
+            text = joined_lines(docs)
+            lines, may_have_null = text.split(LINE_SEPARATOR), b"null" in text
     except orjson.JSONEncodeError:
         return None
-    lines = text.split(LINE_SEPARATOR) if len(docs) > 1 else [b"%b" % text] * len(docs)
-    if b"null" in text:  # orjson also writes NaN and infinity as null
+    if may_have_null:  # orjson also writes NaN and infinity as null
         for raw, doc, line in zip(raws, docs, lines, strict=True):
             if b"null" in line and not bson_codec.is_plain(raw, doc):
                 return None

@@ -273,7 +273,7 @@ class Member(Node):
     def wide_replacements(self) -> WideReplacements:
         from psdb_shardsvr.writes.wide_replacements import WideReplacements
 
-        return WideReplacements(self.selector, self.world.random)
+        return WideReplacements(self.collections, self.selector, self.world.random)
 
     @cached_property
     def updates(self) -> UpdateExecutor:

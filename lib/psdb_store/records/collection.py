@@ -407,7 +407,9 @@ class Collection:
 
     def purge_tombstone(self, rid: int) -> None:
         """Discard the tombstone of a deleted record that no reader can see any longer."""
-        if self.tombstones.pop(rid, None) is not None:
+        if (tombstone := self.tombstones.pop(rid, None)) is not None:
+            if type(tombstone[1].doc) is dict:
+                DOCUMENT_CACHE.discard(tombstone[1])
             self._stale += 1
             if self._stale > _ORDER_SLACK and self._stale * 2 > len(self._order):
                 self.compact_order()
@@ -419,7 +421,6 @@ class Collection:
         for table in (records, self.ids, tombstones):
             if type(table) is dict:
                 _shrink(table)
-        DOCUMENT_CACHE.clear_if_stale(self._stale)
         self._stale = 0
 
     def undo_put(self, record: Record, id_key: bytes) -> None:

@@ -152,11 +152,11 @@ def evicted_records(rids: Iterable[int], at: int, cached_file: CachedFile) -> li
 class DocumentCache:
     """A FIFO cache of decoded documents, bounded by their BSON size."""
 
-    __slots__ = ("_bytes", "_records", "bytes_max")
+    __slots__ = ("_bytes", "_discarded", "_records", "bytes_max")
 
     def __init__(self, bytes_max: int) -> None:
         self.bytes_max = bytes_max
-        self._bytes = 0
+        self._bytes = self._discarded = 0
         self._records: deque[Record] = deque()
 
     def set_limit(self, bytes_max: int) -> None:
@@ -211,13 +211,13 @@ class DocumentCache:
                 else:
                     self._records.append(record)
 
-    def clear_if_stale(self, removed: int) -> None:
-        """Clear the cache after `removed` records were purged, if they may fill much of it."""
-        if removed * 4 > len(self._records):
-            for record in self._records:
-                record.doc = None
-            self._records.clear()
-            self._bytes = 0
+    def discard(self, record: Record) -> None:
+        """Drop the document of a purged record. The queue is rebuilt once it has many of those."""
+        record.doc = None
+        self._discarded += 1
+        if self._discarded * 4 > len(self._records):
+            self._records = deque([kept for kept in self._records if kept.doc is not None])
+            self._bytes, self._discarded = sum([len(kept.raw) for kept in self._records]), 0
 
 
 DOCUMENT_CACHE: Final = DocumentCache(CACHE_BYTES)

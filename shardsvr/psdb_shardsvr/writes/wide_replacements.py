@@ -8,6 +8,7 @@ from psdb_base.pausing import pausable
 from psdb_base.values import Document
 from psdb_base.wide_documents import WideDocument, fields_of
 from psdb_server.dispatch.command import Request
+from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.writes import wide_writes
 from psdb_shardsvr.writes.selections import DocumentSelector, Selection
 from psdb_shardsvr.writes.updates import UpdateResult, compile_update_statement, update_record
@@ -21,7 +22,10 @@ _SIMPLE_FIELDS: Final = frozenset({"collation", "hint", "multi", "q", "sort", "u
 class WideReplacements:
     """Executes such statements without decoding the replacement or the old document."""
 
-    def __init__(self, selector: DocumentSelector, random: Random) -> None:
+    def __init__(
+        self, collections: CollectionAccess, selector: DocumentSelector, random: Random
+    ) -> None:
+        self._collections = collections
         self._selector = selector
         self._random = random
 
@@ -41,6 +45,8 @@ class WideReplacements:
         wide: WideDocument = statement["u"]
         # A replacement of `_id` alone determines the new `_id`, and raises the same errors.
         update = compile_update_statement({**statement, "u": wide.id_field}, selection)
+        if statement.get("upsert"):
+            await self._collections.for_write(request.op, request.db, name)
         c = await self._selector.writable(request, name)
         if c is None or not wide_writes.accepts(request.op, c):
             return None

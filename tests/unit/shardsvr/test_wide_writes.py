@@ -54,6 +54,7 @@ def test_no_write_decodes_a_whole_document(decoded_sizes, sharded):
         await server.run(insert(wide(_id=1, k=1, a=[{"b": 1}, {"b": 2}])))
         await server.run(replace({"field7": "v" * 60}, wide(k=2)))
         await server.run(replace({"_id": 2}, wide(k=3), upsert=True))
+        await server.run(replace({}, wide(), {"update": "new"}, upsert=True))
         await server.run({"fsync": 1, "$db": "admin"})
         assert max(decoded_sizes) < LARGE_BYTES // 4
         assert await stored(server) == [{"_id": 1} | wide(k=2), {"_id": 2} | wide(k=3)]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import random
 import sys
+from collections import deque
 from collections.abc import Iterator
 from typing import Any
 
@@ -181,12 +182,14 @@ def test_the_bound_holds_and_small_collections_stay() -> None:
 
 
 @pytest.mark.parametrize("how", ["drop", "delete"])
-def test_cache_and_tables_release_the_memory_of_removed_records(how):
+def test_cache_and_tables_release_the_memory_of_removed_records(how, monkeypatch):
+    monkeypatch.setattr(DOCUMENT_CACHE, "_records", deque())
+    monkeypatch.setattr(DOCUMENT_CACHE, "_bytes", 0)
+
     async def scenario(world):
         engine = await open_engine(world)
         c = await engine.create_collection("db", "c", {})
         await put(engine, c, *({"_id": n} for n in range(5000)))
-        DOCUMENT_CACHE.clear_if_stale(sys.maxsize)
         records = c.scan(None, 5000)
         assert all(record.document() and record.is_decoded for record in records)
         if how == "drop":
@@ -466,6 +469,17 @@ def test_a_drop_keeps_the_decoded_documents_of_other_collections() -> None:
     cache.forget({1: dropped})
     decoded_record(cache, 2)  # it takes the space that the drop has freed
     assert (kept.is_decoded, dropped.is_decoded) == (True, False)
+
+
+def test_deletes_keep_the_decoded_documents_of_other_records() -> None:
+    cache = DocumentCache(101 * len(encode({"_id": 1})))
+    kept, *deleted = [decoded_record(cache, rid) for rid in range(101)]
+    for record in deleted:
+        cache.discard(record)
+    for rid in range(100):  # they take the space of the deleted ones
+        decoded_record(cache, rid)
+    assert kept.is_decoded
+    assert not any(record.is_decoded for record in deleted)
 
 
 def test_a_new_version_takes_the_place_of_the_old_one() -> None:
