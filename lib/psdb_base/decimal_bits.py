@@ -51,6 +51,12 @@ def parts(value: Decimal128) -> Parts:
     return Parts("nan", negative, 0, 0, bits == 0x7C << 120)
 
 
+def finite(sign: int, coefficient: int, exponent: int) -> Decimal128:
+    """Encode a finite number whose parts are in range. `sign` is 1 for a negative one."""
+    bits = sign << 127 | (exponent + EXPONENT_BIAS) << 113 | coefficient
+    return Decimal128.from_bid(bits.to_bytes(16, "little"))
+
+
 def text(number: Parts) -> str:
     """Format a number as `decimal.Decimal` does, in plain or scientific notation."""
     sign = "-" if number.negative else ""

@@ -26,7 +26,8 @@ from __future__ import annotations
 import math
 import struct
 from collections.abc import Callable, Mapping
-from itertools import repeat
+from itertools import compress, repeat
+from operator import is_not
 from typing import Any, Final, Protocol
 
 from bson.binary import Binary
@@ -98,6 +99,7 @@ _RANKS: Final[dict[type, int]] = {
     Undefined: RANK_UNDEFINED,
 }
 
+_SHARED_FIELDS_MAX: Final = 1024
 _IDENTICAL_IF_EQUAL: Final = frozenset((bool, DatetimeMS, int, Int64, ObjectId, str))
 _LEAD_BIAS: Final = 2
 _EXACT_INT: Final = 1 << 53
@@ -217,6 +219,11 @@ def identical(a: Any, b: Any) -> bool:
             return bool(a == b)
         if (kind is dict or kind is list) and len(a) != len(b):
             return False
+        if kind is dict and len(a) <= _SHARED_FIELDS_MAX:
+            # The result of an update shares most of its values with the original.
+            changed = list(compress(a, map(is_not, a.values(), b.values())))
+            if len(changed) == 1 and list(a) == list(b):
+                return identical(a[changed[0]], b[changed[0]])
     elif kind is Missing or type(b) is Missing:
         return False
     return bson_codec.encode({"": a}) == bson_codec.encode({"": b})

@@ -18,6 +18,7 @@ from bson.datetime_ms import DatetimeMS
 from bson.decimal128 import Decimal128, create_decimal128_context
 from bson.int64 import Int64
 
+from psdb_base import decimal_bits
 from psdb_base.errors import Code, MongoError
 
 INT32_MIN: Final = -0x80000000
@@ -81,6 +82,9 @@ def from_double(value: float) -> decimal.Decimal:
 
 def decimal_of(value: Decimal128) -> decimal.Decimal:
     """Convert a Decimal128 to a `Decimal`. A NaN keeps only its sign."""
+    kind, negative, coefficient, exponent, canonical = decimal_bits.parts(value)
+    if canonical and kind == "finite":  # five times as fast as `to_decimal`
+        return decimal.Decimal(f"{'-' * negative}{coefficient}E{exponent}")
     number: decimal.Decimal = value.to_decimal()
     return _NAN.copy_sign(number) if number.is_nan() else number
 
@@ -102,7 +106,11 @@ def decimal128(value: decimal.Decimal) -> Decimal128:
     """Round a `Decimal` to a Decimal128. A NaN keeps only its sign."""
     if value.is_nan():
         return Decimal128(_NAN.copy_sign(value))
-    return Decimal128(CONTEXT.plus(value) if value else _zero(value))
+    rounded = CONTEXT.plus(value) if value else _zero(value)
+    sign, _, exponent = rounded.as_tuple()
+    if isinstance(exponent, str):  # infinity
+        return Decimal128(rounded)
+    return decimal_bits.finite(sign, abs(int(rounded.scaleb(-exponent, _EXACT))), exponent)
 
 
 def _zero(value: decimal.Decimal) -> decimal.Decimal:

@@ -234,11 +234,23 @@ class Generator(random.Random):
             lambda: self.condition(depth), lambda: self.date(depth),
             lambda: {"$dateToString": {"date": "$t", "format": text, **self._zone()}},
             lambda: {"$concat": [{"$toUpper": "$s"}, "$o.y"]},
+            lambda: self._text(inner),
             lambda: {"$ifNull": self._some(inner, 2)},
             lambda: {"$cond": [self.condition(depth - 1), inner(), self.choice(["$$REMOVE", "x"])]},
             lambda: {"x": inner(), "y": inner()},
             lambda: {"$mergeObjects": ["$o", {"y": inner(), "z": self.number(0)}]},
             lambda: {"$type": [inner()]},
+        )  # fmt: skip
+
+    def _text(self, inner: Any) -> Any:
+        text = self.choice(["$s", "$s", "$o.y", {"$toString": self.choice(["$r", "$s", "$i"])}])
+        length = self.choice([0, 2, "$i"])
+        return self._one_of(
+            lambda: {"$split": [text, self.choice(["a", ", ", "z", "", "$s"])]},
+            lambda: {"$substrCP": [text, self.choice([0, 1, 9, -1, 1.0]), length]},
+            lambda: {"$strLenCP": text},
+            lambda: {self.choice(["$setUnion", "$concatArrays"]): [self.array(0), ["a", 1]]},
+            lambda: {"$toString": [inner()]},
         )  # fmt: skip
 
     # Stages
@@ -288,6 +300,13 @@ class Generator(random.Random):
             lambda: {self.choice(picks): self.choice([self.anything(0), self.number(1), "$$ROOT"])},
             lambda: self.choice([{"$sum": 1}, {"$count": {}}, {"$sum": 0.1}]),
             lambda: {"$topN": {"n": 2, "sortBy": self.sort(), "output": self.anything(1)}},
+            lambda: {
+                self.choice(["$topN", "$bottomN"]): {
+                    "n": self.randint(1, 3),
+                    "sortBy": self.sort(2),
+                    "output": self.choice(["$_id", "$$ROOT", ["$_id", "$s"]]),
+                }
+            },
         )
 
     def _group(self) -> dict[str, Any]:

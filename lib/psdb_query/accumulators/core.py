@@ -21,7 +21,7 @@ from psdb_base.values import MISSING, Document
 from psdb_query.accumulators.table import ACCUMULATORS
 from psdb_query.context import CompileContext, Env, Evaluate
 from psdb_query.expressions.core import Expr
-from psdb_query.sorting import column_of
+from psdb_query.sorting import Sorter, column_of
 
 Values: TypeAlias = Callable[[list[Document], Env], list[Any]]
 """`(batch, environment) -> one value per document`, with MISSING for absent values."""
@@ -66,6 +66,14 @@ class Column(ABC):
         return 0
 
 
+class Ranking(Struct, frozen=True):
+    """Only the first or last `n` documents of a group, by a sort on paths, affect a result."""
+
+    sorter: Sorter
+    n: int
+    last: bool
+
+
 class Accumulator(Struct, frozen=True):
     """A compiled accumulator.
 
@@ -74,12 +82,14 @@ class Accumulator(Struct, frozen=True):
         argument: The uncompiled specification of its argument.
         new_column: Creates the states for one execution.
         operands: The expressions that it evaluates for each document.
+        ranking: Allows other documents to be skipped. Their evaluation could not have failed.
     """
 
     name: str
     argument: Any
     new_column: Callable[[], Column]
     operands: tuple[Expr, ...]
+    ranking: Ranking | None = None
 
     @property
     def reads(self) -> frozenset[str]:

@@ -17,6 +17,7 @@ from psdb_base import order
 from psdb_base.pausing import paced
 from psdb_base.values import MISSING, Symbol
 from psdb_query.context import Collation
+from psdb_query.numeric import decimal_of
 
 _SELF: Final = {str, int, Int64, type(None)}
 _SELF_COLLATED: Final = {int, Int64, type(None)}
@@ -40,7 +41,7 @@ def key_of(value: Any, collation: Collation | None = None) -> Any:
 
 def _decimal_key(value: Decimal128) -> Any:
     """Return the key of an equal int or double, if there is one, otherwise the order key."""
-    number = value.to_decimal()
+    number = decimal_of(value)
     if number.is_nan():
         return order.key(value)
     if number.is_infinite():

@@ -30,6 +30,7 @@ from psdb_query.numeric import (
     RANKS,
     bson_integer,
     decimal128,
+    decimal_of,
     rank,
 )
 
@@ -37,6 +38,8 @@ _PLAIN: Final = {int, Int64, float}
 _FEW_GROUPS: Final = 4
 """Up to this many groups, one `list.count` per group is faster than a loop over the batch."""
 _PENDING_MAX: Final = 1 << 16
+EXACT_DIGITS: Final = 16
+"""Two decimals with this many digits on each side of the point add up without rounding."""
 _ZERO: Final = decimal.Decimal(0)
 
 
@@ -88,12 +91,20 @@ class Total:
             if len(self.doubles) > 64:
                 self.doubles = list(double_double(self.doubles))
         elif kind is Decimal128:
-            self._add_decimal(value.to_decimal())
+            self.add_decimal(decimal_of(value))
         else:
             self.integer += value
         return True
 
-    def _add_decimal(self, value: decimal.Decimal) -> None:
+    @property
+    def is_roomy(self) -> bool:
+        """Whether its decimals have at most `EXACT_DIGITS` digits on each side of the point."""
+        total = _ZERO if self.decimals is None else self.decimals
+        exponent = total.as_tuple().exponent
+        return isinstance(exponent, int) and max(-exponent, total.adjusted() + 1) <= EXACT_DIGITS
+
+    def add_decimal(self, value: decimal.Decimal) -> None:
+        self.rank = DECIMAL
         before = _ZERO if self.decimals is None else self.decimals
         self.decimals = CONTEXT.add(before, value)
 
@@ -144,7 +155,7 @@ class Total:
             if len(self.doubles) > 64:
                 self.doubles = list(double_double(self.doubles))
         if decimals is not None:
-            self._add_decimal(decimals.to_decimal())
+            self.add_decimal(decimal_of(decimals))
 
 
 class SumColumn(Column):
@@ -218,6 +229,14 @@ class SumColumn(Column):
                 self._add_doubles((slot,), [value])
             elif kind is Decimal128:
                 self._other(slot).add(value)
+
+    def add_decimal_sums(self, slots: Sequence[int], sums: Sequence[decimal.Decimal]) -> bool:
+        """Add sums of small decimals. Return False, changing nothing, if a total could round."""
+        if not all(self._others[slot].is_roomy for slot in slots if slot in self._others):
+            return False
+        for slot, value in zip(slots, sums, strict=True):
+            self._other(slot).add_decimal(value)
+        return True
 
     def _other(self, slot: int) -> Total:
         total = self._others.get(slot)

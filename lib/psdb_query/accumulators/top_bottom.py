@@ -13,11 +13,27 @@ from msgspec.structs import replace
 
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
-from psdb_query.accumulators.core import Accumulator, State, StateColumn, Values, null_if_missing
+from psdb_query.accumulators.core import (
+    Accumulator,
+    Ranking,
+    State,
+    StateColumn,
+    Values,
+    null_if_missing,
+)
 from psdb_query.accumulators.n_argument import n_of_group
 from psdb_query.context import SLOT_BASED, CompileContext, Env
 from psdb_query.describe import text_of
-from psdb_query.expressions.core import Expr, compile_expression, walk_path
+from psdb_query.expressions.core import (
+    ARRAY_LITERAL,
+    CONSTANT,
+    FIELD_PATH,
+    OBJECT_LITERAL,
+    Expr,
+    compile_expression,
+    constant,
+    walk_path,
+)
 from psdb_query.sorting import Sorter, compile_sort
 
 _KEY: Final = itemgetter(0)
@@ -133,10 +149,17 @@ def _values(key: Callable[[Document, Env], bytes], output: Expr) -> Values:
     return values
 
 
+def _cannot_fail(output: Expr) -> bool:
+    """Return whether an expression is a path or a constant, or an object or array of those."""
+    parts = output.operands if output.operator in (ARRAY_LITERAL, OBJECT_LITERAL) else (output,)
+    return all(part.operator in (CONSTANT, FIELD_PATH) for part in parts)
+
+
 def _ranked(name: str, *, last: bool, has_n: bool) -> Callable[[Any, CompileContext], Accumulator]:
     def compile_ranked(argument: Any, ctx: CompileContext) -> Accumulator:
         spec = _parse(name, argument, has_n=has_n)
-        count = n_of_group(compile_expression(spec["n"], ctx)) if has_n else lambda _group: 1
+        n = compile_expression(spec["n"], ctx) if has_n else constant(1)
+        count = n_of_group(n)
         sorter = compile_sort(spec["sortBy"], ctx)
         output = compile_expression(spec["output"], ctx)
 
@@ -150,7 +173,9 @@ def _ranked(name: str, *, last: bool, has_n: bool) -> Callable[[Any, CompileCont
             variables=output.variables,
         )
         values = _values(key, output)
-        return Accumulator(name, argument, lambda: StateColumn(new, values), (keys,))
+        is_fixed = type(n.value) is int and n.value > 0 and not any(p.meta for p in sorter.parts)
+        ranking = Ranking(sorter, n.value, last) if is_fixed and _cannot_fail(output) else None
+        return Accumulator(name, argument, lambda: StateColumn(new, values), (keys,), ranking)
 
     return compile_ranked
 

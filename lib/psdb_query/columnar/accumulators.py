@@ -13,12 +13,15 @@ from typing import Any, Final, TypeAlias
 from msgspec import Struct
 
 from psdb_base.numpy_import import np
+from psdb_query.accumulators.core import Ranking
 from psdb_query.accumulators.sums import AvgColumn, CountColumn
 from psdb_query.columnar.column import DOUBLE, INT, NULL, NUMBERS, OTHER, Column
+from psdb_query.columnar.decimal_sums import decimal_sums
 from psdb_query.columnar.fallback import attempt, require
 from psdb_query.columnar.nested import distinct_rows
-from psdb_query.columnar.ordering import extremes
-from psdb_query.columnar.segments import Array, Ints
+from psdb_query.columnar.ordering import extremes, sort_keys
+from psdb_query.columnar.segments import Array, Ints, ranges
+from psdb_query.columnar.sorting import key_values
 from psdb_query.columnar.summation import split_exactly
 
 _DOUBLE_PARTS_MAX: Final = 4
@@ -86,6 +89,8 @@ def _sum(states: Any, values: Column, groups: Groups) -> None:
     if isinstance(states, CountColumn):
         states.add_counts(groups.slots.tolist(), groups.counts().tolist())
         return
+    if OTHER in values.kinds and attempt(_add_decimals, states, values, groups):
+        values = values.blank(values.tags == OTHER, NULL)
     subtotals = attempt(_subtotals, values, groups)
     if subtotals is None:
         _add_each(states, values, groups)
@@ -94,6 +99,17 @@ def _sum(states: Any, values: Column, groups: Groups) -> None:
         states.add_subtotals(groups.slots[present].tolist(), sums.take(present).values())
     if isinstance(states, AvgColumn):
         states.add_counts(groups.slots.tolist(), groups.counts(values.has(NUMBERS)).tolist())
+
+
+def _add_decimals(states: Any, values: Column, groups: Groups) -> bool:
+    """Add the values of rare types if all are small decimals, and return whether they were."""
+    rows = values.tags == OTHER
+    present, sums = decimal_sums(values.take(rows), groups.of_rows[rows])
+    if not states.add_decimal_sums(groups.slots[present].tolist(), sums):
+        return False
+    if isinstance(states, AvgColumn):
+        states.add_counts(groups.slots.tolist(), groups.counts(rows).tolist())
+    return True
 
 
 def _subtotals(values: Column, groups: Groups) -> list[tuple[Ints, Column]]:
@@ -112,6 +128,21 @@ def _subtotals(values: Column, groups: Groups) -> list[tuple[Ints, Column]]:
             np.add.at(sums[0], owners, numbers.data)
         subtotals += [(present, Column.uniform(tag, s)) for s in sums or [np.zeros(len(groups))]]
     return subtotals
+
+
+def contenders(ranking: Ranking, documents: Column, groups: Groups) -> Ints:
+    """Return, in order, the rows that are among the first or last `n` of their group."""
+    keys = [
+        key if part.ascending else ~key
+        for part in ranking.sorter.parts
+        for key in sort_keys(key_values(part, documents, {}))
+    ]
+    rows = np.lexsort([*reversed(keys), groups.of_rows])
+    sizes = groups.counts()
+    positions = ranges(np.zeros_like(sizes), sizes)
+    if ranking.last:
+        positions = np.repeat(sizes - 1, sizes) - positions
+    return np.sort(rows[positions < ranking.n])
 
 
 REDUCERS: Final[dict[str, Reducer]] = {

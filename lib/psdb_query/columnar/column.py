@@ -25,6 +25,7 @@ from types import NoneType
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from bson.datetime_ms import DatetimeMS
+from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 from bson.objectid import ObjectId
 
@@ -47,6 +48,9 @@ INTEGERS: Final = frozenset((INT, LONG))
 NUMBERS: Final = INTEGERS | {DOUBLE}
 IN_DICTIONARY: Final = frozenset((STRING, OBJECT_ID, OTHER))
 IN_HEAP: Final = frozenset((OBJECT, ARRAY))
+
+DECIMAL_PREFIX: Final = "13"
+"""The start of a decimal's dictionary entry."""
 
 ELEMENTS_MAX: Final = 1 << 21
 """The most array elements that one vectorized step may expand."""
@@ -329,12 +333,16 @@ def _payloads(tag: int, values: list[Any], codes: dict[str, int]) -> Array | lis
 
 
 def _encode_rare(value: Any) -> str:
+    if type(value) is Decimal128:
+        return DECIMAL_PREFIX + value.bid.hex()
     raw = bson_codec.encode({"": value})
     return (raw[4:5] + raw[6:-1]).hex()
 
 
 def _decode_rare(text: str) -> Any:
     typed = bytes.fromhex(text)
+    if text.startswith(DECIMAL_PREFIX):
+        return Decimal128.from_bid(typed[1:])
     size = (len(typed) + 6).to_bytes(4, "little")
     return bson_codec.decode(b"%b%b\0%b\0" % (size, typed[:1], typed[1:]))[""]
 

@@ -4,13 +4,26 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import pairwise
-from typing import Any
+from typing import Any, Final
 
 from psdb_base import values as bson_values
 from psdb_base.numpy_import import np
 from psdb_base.values import Document
-from psdb_query.columnar.column import ARRAY, MISSING, NULL, OBJECT, Column, Heap, Names
+from psdb_query.columnar.column import (
+    ARRAY,
+    IN_HEAP,
+    INT,
+    MISSING,
+    NULL,
+    OBJECT,
+    Column,
+    Heap,
+    Names,
+)
+from psdb_query.columnar.fallback import attempt, require
 from psdb_query.columnar.segments import Array, Ints, factorize, offsets_of, owners_of, ranges
+
+_COMPARED_ELEMENTS_MAX: Final = 6
 
 
 class ArrayHeap(Heap):
@@ -161,6 +174,24 @@ def distinct_rows(columns: Iterable[Column], size: int) -> tuple[Ints, Ints]:
     for column in columns:
         keys += [column.data] if len(column.kinds) == 1 else [column.tags, column.data]
     return factorize(keys, size)
+
+
+def distinct_inputs(columns: Sequence[Column], size: int) -> tuple[Ints, Ints]:
+    """Like `distinct_rows`, but short arrays of scalars are compared by their elements."""
+    parts: list[Column] = []
+    for column in columns:
+        by_position = attempt(_by_position, column) if column.kinds == {ARRAY} else None
+        parts += by_position or [column]
+    return distinct_rows(parts, size)
+
+
+def _by_position(column: Column) -> list[Column]:
+    """Return the lengths of arrays, and their elements at each position."""
+    starts, lengths, elements = column.spans()
+    require(lengths.max() <= _COMPARED_ELEMENTS_MAX and elements.kinds.isdisjoint(IN_HEAP))
+    return [Column.uniform(INT, lengths)] + [
+        elements.take((starts + at) * (at < lengths)) for at in range(lengths.max())
+    ]
 
 
 def distinct_values(column: Column) -> tuple[Ints, list[Any]]:

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from psdb_base.bson_codec import decode_plain, encode
+from psdb_base.bson_codec import decode_all_plain, decode_plain, encode
 from psdb_base.numpy_import import np
 from psdb_base.values import Document
 from psdb_query.columnar.bson_projection import project
@@ -157,6 +157,8 @@ class ColumnReader:
         if names is not None and not is_small and len(records) >= _ENCODED_ROWS_MIN:
             raws = attempt(project, self._collection.peek_raws(records), dict.fromkeys(names))
             if raws is not None:
+                if NOT_PLAIN not in map(_DOC, records):
+                    return decode_all_plain(raws)
                 pairs = zip(records, raws, strict=True)
                 return [r.peek() if r.doc is NOT_PLAIN else decode_plain(raw) for r, raw in pairs]
         self._collection.warm(records)

@@ -327,7 +327,9 @@ class _Merge:
         outcomes, before = self._outcomes(), record.raw
         try:
             old, new = outcomes.take(record)
-            raw, new = (before, old) if new is old else documents.prepare_update(new, outcomes.kind)
+            raw, new = (
+                (before, old) if new is old else documents.prepare_update(new, outcomes.kind, old)
+            )
         except MongoError as error:
             raise_if_interrupted()
             raise merge_update_error(error) from error

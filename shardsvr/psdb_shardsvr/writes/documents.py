@@ -12,8 +12,8 @@ from psdb_base import bson_codec, extjson
 from psdb_base.errors import Code, MongoError
 from psdb_base.exact_codec import NESTED_LEVEL_BYTES_MIN
 from psdb_base.limits import DOCUMENT_BYTES_MAX, NESTING_STORED_MAX
-from psdb_base.pausing import pausable
-from psdb_base.values import UNDEFINED, Document, RawRegex
+from psdb_base.pausing import LARGE_BYTES, pausable
+from psdb_base.values import MISSING, UNDEFINED, Document, RawRegex
 from psdb_query.describe import type_name
 from psdb_query.updates.update import Kind
 from psdb_server.arguments.empty_timestamps import with_current_time
@@ -117,15 +117,24 @@ def check_updated(raw: bytes) -> None:
 
 
 @pausable
-def prepare_update(document: Document, kind: Kind = "pipeline") -> tuple[bytes, Document]:
+def prepare_update(
+    document: Document, kind: Kind = "pipeline", old: Document | None = None
+) -> tuple[bytes, Document]:
     """Encode an updated document and check the storage limits.
 
-    Only the result of a pipeline is decoded again, to give computed values their stored types. The
-    others keep sharing their unchanged values with the old version, which makes the diff cheap.
+    Only the values that a pipeline has computed are decoded again, to give them their stored types.
+    The others remain shared with the `old` version, which makes the diff cheap.
     """
     raw = bson_codec.encode(document)
     check_updated(raw)
-    return raw, bson_codec.decode(raw) if kind == "pipeline" else document
+    if kind != "pipeline":
+        return raw, document
+    if old is None or len(raw) >= LARGE_BYTES:
+        return raw, bson_codec.decode(raw)
+    changed = {
+        name: value for name, value in document.items() if value is not old.get(name, MISSING)
+    }
+    return raw, document | bson_codec.decode(bson_codec.encode(changed))
 
 
 class DocumentPreparer:

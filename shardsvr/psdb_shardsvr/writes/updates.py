@@ -280,7 +280,7 @@ class _Updater:
         if new is old:
             return old, old
         if large is None:
-            raw, new = documents.prepare_update(new, self.update.kind)
+            raw, new = documents.prepare_update(new, self.update.kind, old)
         leaves = shard_key_change.moves_to_other_shard(
             selection.scope, old, new, multi=self.multi, writer=self.writer
         )

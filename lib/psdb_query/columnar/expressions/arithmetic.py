@@ -29,16 +29,24 @@ from psdb_query.columnar.segments import Array, Floats, Ints
 
 _SAFE_BITS: Final = 61
 """The sum or difference of two integers of this size fits in a long."""
+_SEQUENTIAL_OPERANDS_MAX: Final = 16
 
 
-def _null_propagating(compute: Callable[..., Column]) -> Kernel:
-    """Build a kernel whose result is null where an operand is. `compute` sees the other rows."""
+def _null_propagating(compute: Callable[..., Column], *, is_sequential: bool = False) -> Kernel:
+    """Build a kernel whose result is null where an operand is. `compute` sees the other rows.
+
+    If the operator `is_sequential`, an invalid operand can fail before a later null is seen.
+    """
 
     def apply(*operands: Column) -> Column:
         if all(operand.kinds.isdisjoint(NULLISH) for operand in operands):
             return compute(*operands)
         size = len(operands[0])
-        rows = np.flatnonzero(~reduce(np.logical_or, [column.has(NULLISH) for column in operands]))
+        is_null = reduce(np.logical_or, [column.has(NULLISH) for column in operands])
+        if is_sequential and len(operands) > 1:
+            require(len(operands) <= _SEQUENTIAL_OPERANDS_MAX)
+            apply(*[operand.take(is_null) for operand in operands[:-1]])  # unsupported if invalid
+        rows = np.flatnonzero(~is_null)
         nulls = Column.filled(NULL, size)
         if not len(rows):
             return nulls
@@ -149,12 +157,12 @@ def _to_integer(tag: int, bits: int, operand: Column) -> Column:
 
 KERNELS: Final[dict[str, Kernel]] = {
     "$abs": _null_propagating(_absolute),
-    "$add": _null_propagating(_add),
+    "$add": _null_propagating(_add, is_sequential=True),
     "$ceil": _null_propagating(partial(_to_integral, np.ceil)),
     "$divide": _null_propagating(_divide),
     "$floor": _null_propagating(partial(_to_integral, np.floor)),
     "$mod": _null_propagating(_modulo),
-    "$multiply": _null_propagating(_multiply),
+    "$multiply": _null_propagating(_multiply, is_sequential=True),
     "$round": _null_propagating(_round),
     "$sqrt": _null_propagating(_square_root),
     "$subtract": _null_propagating(_subtract),

@@ -28,7 +28,7 @@ from psdb_query.columnar.column import (
     Column,
 )
 from psdb_query.columnar.fallback import UnsupportedError, count_kernel, require
-from psdb_query.columnar.nested import arrays, distinct_rows, objects, pruned
+from psdb_query.columnar.nested import arrays, distinct_inputs, objects, pruned
 from psdb_query.columnar.segments import Array, Ints, Mask, segment_sums
 from psdb_query.context import VOLATILE, Env
 from psdb_query.expressions import core as rows
@@ -84,7 +84,7 @@ def evaluate(expr: Expr, scope: Scope) -> Column:
     if expr.function is None or not expr.operands:
         return by_rows(expr, scope)
     operands = operands_of(expr, scope)
-    groups, first = distinct_rows(operands, len(scope))
+    groups, first = distinct_inputs(operands, len(scope))
     values = [operand.take(first).values() for operand in operands]
     return Column.of(list(map(expr.function, *values))).take(groups)
 
@@ -111,7 +111,7 @@ def by_rows(expr: Expr, scope: Scope) -> Column:
     """Run the row implementation once for each distinct combination of inputs."""
     documents, inputs = pruned(scope.documents, expr.paths)
     bound = {name: column for name, column in scope.variables.items() if name in expr.variables}
-    groups, first = distinct_rows([*inputs, *bound.values()], len(scope))
+    groups, first = distinct_inputs([*inputs, *bound.values()], len(scope))
     envs = [scope.env] * len(first)
     for name, column in bound.items():
         values = column.take(first).values()

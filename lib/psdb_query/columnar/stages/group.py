@@ -11,7 +11,7 @@ from psdb_base.numpy_import import np
 from psdb_base.values import MISSING
 from psdb_query.accumulators.core import Accumulator
 from psdb_query.accumulators.table import VECTORIZED
-from psdb_query.columnar.accumulators import REDUCERS, Groups
+from psdb_query.columnar.accumulators import REDUCERS, Groups, contenders
 from psdb_query.columnar.column import IN_HEAP, Column, batch_of
 from psdb_query.columnar.expressions.core import Scope, evaluate, is_vectorizable
 from psdb_query.columnar.fallback import attempt, count_kernel, require
@@ -109,17 +109,16 @@ class Group(ColumnStage[GroupStage]):
             await table.take(inputs)
             return
         run, groups = table.run, self._groups(table, inputs.keys)
-        names = [accumulator.name for accumulator in self.stage.accumulators.values()]
-        for name, states, values in zip(names, table.columns, inputs.arguments, strict=True):
-            if name in VECTORIZED:
+        accumulators = self.stage.accumulators.values()
+        for accumulator, states, values in zip(
+            accumulators, table.columns, inputs.arguments, strict=True
+        ):
+            if accumulator.name in VECTORIZED:
                 count_kernel(len(values))
-                REDUCERS[name](states, values, groups)
+                REDUCERS[accumulator.name](states, values, groups)
                 await run.ports.checkpoint(len(groups))
-                continue
-            slots, at = groups.slots[groups.of_rows].tolist(), 0
-            async for documents in materialized(stream_of([values]), Needs(), run):
-                states.take(slots[at : at + len(documents)], documents, run.env)
-                at += len(documents)
+            else:
+                await _take_documents(accumulator, states, values, groups, run)
         are_scalars = all(c.kinds.isdisjoint(IN_HEAP) for c in (*inputs.keys, *inputs.arguments))
         if are_scalars and np.count_nonzero(groups.slots < groups.known) > _FEW_GROUPS:
             self._step_rows = _LONG_STEP_ROWS
@@ -133,6 +132,21 @@ class Group(ColumnStage[GroupStage]):
         slots = np.array(table.slots_of(components, size))
         merged, kept = factorize([slots], len(slots))  # keys such as 1 and 1.0 share a slot
         return Groups(merged[of_rows], first[kept], slots[kept], known)
+
+
+async def _take_documents(
+    accumulator: Accumulator, states: Any, documents: Column, groups: Groups, run: Run
+) -> None:
+    """Pass documents to the row code of an accumulator that has no reducer."""
+    ranking, slots = accumulator.ranking, groups.slots[groups.of_rows]
+    if ranking is not None and 2 * ranking.n * len(groups) <= len(documents):
+        count_kernel(len(documents))
+        if (rows := attempt(contenders, ranking, documents, groups)) is not None:
+            documents, slots = documents.take(rows), slots[rows]
+    at = 0
+    async for batch in materialized(stream_of([documents]), Needs(), run):
+        states.take(slots[at : at + len(batch)].tolist(), batch, run.env)
+        at += len(batch)
 
 
 def _buckets(key: BucketKey, scope: Scope) -> Column:

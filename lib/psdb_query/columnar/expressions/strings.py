@@ -1,0 +1,58 @@
+"""Kernels for string operators. They skip the checks that row code repeats for each string."""
+
+from __future__ import annotations
+
+from itertools import chain
+from typing import Final
+
+from psdb_base.numpy_import import np
+from psdb_query.columnar.column import ELEMENTS_MAX, INT, OBJECT_ID, STRING, Column, used_strings
+from psdb_query.columnar.expressions.core import Kernel, Scope, evaluate, strict
+from psdb_query.columnar.fallback import require
+from psdb_query.columnar.nested import arrays
+from psdb_query.columnar.segments import Ints
+from psdb_query.expressions.core import Expr
+
+
+def _texts(expr: Expr, scope: Scope) -> tuple[list[str], Ints]:
+    """Evaluate an operand that must be a string. Return the strings, and the one of each row."""
+    column = evaluate(expr, scope)
+    require(column.kinds == {STRING})
+    strings, codes = used_strings(column.strings, column.data)
+    return list(strings), codes
+
+
+def _to_string(operand: Column) -> Column:
+    require(operand.kinds <= {OBJECT_ID, STRING})
+    return Column.uniform(STRING, operand.data, operand.strings)
+
+
+def _length(expr: Expr, scope: Scope) -> Column:
+    texts, codes = _texts(expr.operands[0], scope)
+    return Column.uniform(INT, np.fromiter(map(len, texts), np.int64)[codes])
+
+
+def _substring(expr: Expr, scope: Scope) -> Column:
+    source, *bounds = expr.operands
+    require(all(type(bound.value) is int and 0 <= bound.value < 2**31 for bound in bounds))
+    start, end = bounds[0].value, bounds[0].value + bounds[1].value
+    texts, codes = _texts(source, scope)
+    return Column.of([text[start:end] for text in texts]).take(codes)
+
+
+def _split(expr: Expr, scope: Scope) -> Column:
+    source, separator = expr.operands[0], expr.operands[1].value
+    require(type(separator) is str and separator)
+    texts, codes = _texts(source, scope)
+    require(sum(map(len, texts)) <= ELEMENTS_MAX)
+    parts = [text.split(separator) for text in texts]
+    lengths = np.fromiter(map(len, parts), np.int64)
+    return arrays(lengths, Column.of(list(chain.from_iterable(parts)))).take(codes)
+
+
+KERNELS: Final[dict[str, Kernel]] = {
+    "$split": _split,
+    "$strLenCP": _length,
+    "$substrCP": _substring,
+    "$toString": strict(_to_string),
+}

@@ -1,0 +1,71 @@
+"""Decimals are converted and summed quickly, with the results of `bson` and of row execution."""
+
+import asyncio
+import random
+from decimal import Decimal
+
+import pytest
+from bson import Decimal128
+
+from psdb_base.bson_codec import encode
+from psdb_query import numeric
+from psdb_query.accumulators.sums import Total
+from psdb_query.columnar.pipeline import ColumnPipeline
+from psdb_query.columnar.stages.model import stream_of
+from psdb_query.context import CompileContext, make_env
+from psdb_query.pipeline_compiler import compile_pipeline
+from psdb_query.stages.model import Run
+from support.agg_world import NOW, World, batches
+from support.filter_kit import stored_batch
+
+GROUP = [{"$group": {"_id": "$k", "sum": {"$sum": "$v"}, "mean": {"$avg": "$v"}}}]
+UNUSUAL = ["NaN", "-Infinity", "1E+3", "1E-20", "9" * 34, "0." + "3" * 34, "9" * 16, "1E-16"]
+
+
+def amount(rng):
+    return Decimal128(
+        f"{rng.choice('+-')}{rng.choice([0, 5, rng.randrange(10**6)])}E-{rng.randrange(4)}"
+    )
+
+
+def group_both_ways(documents):
+    async def encoded(stream):
+        return [encode(document) async for batch in stream for document in batch]
+
+    async def both():
+        pipeline = compile_pipeline(GROUP, CompileContext(), database="db", collection="c")
+        run = Run(World(), make_env(NOW))
+        parts = [stored_batch(documents[at : at + 20]) for at in range(0, len(documents), 20)]
+        vectorized = await encoded(ColumnPipeline(pipeline).run(stream_of(parts), run))
+        return vectorized, await encoded(pipeline.run(batches(documents, 20), run))
+
+    return asyncio.run(both())
+
+
+@pytest.mark.parametrize("others", [[], [1, 2.5, None, "a"], list(map(Decimal128, UNUSUAL))])
+def test_sums_have_the_digits_of_row_execution(others):
+    rng = random.Random(1)
+    for _ in range(100):
+        values = [amount(rng) for _ in range(60)]
+        for other in rng.sample(others, min(len(others), 2)):
+            values[rng.randrange(60)] = other
+        vectorized, expected = group_both_ways([{"k": rng.randrange(6), "v": v} for v in values])
+        assert vectorized == expected
+
+
+def test_amounts_are_not_added_one_by_one(monkeypatch):
+    added, add = [], Total.add
+    monkeypatch.setattr(Total, "add", lambda total, value: added.append(value) or add(total, value))
+    group_both_ways([{"k": 1, "v": Decimal128("0.10")}] * 60)
+    assert len(added) == 2 * 60  # those of row execution, for both accumulators
+
+
+def test_conversions_agree_with_bson():
+    rng = random.Random(2)
+    for _ in range(3000):
+        digits = rng.choice([0, rng.randrange(10 ** rng.randrange(1, 40))])
+        exponent = rng.choice([0, -2, 5, -6176, -6200, 6111, 6140, rng.randrange(-6200, 6200)])
+        number = Decimal(f"{rng.choice('+-')}{digits}E{exponent}")
+        stored = numeric.decimal128(number)
+        assert stored.bid == Decimal128(numeric.CONTEXT.create_decimal(number)).bid
+        assert numeric.decimal_of(stored).as_tuple() == stored.to_decimal().as_tuple()
