@@ -12,7 +12,7 @@ import re
 import struct
 import sys
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from typing import Any, Final
 
 import bson
@@ -21,7 +21,7 @@ from bson.codec_options import CodecOptions, DatetimeConversion
 from bson.errors import InvalidBSON, InvalidDocument
 
 from psdb_base import exact_codec
-from psdb_base.errors import MongoError
+from psdb_base.errors import Code, MongoError
 from psdb_base.exact_codec import NESTED_LEVEL_BYTES_MIN, check_depth, iterate
 from psdb_base.limits import NESTING_MESSAGE_MAX, NESTING_REPLY_MAX
 from psdb_base.pausing import (
@@ -257,11 +257,19 @@ def encode_plain(docs: list[Document]) -> list[bytes]:
         array: bytes = _c_encode({"": docs}, False, OPTIONS, False)
     except _C_CODEC_ERRORS:  # they were classified as plain under another PyMongo version
         return list(map(encode, docs))
-    raws, end = [], len(b"size\x04\0size")
-    for _ in docs:
-        start = array.index(0, end) + 1  # skip the element's array key
-        end = start + _size_at(array, start)[0]
-        raws.append(array[start:end])
+    return documents_in(array[len(b"size\x04\0") : -1])
+
+
+def documents_in(array: bytes) -> list[bytes]:
+    """Split a BSON array of documents. Raises InvalidBSON (22) if it is anything else."""
+    raws, end, last = [], 4, len(array) - 1
+    with suppress(ValueError, struct.error):
+        while end < last and array[end] == 0x03:
+            start = array.index(0, end) + 1  # skip the element's key
+            end = start + _size_at(array, start)[0]
+            raws.append(array[start:end])
+    if end != last:
+        raise MongoError(Code.INVALID_BSON, "an array of documents was expected")
     return raws
 
 

@@ -2,7 +2,7 @@
 
 The shards run the longest prefix that each can evaluate on its own documents. The router merges
 their results and runs the remaining stages. Stages that access other collections always run on the
-router, because shards do not route requests.
+router, because shards do not route requests. Shards omit the fields that the router does not read.
 
 | Split point | On the shards | First step on the router |
 |---|---|---|
@@ -16,11 +16,13 @@ router, because shards do not route requests.
 
 from __future__ import annotations
 
-import heapq
+from bisect import bisect_left
 from collections.abc import AsyncIterator, Sequence
-from typing import Any
+from itertools import accumulate, chain, pairwise, takewhile
+from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from psdb_base.values import Document
 from psdb_query.context import DEFAULT_CONTEXT, Env
@@ -40,7 +42,8 @@ from psdb_query.stages.slicing import LimitStage, SampleStage
 from psdb_query.stages.sort import SortStage
 from psdb_query.stages.table import STAGES
 
-_MERGED_BATCH: int = 256
+_MERGED_BATCH: Final = 256
+_PROJECTED_FIELDS_MAX: Final = 64
 
 
 class SplitPipeline(Struct, frozen=True):
@@ -50,16 +53,27 @@ class SplitPipeline(Struct, frozen=True):
         shard_stages: The stages that each shard runs.
         merger: The pipeline that the router runs over the shards' results.
         sort: The order in which the shards' streams are sorted and must be merged, or None.
+        is_plain: The shards send ordinary documents, without scores or partial states.
     """
 
     shard_stages: tuple[Stage, ...]
     merger: Pipeline
     sort: Sorter | None
+    is_plain: bool = False
 
     @property
     def shard_pipeline(self) -> list[Document]:
         """The specification to send to the shards, which compile it with place `internal`."""
         return [spec for stage in self.shard_stages for spec in stage.wire()]
+
+    @property
+    def merges_columns(self) -> bool:
+        """Whether the router's part gains from vectorized execution, if its input is large."""
+        stages = self.merger.stages
+        if not (self.is_plain and self.merger.context.expressions.vectorized):
+            return False
+        vectorized = takewhile(lambda stage: STAGES[stage.name].vectorized, stages)
+        return any(STAGES[stage.name].blocks for stage in vectorized)
 
     def explain(self) -> Document:
         """Return the `splitPipeline` section of explain output."""
@@ -89,15 +103,15 @@ def split_pipeline(pipeline: Pipeline) -> SplitPipeline:
             shard, merge = stage.split_for_shards()
             return _make_split(pipeline, [*stages[:at], shard], [merge, *stages[at + 1 :]], None)
         if not STAGES[stage.name].on_shard or _is_implied_sort(stage) or stage.sets_metadata:
-            return _make_split(pipeline, stages[:at], stages[at:], None)
+            return _plain_split(pipeline, stages[:at], stages[at:], None)
         if isinstance(stage, SortStage):
             limit_stages = [] if stage.limit is None else [LimitStage(stage.limit)]
             rest = [*limit_stages, *stages[at + 1 :]]
-            return _make_split(pipeline, stages[: at + 1], rest, stage.sorter)
+            return _plain_split(pipeline, stages[: at + 1], rest, stage.sorter)
         if isinstance(stage, LimitStage):
-            return _make_split(pipeline, stages[: at + 1], stages[at:], None)
+            return _plain_split(pipeline, stages[: at + 1], stages[at:], None)
         if stage.name == "$skip":
-            return _make_split(pipeline, stages[:at], stages[at:], None)
+            return _plain_split(pipeline, stages[:at], stages[at:], None)
         if isinstance(stage, GeoNearStage):
             order = {".".join(stage.distance_parts): 1}
             sorter = compile_sort(order, pipeline.context.expressions)
@@ -118,6 +132,19 @@ def _needs_scores(pipeline: Pipeline) -> bool:
 def _is_implied_sort(stage: Stage) -> bool:
     """Return whether the stage is a sort that its successor recreates on the router."""
     return isinstance(stage, SortStage) and stage.implied
+
+
+def _plain_split(
+    pipeline: Pipeline, shard: Sequence[Stage], merge: Sequence[Stage], sort: Sorter | None
+) -> SplitPipeline:
+    """Split a pipeline such that the shards send only the fields that the router reads."""
+    paths = needed_paths(merge)
+    if paths is not None and pipeline.source_stage is None:
+        names = {path.partition(".")[0] for path in paths | (sort.reads if sort else paths)}
+        if len(names) <= _PROJECTED_FIELDS_MAX and all(name[:1] not in ("", "$") for name in names):
+            spec = {"_id": not names} | dict.fromkeys(sorted(names), True)
+            shard = [*shard, *PROJECTIONS["$project"](spec, pipeline.context)]
+    return replace(_make_split(pipeline, shard, merge, sort), is_plain=True)
 
 
 def _make_split(
@@ -152,30 +179,19 @@ async def merge_streams(
 async def _merge_sorted(
     streams: Sequence[AsyncIterator[Batch]], sort: Sorter, env: Env
 ) -> AsyncIterator[Batch]:
-    heap: list[tuple[bytes, int, int]] = []
-    batches: list[Batch] = [[] for _ in streams]
-
-    async def refill(at: int) -> None:
-        batch: Any = await anext(streams[at], None)
-        if batch is not None:
-            batches[at] = batch
-            heapq.heappush(heap, (sort.key(batch[0], env), at, 0))
-
-    for at in range(len(streams)):
-        await refill(at)
-    out: Batch = []
-    while heap:
-        _, at, position = heap[0]
-        batch = batches[at]
-        out.append(batch[position])
-        if position + 1 < len(batch):
-            key = sort.key(batch[position + 1], env)
-            heapq.heapreplace(heap, (key, at, position + 1))
-        else:
-            heapq.heappop(heap)
-            await refill(at)
-        if len(out) >= _MERGED_BATCH:
-            yield out
-            out = []
-    if out:
-        yield out
+    """Sort the next documents of all streams, and pass on those that no later one can precede."""
+    pending: list[Batch] = [[] for _ in streams]
+    while True:
+        for at, stream in enumerate(streams):
+            pending[at] = pending[at] or await anext(stream, [])
+        windows = [batch[:_MERGED_BATCH] for batch in pending]
+        documents = list(chain.from_iterable(windows))
+        if not documents:
+            return
+        order, ends = sort.order(documents, env), list(accumulate(map(len, windows)))
+        count = 1 + min(order.index(end - 1) for end in set(ends) - {0})
+        yield list(map(documents.__getitem__, order[:count]))
+        left = sorted(order[count:])
+        for at, (start, end) in enumerate(pairwise([0, *ends])):
+            kept = left[bisect_left(left, start) : bisect_left(left, end)]
+            pending[at] = [*map(documents.__getitem__, kept), *pending[at][end - start :]]

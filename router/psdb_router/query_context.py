@@ -26,6 +26,7 @@ class QueryContexts:
         random: The source of `$rand` and `$sampleRate`.
         scripts: Creates a JavaScript engine for one operation; returns None if scripting is off.
         moment: Returns an operation's `$$NOW` and `$$CLUSTER_TIME`.
+        is_vectorized: Returns the parameter `enableVectorizedExecution`.
 
     """
 
@@ -34,7 +35,9 @@ class QueryContexts:
         random: Random,
         scripts: Callable[[], Scripts | None],
         moment: Callable[[Operation | None], tuple[DatetimeMS, Timestamp]],
+        is_vectorized: Callable[[], bool],
     ) -> None:
+        self._is_vectorized = is_vectorized
         self._random = random
         self._scripts = scripts
         self._moment = moment
@@ -55,6 +58,7 @@ class QueryContexts:
             clock=lambda: self._moment(None)[0],
             api_strict=bool(body.get("apiStrict", False)),
             javascript=self._scripts(),
+            vectorized=self._is_vectorized(),
         )
         env = make_env(*self._moment(op), user_roles=user_roles(op))
         if let:

@@ -82,7 +82,12 @@ class Router(Node):
         self._foreign_writes: dict[bytes, int] = {}
         self.routing = routing = RoutingTable(config, connect, self._foreign_database)
         self.accounts = RoutedAccounts(config, world.clock, self.parameters)
-        self.contexts = QueryContexts(world.random, self.scripts, self.moment)
+        self.contexts = QueryContexts(
+            world.random,
+            self.scripts,
+            self.moment,
+            lambda: self.parameters["enableVectorizedExecution"],
+        )
         self.owners = CursorOwners(world.clock)
         self.forwarder = Forwarder(routing, self.owners)
         history = ShardHistory(routing, world.clock, clock)

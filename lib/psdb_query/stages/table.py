@@ -47,6 +47,7 @@ class StageDefinition(Struct, frozen=True):
         api_v1: Belongs to Stable API version 1.
         vectorized: The module of `psdb_query.columnar.stages` with its vectorized form, if any.
         selects: Can drop, reorder or aggregate documents after reading only some of their fields.
+        blocks: Has a vectorized form that reads its whole input before it outputs anything.
 
     """
 
@@ -72,6 +73,7 @@ class StageDefinition(Struct, frozen=True):
     api_v1: bool = True
     vectorized: str | None = None
     selects: bool = False
+    blocks: bool = False
 
     def not_first_error(self, name: str) -> MongoError:
         """Return the error for a `first_only` stage in another position."""
@@ -143,12 +145,12 @@ STAGES: Final[dict[str, StageDefinition]] = {
         collectionless=True,
     ),
     "$facet": StageDefinition(
-        "facet", on_shard=False, in_facet=False, vectorized="facet", selects=True,
+        "facet", on_shard=False, in_facet=False, vectorized="facet", selects=True, blocks=True,
     ),
     "$fill": StageDefinition("fill", on_shard=False),
     "$geoNear": StageDefinition("geo_near", in_facet=False),
     "$graphLookup": StageDefinition("graph_lookup", on_shard=False, foreign=True),
-    "$group": StageDefinition("group", vectorized="group", selects=True),
+    "$group": StageDefinition("group", vectorized="group", selects=True, blocks=True),
     "$indexStats": _server(on_every_shard=True),
     "$limit": StageDefinition("slicing", vectorized="selection"),
     "$listClusterCatalog": _server(collectionless=True, in_view=False),
@@ -186,7 +188,7 @@ STAGES: Final[dict[str, StageDefinition]] = {
     ),
     "$shardedDataDistribution": _server(collectionless=True, in_view=False),
     "$skip": StageDefinition("slicing", vectorized="selection", selects=True),
-    "$sort": StageDefinition("sort", vectorized="sort", selects=True),
+    "$sort": StageDefinition("sort", vectorized="sort", selects=True, blocks=True),
     "$sortByCount": _grouping("group"),
     "$unionWith": StageDefinition("union_with", on_shard=False, foreign=True, in_transaction=False),
     "$unset": _PROJECTION,

@@ -288,10 +288,12 @@ async def documents_of(stream: ShardCursor, ports: RouterPorts) -> AsyncIterator
             await ports.op.wait(stream.fill())
         if not stream.batch:
             return
-        batch = with_scores([bson_codec.decode(raw) for raw in stream.batch])
+        raws = list(stream.batch)
         stream.batch.clear()
         stream.prefetch()
-        yield batch
+        for start in range(0, len(raws), _BATCH_DOCUMENTS):
+            yield with_scores(bson_codec.decode_all(raws[start : start + _BATCH_DOCUMENTS]))
+            await ports.checkpoint(min(_BATCH_DOCUMENTS, len(raws) - start))
 
 
 class RoutedSource(BatchSource):
@@ -356,6 +358,11 @@ async def open_pipeline(
         open_shard_cursors(ports.passthrough, body["$db"], command, targets)
     )
     merged = merge_streams([documents_of(stream, ports) for stream in streams], split.sort, env)
+    if split.merges_columns and any(stream.cursor_id for stream in streams):
+        from psdb_query.columnar.pipeline import ColumnPipeline
+        from psdb_query.columnar.stages.model import as_columns
+
+        return ColumnPipeline(split.merger).run(as_columns(_closing(merged, streams)), run)
     return split.merger.run(_closing(merged, streams), run)
 
 

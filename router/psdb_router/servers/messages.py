@@ -63,4 +63,4 @@ def read_batch(body: bytes) -> tuple[int, list[bytes]]:
             cursor_id = int.from_bytes(value, "little", signed=True)
         elif name in ("firstBatch", "nextBatch"):
             batch = value
-    return cursor_id, [value for _name, _kind, value in bson_codec.fields(batch)]
+    return cursor_id, bson_codec.documents_in(batch)

@@ -400,3 +400,15 @@ def test_batch_decoding_matches_single_decoding(documents: list[dict[str, Any]])
     with pytest.raises(MongoError) as caught:
         bson_codec.decode_all([*raws, document(element(0x20, b"a"))])
     assert caught.value.code == Code.INVALID_BSON
+
+
+@pytest.mark.parametrize("count", [0, 1, 1024, 1025, 3000])
+def test_an_array_of_documents_is_built_and_split(count):
+    documents = [{"%b": n} for n in range(count)]
+    raws = list(map(bson_codec.encode, documents))
+    array = bson_codec.array_of(raws)
+    assert array == bson_codec.encode({"": documents})[6:-1]
+    assert bson_codec.documents_in(array) == raws
+    for damaged in (array[:-2], bson_codec.encode({"0": 1}), b""):
+        with pytest.raises(MongoError, match="array of documents"):
+            bson_codec.documents_in(damaged)

@@ -13,6 +13,7 @@ from psdb_query.columnar.column import Column, batch_of
 from psdb_query.columnar.fallback import attempt
 from psdb_query.columnar.nested import pruned
 from psdb_query.context import Env
+from psdb_query.sizes import sizes_of
 from psdb_query.stages.model import Run, Stage, close
 from psdb_query.stages.pipeline import needed_paths
 from psdb_query.stages.ports import Batch
@@ -26,6 +27,8 @@ BATCH_ROWS_MAX: Final = 1 << 14
 """The size of the batches of a stage that produces more rows than it reads."""
 DECODE_ROWS: Final = 1024
 """The number of documents that are materialized in one step."""
+_GATHERED_ROWS: Final = 4096
+_GATHERED_BYTES: Final = 4 * 1024 * 1024
 
 
 class Needs(Struct, frozen=True):
@@ -143,6 +146,23 @@ async def stream_of(batches: list[Column], then: Batches | None = None) -> Batch
     if then is not None:
         async for batch in then:
             yield batch
+
+
+async def as_columns(source: AsyncIterator[Batch]) -> Batches:
+    """Gather documents into batches that are large enough to repay the fixed costs of kernels."""
+    pending: Batch = []
+    size = 0
+    try:
+        async for documents in source:
+            pending += documents
+            size += sizes_of(documents[:1]) * len(documents)
+            if len(pending) >= _GATHERED_ROWS or size >= _GATHERED_BYTES:
+                yield batch_of(pending)
+                pending, size = [], 0
+        if pending:
+            yield batch_of(pending)
+    finally:
+        await close(source)
 
 
 async def materialized(source: Batches, needs: Needs, run: Run) -> AsyncIterator[Batch]:
