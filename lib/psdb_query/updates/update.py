@@ -216,7 +216,7 @@ class PipelineUpdate(Update):
         position: str | None = None,  # noqa: ARG002 -- part of the interface
         is_insert: bool = False,  # noqa: ARG002
     ) -> Document:
-        """Run the stages. The result keeps the original `_id`."""
+        """Run the stages. The result keeps the value of `_id`."""
         if self._constants:
             env = {**env, **self._constants}
         new = doc
@@ -287,10 +287,10 @@ def compile_update(
 
 
 def apply_replacement(doc: Document, new: Document) -> Document:
-    """Return `new` with the `_id` of `doc` as its first field, or `doc` if both are identical.
+    """Return `new` with `_id` as its first field, or `doc` if both are identical.
 
-    As in MongoDB, a replacement that omits or moves `_id` counts as a modification. Raises
-    ImmutableField (66) if `new` has a different `_id`.
+    As in MongoDB, a replacement that omits or moves `_id` counts as a modification, and an equal
+    `_id` of another numeric type is stored. Raises ImmutableField (66) for a different `_id`.
     """
     if order.identical(doc, new):
         return doc
@@ -304,9 +304,8 @@ def apply_replacement(doc: Document, new: Document) -> Document:
                 "After applying the update, the (immutable) field '_id' was found to have been "
                 f"altered to {element_text('_id', new_id)}",
             )
-        if next(iter(new), None) != "_id" or not order.identical(old_id, new_id):
+        if next(iter(new), None) != "_id":
             new = {"_id": old_id, **new}
-            new["_id"] = old_id
     return new
 
 

@@ -28,7 +28,7 @@ REPLACE_CASES: list[Case] = [
     case(REPLACE, doc(a=1), {"a": 1.0}, doc(a=1.0)),
     case(REPLACE, doc(a=1), {"_id": 1, "c": 3}, doc(c=3)),
     case(REPLACE, doc(a=1), {"c": 3, "_id": 1}, doc(c=3)),
-    case(REPLACE, doc(a=1), {"_id": 1.0, "c": 3}, doc(c=3)),
+    case(REPLACE, doc(a=1), {"_id": 1.0, "c": 3}, {"_id": 1.0, "c": 3}),  # as MongoDB 8.3 does
     case(
         REPLACE,
         doc(a=1),
