@@ -18,6 +18,7 @@ from stall_cases.model import (
     BATCH_MAX,
     ELEMENTS_MAX,
     EMPTY,
+    FIELDS_MAX,
     IN_TRANSACTION,
     INDEXED,
     MEDIUM,
@@ -33,6 +34,7 @@ from stall_cases.model import (
     Data,
     Document,
     aggregate,
+    fields,
     find,
     insert,
     items,
@@ -315,6 +317,14 @@ def _large_documents() -> Iterator[Case]:
     )
     yield case("createIndexes", ARRAY.name, ARRAY, lambda _: _WRITES["createIndexes"], None)
     yield Case("command", "distinct", ARRAY, lambda _: {"distinct": "c", "key": "a"}, ARRAY.name)
+    yield case("insert", "top-level fields", EMPTY, lambda n: insert([fields(n)]), FIELDS_MAX)
+    yield case(
+        "update",
+        "top-level fields",
+        EMPTY,
+        lambda n: [update(fields(n, value), upsert=True) for value in (1, 2)],
+        FIELDS_MAX,
+    )
     yield case(
         "update", "upsert", EMPTY, lambda n: update({"a": items(n)}, upsert=True), SUBDOCUMENTS_MAX
     )
