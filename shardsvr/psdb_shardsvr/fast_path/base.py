@@ -32,7 +32,7 @@ from psdb_shardsvr.core.metadata_epoch import MetadataEpoch
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.maintenance.accounting import account
 from psdb_shardsvr.middleware.no_op import DeclaredStack
-from psdb_shardsvr.planning.lookups import BoundLookup, Order, bind_lookup
+from psdb_shardsvr.planning.lookups import SORTED_BYTES_MAX, BoundLookup, Order, bind_lookup
 from psdb_shardsvr.replication import replicated_writes
 from psdb_shardsvr.replication.replica_set import ReplicaSet
 from psdb_shardsvr.sharding.ownership import Ownership
@@ -44,6 +44,8 @@ from psdb_store.records.collection import Collection
 from psdb_wire.connection import SENT, Connection
 from psdb_wire.frames import BODY_AT, OP_MSG, Message
 
+_SORT_MEMORY_BYTES_MIN: Final = 16 * SORTED_BYTES_MAX
+"""With a lower limit, the general path might have to spill or fail."""
 _LOOKUP_MICROS_MAX: Final = 4_000
 """A generous bound on the duration of an index lookup."""
 
@@ -128,7 +130,11 @@ class FastPathCommand:
 
     def lookup(self, collection: Collection, spec: Any, wanted: Order = ()) -> BoundLookup | None:
         """Return a filter's index lookup, unless the log is likely to need its plan."""
-        return None if self.may_log_plan else bind_lookup(collection, spec, wanted)
+        lookup = None if self.may_log_plan else bind_lookup(collection, spec, wanted)
+        if wanted and lookup is not None and lookup.sorts:
+            allowed = self.context.node.parameters["internalQueryMaxBlockingSortMemoryUsageBytes"]
+            return lookup if allowed >= _SORT_MEMORY_BYTES_MIN else None
+        return lookup
 
     @property
     def may_log_plan(self) -> bool:
@@ -142,6 +148,8 @@ class FastPathCommand:
         else:
             self._examined = (lookup.keys_examined, lookup.docs_examined)
             lookup.count_access()
+            if lookup.sorts:
+                self.context.node.operations.counters.sorts += 1
 
     def scanned(self, collection: Collection, documents: int) -> None:
         """Note that the request found its documents by a collection scan."""

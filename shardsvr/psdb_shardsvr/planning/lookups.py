@@ -26,16 +26,19 @@ from psdb_query.bounds.intervals import Scope, all_of, field_bounds
 from psdb_query.bounds.ranges import PREFIX_END, FieldEncoding, Range, key_ranges
 from psdb_query.context import DEFAULT_CONTEXT
 from psdb_query.filters import Filter, compile_filter, tree
+from psdb_query.sorting import Sorter
 from psdb_shardsvr.planning import nodes
 from psdb_shardsvr.planning.indexes import layout_of
 from psdb_shardsvr.planning.plan_cache import Entry, cache_of
 from psdb_shardsvr.planning.query import Query
 from psdb_store.indexes.index import Index
 from psdb_store.records.collection import Collection
-from psdb_store.records.record import Record
+from psdb_store.records.record import Record, documents_of
 
 KEYS_MAX: Final = 256
 """A lookup gives up after this many keys."""
+SORTED_BYTES_MAX: Final = 64 * 1024
+"""A lookup gives up if it would have to sort more than this."""
 _SKIPPED_AFTER_GIVING_UP: Final = 16
 """A lookup that gave up is not tried for this many queries, which would likely waste work too."""
 _EQUALITY: Final = "="
@@ -61,6 +64,7 @@ class IndexLookup(Struct):
         last: The next index field, if the filter has a `$in` or a range on it.
         residual: The paths of the remaining conditions, which are checked on the documents.
         skips: The number of queries for which the lookup is still suspended.
+        sorter: Sorts the matches, if the index does not provide the wanted order.
     """
 
     index_name: str
@@ -70,6 +74,7 @@ class IndexLookup(Struct):
     reverse: bool
     keys_max: int
     skips: int = 0
+    sorter: Sorter | None = None
 
     def ranges(self, spec: Document) -> list[Range] | None:
         """Return a filter's key ranges in ascending order, or None if they are not exact."""
@@ -123,6 +128,20 @@ class BoundLookup:
 
     def records(self, limit: int) -> list[Record] | None:
         """Return the first `limit` matches, or None if finding them takes too many keys."""
+        sorter = self._lookup.sorter
+        if sorter is None:
+            return self._matches(limit)
+        found = self._matches(KEYS_MAX + 1)
+        if found is None or sum([len(record.raw) for record in found]) > SORTED_BYTES_MAX:
+            self.give_up()
+            return None
+        return [found[at] for at in sorter.order(documents_of(found))[:limit]]
+
+    @property
+    def sorts(self) -> bool:
+        return self._lookup.sorter is not None
+
+    def _matches(self, limit: int) -> list[Record] | None:
         collection, keys_max = self._collection, self._lookup.keys_max
         records = map(collection.records.__getitem__, islice(self._rids(), keys_max + 1))
         if self._filter is None:
@@ -224,13 +243,17 @@ def _lookup_for(collection: Collection, spec: Document, wanted: Order) -> IndexL
 
 
 def remember_lookup(query: Query, winner: nodes.Node, entry: Entry | None = None) -> None:
-    """Cache a lookup for a query's shape, if its plan is a single index scan.
+    """Cache a lookup for a query's shape, if its plan is a single index scan and perhaps a sort.
 
     `entry` is the plan cache entry, if the plan had competitors. The lookup then does no more work
     than the cached plan may.
     """
-    while isinstance(winner, _PASS_THROUGH):
+    sorter = None
+    while isinstance(winner, (*_PASS_THROUGH, nodes.Sort)):
+        sorter = query.sort if isinstance(winner, nodes.Sort) else sorter
         winner = winner.children[0]
+    if sorter is not None and sorter.needs_meta:
+        return
     if not isinstance(winner, (nodes.IndexScan, nodes.CountScan)) or not _has_no_options(query):
         return
     shape, index = filter_shape(query.filter.spec), winner.index
@@ -243,7 +266,10 @@ def remember_lookup(query: Query, winner: nodes.Node, entry: Entry | None = None
     cache = cache_of(query.collection)
     if (shape, wanted) not in cache.lookups(query.collection):
         keys_max = KEYS_MAX if entry is None else min(KEYS_MAX, entry.allowance // 2)
-        cache.add_lookup((shape, wanted), _derive(index, dict(shape), wanted, keys_max))
+        lookup = _derive(index, dict(shape), wanted if sorter is None else (), keys_max)
+        if lookup is not None:
+            lookup.sorter = sorter
+        cache.add_lookup((shape, wanted), lookup)
 
 
 def _has_no_options(query: Query) -> bool:

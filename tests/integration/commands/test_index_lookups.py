@@ -9,6 +9,7 @@ import pytest
 from bson import DatetimeMS, Decimal128, Int64
 from pymongo import MongoClient
 
+from psdb.testing import Standalone
 from support.servers import Server
 
 VALUES = [0, 1, 2, 2.0, Int64(3), 2.5, float("nan"), Decimal128("1"), "a", "b", True, DatetimeMS(5)]
@@ -263,3 +264,26 @@ def test_only_whole_fields_are_copied_without_decoding(db):
     db.c.insert_one({"_id": 1, "a": [1, 2, 3], "b": {"a": 1}})
     assert db.c.find_one({}, {"b": 1, "a": {"$slice": 1}}) == {"_id": 1, "a": [1], "b": {"a": 1}}
     assert db.c.find_one({}, {"a": {"$elemMatch": {"$gt": 2}}}) == {"_id": 1, "a": [3]}
+
+
+def test_a_lookup_sorts_what_its_index_does_not():
+    def counts():
+        status = db.command("serverStatus")
+        return status["load"]["expressRequests"], status["metrics"]["operation"]["scanAndOrder"]
+
+    def page(value, **more):
+        command = {"filter": {"a": value}, "sort": {"tags": -1, "s.x": 1}, "skip": 1, "limit": 4}
+        return db.command("find", "c", **command, **more)["cursor"]["firstBatch"]
+
+    with Standalone() as member:  # a router does not report the sorts of its shards
+        db = member.client(maxPoolSize=1).t
+        db.c.create_index("a")
+        db.c.insert_many({"a": n % 5, "tags": [n % 3, 0], "s": {"x": n % 4}} for n in range(100))
+        for _ in range(8):  # the connection learns the template
+            page(0)
+        requests, sorts = counts()
+        assert [page(value) for value in range(5)] == [page(value, **GENERAL) for value in range(5)]
+        assert counts() == (requests + 5, sorts + 10)
+        db.client.admin.command("setParameter", 1, internalQueryMaxBlockingSortMemoryUsageBytes=10)
+        assert [page(0)] * 8 == [page(0) for _ in range(8)]
+        assert counts()[0] == requests + 5  # the general path spills
