@@ -4,7 +4,7 @@ The documents of a batch are concatenated. A vector holds one offset for each of
 step advances all offsets by one element, so the number of NumPy calls depends on the number of
 fields and not on the number of documents.
 
-The input must be valid BSON without duplicate field names.
+The input must be valid BSON without duplicate field names, and with sequential array keys.
 """
 
 from __future__ import annotations
@@ -64,6 +64,7 @@ _SHORT_STRING_BYTES: Final = 24
 """Strings up to this length are deduplicated as integers before any of them is decoded."""
 _MOSTLY_DISTINCT: Final = 0.9
 """Above this share of distinct strings, removing the duplicates gains nothing."""
+_NO_HEADS: Final = np.zeros(0, np.uint64)
 _BLOCK_BYTES: Final = 64
 _PADDING: Final = bytes(_BLOCK_BYTES)
 
@@ -113,9 +114,10 @@ class Buffer:
     def value_ends(self, types: Array, starts: Ints) -> Ints:
         """Return the offset after each value."""
         first = int(types[0])
-        if first != _BSON_REGEX and not (types != first).any():
-            ends: Ints = starts + _FIXED_SIZE[first]
-            return ends + self.int32[starts] if _IS_SIZED[first] else ends
+        if first != _BSON_REGEX and types.tobytes().count(first) == len(types):
+            _, fixed_size, is_sized = _BY_TYPE[first]
+            ends: Ints = starts + fixed_size
+            return ends + self.int32[starts] if is_sized else ends
         ends = starts + _FIXED_SIZE[types] + _IS_SIZED[types] * self.int32[starts]
         if len(regexes := np.flatnonzero(types == _BSON_REGEX)):
             ends[regexes] = self.string_ends(self.string_ends(starts[regexes]))
@@ -147,7 +149,7 @@ class Step(Struct, frozen=True):
     Attributes:
         rows: The containers.
         types: The BSON type of each element.
-        heads: The first eight bytes at each element's name.
+        heads: The first eight bytes at each element's name, in objects.
         name: The name, with its NUL, if all elements have the same short one, as is usual.
         starts, values, ends: The offsets of the element, of its value, and after it.
     """
@@ -211,15 +213,19 @@ class BsonValues:
                 rows = np.flatnonzero(self.types == container)
                 starts = self.offsets[rows] + 4
             types = buffer.bytes[starts]
-            if not types.all():
+            if 0 in types.tobytes():  # faster than a NumPy reduction
                 more = np.flatnonzero(types)
                 rows, starts, types = rows[more], starts[more], types[more]
             if not len(rows):
                 return
             require(len(steps) < _STEPS_MAX)
-            heads = buffer.words[names := starts + 1]
-            name = _common_string(heads)
-            values = buffer.string_ends(names) if name is None else names + len(name)
+            if container == BSON_ARRAY:
+                heads = _NO_HEADS
+                name: bytes | None = b"%d\0" % len(steps)
+            else:
+                heads = buffer.words[starts + 1]
+                name = _common_string(heads)
+            values = buffer.string_ends(starts + 1) if name is None else starts + (1 + len(name))
             ends = buffer.value_ends(types, values)
             steps.append(Step(rows, types, heads, name, starts, values, ends))
             yield steps[-1]
@@ -247,14 +253,14 @@ class BsonValues:
     @cached_property
     def _elements(self) -> tuple[Ints, BsonValues]:
         steps = list(self.walk(BSON_ARRAY))
-        lengths = np.zeros(len(self), np.int64)
-        for position, step in enumerate(steps):
-            lengths[step.rows] = position + 1
-        offsets = offsets_of(lengths)
-        found = self._missing(int(offsets[-1]))
-        for position, step in enumerate(steps):
-            at = offsets[step.rows] + position
-            found.types[at], found.offsets[at] = step.types, step.values
+        if not steps:
+            return np.zeros(len(self), np.int64), self._missing(0)
+        rows = np.concatenate([step.rows for step in steps])
+        lengths = np.bincount(rows, minlength=len(self))
+        at = offsets_of(lengths)[rows] + owners_of(np.array([len(step.rows) for step in steps]))
+        found = self._missing(len(rows))
+        found.types[at] = np.concatenate([step.types for step in steps])
+        found.offsets[at] = np.concatenate([step.values for step in steps])
         return lengths, found
 
     def scalars(self) -> Column:
