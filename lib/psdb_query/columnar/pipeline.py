@@ -13,7 +13,7 @@ from psdb_query.columnar.bson_writer import encode_documents
 from psdb_query.columnar.fallback import attempt
 from psdb_query.columnar.stages.model import Batches, ColumnStage, Needs, materialized, stream_of
 from psdb_query.stages.model import Run, Stage, close
-from psdb_query.stages.pipeline import Pipeline
+from psdb_query.stages.pipeline import Pipeline, wants_bson
 from psdb_query.stages.ports import Batch, EncodedBatch
 from psdb_query.stages.table import STAGES
 
@@ -48,9 +48,11 @@ class ColumnPipeline:
 
     def run(self, source: Batches, run: Run, *, encodes: bool = False) -> AsyncIterator[Batch]:
         """Run all stages; see `Pipeline.run`. With `encodes`, a batch may be an `EncodedBatch`."""
-        if encodes and self._first_row_stage == len(self._pipeline.stages):
-            return self._encoded(source, run)
-        documents = self._documents(source, run)
+        rest = self._pipeline.stages[self._first_row_stage :]
+        if encodes and wants_bson(rest):
+            documents = self._encoded(source, run, with_documents=bool(rest))
+        else:
+            documents = self._documents(source, run)
         return self._pipeline.run(documents, run, skip_stages=self._first_row_stage)
 
     async def run_vectorized(self, source: Batches, run: Run) -> Batches:
@@ -77,20 +79,24 @@ class ColumnPipeline:
         finally:
             await close(batches)
 
-    async def _encoded(self, source: Batches, run: Run) -> AsyncIterator[Batch]:
+    async def _encoded(
+        self, source: Batches, run: Run, *, with_documents: bool
+    ) -> AsyncIterator[Batch]:
         """Write the results as BSON. After each failure the steps shrink, until they do not pay."""
         batches, rows = self.run_vectorized(source, run), _ENCODED_ROWS_MAX
         try:
             async for batch in batches:
                 start = 0
                 while min(rows, len(batch) - start) >= _ENCODED_ROWS_MIN:
-                    raws = attempt(encode_documents, batch.take(slice(start, start + rows)))
+                    part = batch.take(slice(start, start + rows))
+                    raws = attempt(encode_documents, part)
                     await run.ports.checkpoint(rows)
                     if raws is None:
                         rows //= 4
-                    else:
-                        start += len(raws)
-                        yield EncodedBatch(raws)
+                        continue
+                    start, encoded = start + len(raws), EncodedBatch(raws)
+                    encoded.documents = part.values() if with_documents else None
+                    yield encoded
                 rest = stream_of([batch.take(slice(start, None))])
                 async for documents in materialized(rest, Needs(), run):
                     yield documents

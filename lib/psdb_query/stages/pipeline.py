@@ -141,13 +141,18 @@ def _leading(stages: tuple[Stage, ...]) -> LeadingStages:
     return LeadingStages(match, after_match, sort, after_sort, limit)
 
 
+def wants_bson(stages: Sequence[Stage]) -> bool:
+    """Return whether the last stages of a pipeline with encoded results would only encode."""
+    return all(STAGES[stage.name].takes_bson for stage in stages)
+
+
 def gains_from_columns(stages: Sequence[Stage], *, encodes: bool) -> bool:
     """Return whether vectorized execution can avoid decoding every input document in full.
 
     `encodes` means that the results are wanted as BSON.
     """
     vectorized = list(takewhile(lambda stage: STAGES[stage.name].vectorized, stages))
-    if encodes and 0 < len(vectorized) == len(stages):
+    if encodes and vectorized and wants_bson(stages[len(vectorized) :]):
         return True
     return needed_paths(stages) is not None or any(STAGES[s.name].selects for s in vectorized)
 

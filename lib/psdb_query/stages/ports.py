@@ -30,7 +30,13 @@ A `MetaBatch` also carries metadata; see `psdb_query.stages.meta`.
 
 
 class EncodedBatch(list[Any]):
-    """The BSON of some results, which a pipeline yields in place of a batch only if asked to."""
+    """The BSON of some results, which a pipeline yields in place of a batch only if asked to.
+
+    Attributes:
+        documents: The same results decoded, if they go to a stage that `takes_bson`.
+    """
+
+    documents: Batch | None = None
 
 
 class ForeignSource(Protocol):

@@ -48,6 +48,7 @@ class StageDefinition(Struct, frozen=True):
         vectorized: The module of `psdb_query.columnar.stages` with its vectorized form, if any.
         selects: Can drop, reorder or aggregate documents after reading only some of their fields.
         blocks: Has a vectorized form that reads its whole input before it outputs anything.
+        takes_bson: Would encode its input, so it accepts an `EncodedBatch`.
 
     """
 
@@ -74,6 +75,7 @@ class StageDefinition(Struct, frozen=True):
     vectorized: str | None = None
     selects: bool = False
     blocks: bool = False
+    takes_bson: bool = False
 
     def not_first_error(self, name: str) -> MongoError:
         """Return the error for a `first_only` stage in another position."""
@@ -166,7 +168,7 @@ STAGES: Final[dict[str, StageDefinition]] = {
     ),
     "$out": StageDefinition(
         "output", on_shard=False, last_only=True, writes=True, foreign=True, in_facet=False,
-        in_sub_pipeline=False, in_view=False, in_transaction=False,
+        in_sub_pipeline=False, in_view=False, in_transaction=False, takes_bson=True,
     ),
     "$planCacheStats": _server("diagnostics", on_every_shard=True),
     "$project": _PROJECTION,

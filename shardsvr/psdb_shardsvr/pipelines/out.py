@@ -6,7 +6,7 @@ documents or the new ones.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterable, Iterator
 from typing import TYPE_CHECKING, Final
 
 from psdb_base import bson_codec
@@ -14,7 +14,7 @@ from psdb_base.batching import cache_sized
 from psdb_base.pausing import LARGE_BYTES, pausable
 from psdb_query.context import Env
 from psdb_query.stages.output import OutTarget
-from psdb_query.stages.ports import Batch
+from psdb_query.stages.ports import Batch, EncodedBatch
 from psdb_server.arguments.namespaces import OUT_PREFIX, check_new_collection_name
 from psdb_server.arguments.out_target import replacement_options
 from psdb_server.auth.grants import Access
@@ -132,7 +132,10 @@ def _encoded_units(batch: Batch) -> Iterator[tuple[list[bytes], Batch]]:
     """Yield the BSON and the documents of each write unit. A large document has its own."""
     raws: list[bytes] = []
     size = start = 0
-    for raw in map(bson_codec.encode, batch):
+    encoded: Iterable[bytes] = map(bson_codec.encode, batch)
+    if type(batch) is EncodedBatch:
+        encoded, batch = batch, batch.documents or []
+    for raw in encoded:
         size += len(raw)
         if raws and (len(raws) == UNIT_DOCUMENTS or size >= LARGE_BYTES):
             yield raws, batch[start : start + len(raws)]

@@ -87,6 +87,20 @@ def test_row_execution_gives_the_same_bytes(monkeypatch, written, bytes_max):
     on_deployment(scenario)
 
 
+@pytest.mark.parametrize("change", [{"$set": {"copy": "$v"}}, {"$unset": "v"}])
+def test_out_stores_what_the_writer_has_encoded(written, change):
+    async def scenario(server):
+        server = server.on_shard()
+        await server.run({"insert": "c", "documents": list(documents())})
+        expected = await results(server, [change], vectorized=False)
+        await results(server, [change, {"$out": "c"}], vectorized=True)
+        assert sum(written) == COUNT
+        assert await results(server, [], vectorized=False) == expected
+        assert (await server.run({"validate": "c", "full": True}))["valid"]
+
+    on_deployment(scenario)
+
+
 def test_a_result_that_is_nested_too_deeply_is_refused(written):
     deep = {}
     for _ in range(170):
