@@ -140,7 +140,7 @@ def _memory(results: Results) -> list[str]:
     method = (
         f"In each round of `bench/memory.py`, four clients send {memory['megabytes']:.0f} MB "
         "commands to `psdb up`, some of which fail. They leave cursors open and drop their data. "
-        "Garbage collector (GC) pauses are CPU time. The machine was busy."
+        "Garbage collector (GC) pauses are CPU time."
     )
     return ["## Memory after large commands", method, table(("Measurement", "Value"), rows)]
 

@@ -15,6 +15,7 @@ from pymongo.errors import OperationFailure
 
 from support.replication_kit import Replicas
 from support.servers import RawClient, Server
+from support.waiting import wait_until
 
 ACCOUNTS = 5
 TRANSFERS = 30
@@ -99,9 +100,13 @@ def test_transactions_appear_in_diagnostics(replica_set: Replicas) -> None:
         session.commit_transaction()
         after = client.admin.command("serverStatus")["transactions"]
         assert after["totalCommitted"] == before["totalCommitted"] + 1
-    text = replica_set.members[0].log_text()
-    lines = [json.loads(line) for line in text.splitlines() if '"id":51802' in line]
-    assert any(line["attr"]["terminationCause"] == "committed" for line in lines)
+
+    def is_logged() -> bool:  # a thread writes the log, possibly after the reply
+        *complete, _ = replica_set.members[0].log_text().split("\n")
+        lines = [json.loads(line) for line in complete if '"id":51802' in line]
+        return any(line["attr"]["terminationCause"] == "committed" for line in lines)
+
+    wait_until(is_logged)
 
 
 def test_an_expired_transaction_is_aborted(replica_set: Replicas) -> None:
