@@ -408,7 +408,7 @@ class Collection:
     def purge_tombstone(self, rid: int) -> None:
         """Discard the tombstone of a deleted record that no reader can see any longer."""
         if (tombstone := self.tombstones.pop(rid, None)) is not None:
-            if type(tombstone[1].doc) is dict:
+            if tombstone[1].is_decoded:
                 DOCUMENT_CACHE.discard(tombstone[1])
             self._stale += 1
             if self._stale > _ORDER_SLACK and self._stale * 2 > len(self._order):
