@@ -1,4 +1,4 @@
-"""Vectorized execution on a server: `explain`, errors and limits."""
+"""Vectorized execution on a server: `explain`, errors, limits, transactions and collation."""
 
 from __future__ import annotations
 
@@ -87,3 +87,34 @@ def test_many_results_of_an_index_scan(numbers, last):
     plan = report["stages"][0]["$cursor"] if "stages" in report else report
     assert plan["executionStats"]["totalKeysExamined"] >= expected
     assert "$count" in last or report["vectorizedStages"][0]["vectorizedDocs"] == expected
+
+
+def test_a_transaction_sees_its_own_writes_and_no_later_ones(db):
+    numbers = db.c
+    numbers.insert_many([{"_id": n, "a": n % 7} for n in range(COUNT)])
+    pipeline = [{"$group": {"_id": None, "total": {"$sum": "$a"}}}]
+
+    def total(session=None):
+        return next(numbers.aggregate(pipeline, session=session))["total"]
+
+    before = sum(n % 7 for n in range(COUNT))
+    assert total() == before
+    assert "vectorizedStages" in repr(explain(numbers, pipeline))
+    with numbers.database.client.start_session() as session, session.start_transaction():
+        assert total(session) == before
+        numbers.update_one({"_id": 0}, {"$inc": {"a": 1000}})
+        assert total(session) == before
+        numbers.update_one({"_id": 1}, {"$inc": {"a": 10}}, session=session)
+        numbers.delete_one({"_id": 2}, session=session)
+        assert (total(session), total()) == (before + 8, before + 1000)
+    assert total() == before + 1008
+
+
+def test_a_collation_decides_which_strings_are_equal(numbers):
+    numbers.insert_one({"s": "S1"})
+    pipeline = [{"$group": {"_id": "$s"}}, {"$count": "n"}]
+    any_case = {"locale": "en", "strength": 2}
+    assert list(numbers.aggregate(pipeline)) == [{"n": COUNT + 1}]
+    assert list(numbers.aggregate(pipeline, collation=any_case)) == [{"n": COUNT}]
+    assert numbers.count_documents({"s": "s1"}) == 1
+    assert numbers.count_documents({"s": "s1"}, collation=any_case) == 2
