@@ -6,23 +6,18 @@ option that PSDB does not implement is rejected by name.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 from itertools import zip_longest
-from pathlib import Path
 from typing import Any, Final, TypeAlias
 
 from psdb.cli.compatibility_flags import WITHOUT_EFFECT
+from psdb.cli.config_reader import ConfigError, Settings, boolean, read_settings
 from psdb.cli.messages import print_error
 from psdb.cli.server_options import DEFAULT_PORTS
 from psdb.cli.tls_options import CONFIG_FLAGS, CONFIG_SWITCHES
 
 Rule: TypeAlias = Callable[[Any, str], list[str]]
 """Converts an option's value to flags, given the subcommand."""
-
-
-class ConfigError(Exception):
-    """The configuration file is unreadable or contains an unsupported option."""
 
 
 def flag(name: str) -> Rule:
@@ -32,20 +27,14 @@ def flag(name: str) -> Rule:
 
 def switch(name: str, on: object) -> Rule:
     """Return a rule that sets the flag if the boolean option equals `on`."""
-
-    def rule(value: Any, _command: str) -> list[str]:
-        if type(value) is not bool:
-            raise ConfigError("must be true or false")
-        return [name] if value is on else []
-
-    return rule
+    return lambda value, _command: [name] if boolean(value) is on else []
 
 
 def _only(*allowed: object) -> Rule:
     """Return a rule that accepts only the values that describe what PSDB always does."""
 
     def rule(value: Any, _command: str) -> list[str]:
-        if value not in allowed:
+        if (boolean(value) if type(allowed[0]) is bool else value) not in allowed:
             choices = " or ".join(str(choice).lower() for choice in allowed)
             raise ConfigError(f"must be {choices}; PSDB supports no other value")
         return []
@@ -60,9 +49,9 @@ def _authorization(value: Any, _command: str) -> list[str]:
 
 
 def _verbosity(value: Any, _command: str) -> list[str]:
-    if type(value) is not int or not 0 <= value <= 5:
+    if value not in ("0", "1", "2", "3", "4", "5"):
         raise ConfigError("must be a number from 0 to 5")
-    return ["-v"] * value
+    return ["-v"] * int(value)
 
 
 def _set_name(value: Any, command: str) -> list[str]:
@@ -70,9 +59,8 @@ def _set_name(value: Any, command: str) -> list[str]:
 
 
 def _mode(value: Any, _command: str) -> list[str]:
-    # YAML parses an unquoted `off` as false.
-    levels = {"off": 0, False: 0, "slowOp": 1, "all": 2}
-    if type(value) not in (bool, str) or value not in levels:
+    levels = {"off": 0, "false": 0, "slowOp": 1, "all": 2}
+    if type(value) is not str or value not in levels:
         raise ConfigError("must be off, slowOp or all")
     return [f"--profile={levels[value]}"] if levels[value] else []
 
@@ -84,11 +72,9 @@ def _role(value: Any, command: str) -> list[str]:
 
 
 def _text(value: Any) -> str:
-    if type(value) is bool:
-        return "true" if value else "false"
-    if type(value) not in (float, int, str):
+    if type(value) is not str:
         raise ConfigError("must be a string, number or boolean")
-    return str(value)
+    return value
 
 
 OPTIONS: Final[dict[str, Rule]] = (
@@ -172,46 +158,19 @@ def flag_value(argv: list[str], *names: str) -> str | None:
     return result
 
 
-def settings_in(argv: list[str]) -> dict[str, Any]:
+def settings_in(argv: list[str]) -> Settings:
     """Return the options in a command line's configuration file by dotted name, unvalidated."""
     path = _path_in(argv)
-    return {} if path is None else _load(path)
+    return {} if path is None else read_settings(path)
 
 
 def _path_in(argv: list[str]) -> str | None:
     return flag_value(argv, "--config", "-f")
 
 
-_PASTED: Final = re.compile(r"^[ \xa0]*(\w+:[ \xa0]*)?", re.MULTILINE)
-"""Indentation and key separators, where text pasted from a web page has no-break spaces."""
-
-
-def _plain_spaces(match: re.Match[str]) -> str:
-    return match[0].replace("\xa0", " ")
-
-
-def _load(path: str) -> dict[str, Any]:
-    import yaml
-
-    from psdb.tools.transfer.text_encoding import detect_encoding
-
-    try:
-        data = Path(path).read_bytes()
-        content = yaml.safe_load(_PASTED.sub(_plain_spaces, data.decode(detect_encoding(data))))
-    except (OSError, UnicodeDecodeError) as error:
-        raise ConfigError(f"cannot read the configuration file {path}: {error}") from None
-    except yaml.YAMLError as error:
-        raise ConfigError(f"{path} is not valid YAML: {' '.join(str(error).split())}") from None
-    if content is None:
-        return {}
-    if type(content) is not dict:
-        raise ConfigError(f"{path} must contain a YAML mapping of options")
-    return dict(_flattened(content))
-
-
 def flags_of(path: str, command: str, rules: dict[str, Rule] = OPTIONS) -> list[str]:
     flags: list[str] = []
-    for name, value in _load(path).items():
+    for name, value in read_settings(path).items():
         rule = rules.get(name)
         parameter = name.removeprefix("setParameter.")
         try:
@@ -228,14 +187,3 @@ def flags_of(path: str, command: str, rules: dict[str, Rule] = OPTIONS) -> list[
         except ConfigError as error:
             raise ConfigError(f"{path}: the option '{name}' {error}") from None
     return flags
-
-
-def _flattened(content: dict[Any, Any], prefix: str = "") -> list[tuple[str, Any]]:
-    settings: list[tuple[str, Any]] = []
-    for key, value in content.items():
-        name = f"{prefix}{key}"
-        if type(value) is dict:
-            settings += _flattened(value, f"{name}.")
-        else:
-            settings.append((name, value))
-    return settings

@@ -54,7 +54,8 @@ def build_up_parser() -> argparse.ArgumentParser:
 
 def parse(argv: list[str], parser: argparse.ArgumentParser | None = None) -> argparse.Namespace:
     """Parse a command line and its configuration file. Exits with code 2 if either is invalid."""
-    from psdb.cli.config_file import ConfigError, expanded
+    from psdb.cli.config_file import expanded
+    from psdb.cli.config_reader import ConfigError
 
     parser = parser or build_parser()
     try:

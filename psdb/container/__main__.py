@@ -2,7 +2,7 @@
 
 import sys
 
-from psdb.cli.config_file import ConfigError
+from psdb.cli.config_reader import ConfigError
 from psdb.cli.exit_codes import EXIT_BAD_OPTIONS
 from psdb.cli.messages import print_error
 from psdb.cli.passwords import hide_passwords

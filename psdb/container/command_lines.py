@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from psdb.cli.config_file import flag_value, implies_auth, settings_in
+from psdb.cli.config_reader import boolean
 from psdb.cli.messages import print_error
 from psdb.cli.server_options import DEFAULT_PORTS
 from psdb.launch import data_directory
@@ -36,7 +37,9 @@ def as_psdb(arguments: list[str]) -> list[str]:
     has_address = settings.get("net.bindIp") or settings.get("net.bindIpAll") is not None
     if not has_address and not names & {"--bind_ip", "--bind_ip_all"}:
         defaults.append("--bind_ip_all")
-    in_transition = "--transitionToAuth" in names or settings.get("security.transitionToAuth")
+    in_transition = "--transitionToAuth" in names or boolean(
+        settings.get("security.transitionToAuth", "false")
+    )
     if implies_auth(flags) and not in_transition and "--auth" not in names:
         defaults.append("--auth")
     if program == "mongos" or "--configdb" in names or "sharding.configDB" in settings:

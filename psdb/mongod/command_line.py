@@ -11,7 +11,8 @@ import re
 from typing import Final
 
 from psdb.cli import config_file
-from psdb.cli.config_file import ConfigError, flag_value
+from psdb.cli.config_file import flag_value
+from psdb.cli.config_reader import ConfigError
 from psdb.cli.options import Parser, parse
 from psdb.cli.server_options import DEFAULT_PORTS
 

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 from pymongo import MongoClient
 
-from psdb.cli.config_file import ConfigError, expanded
+from psdb.cli.config_file import expanded
+from psdb.cli.config_reader import ConfigError
 from psdb.cli.options import parse
 from psdb.launch.child_arguments import command_line
 from psdb.launch.layout import Layout
 from psdb.launch.shape import Shape
+from support.errors import code_of
 from support.servers import Server
 
 WHOLE = """
@@ -28,6 +32,7 @@ operationProfiling: {mode: "off", slowOpThresholdMs: 20, slowOpSampleRate: 0.5}
 processManagement: {fork: false}
 setParameter: {ttlMonitorSleepSecs: 5, enableTestCommands: true}
 """
+AUTHORIZED = "security:\n  authorization: enabled\n"
 
 
 def written(tmp_path: Path, text: str) -> str:
@@ -68,6 +73,17 @@ def test_flags_win_over_the_file(tmp_path: Path) -> None:
         ("nonsense: 1", "nonsense"),
         ("a: [", "not valid YAML"),
         ("- 1", "must contain a YAML mapping"),
+        (AUTHORIZED + "  authorization: disabled", "duplicate key: security.authorization"),
+        (AUTHORIZED + AUTHORIZED, "duplicate key: security.authorization"),
+        (AUTHORIZED + "security.authorization: disabled", "duplicate key: security.authorization"),
+        (AUTHORIZED + "security:", "'security' is repeated without options"),
+        ("security:\n" + AUTHORIZED, "'security' is repeated without options"),
+        ("net: {port: 1}\n---\n" + AUTHORIZED, "one YAML document"),
+        ("security: {<<: {authorization: enabled}}", "security.<<.authorization"),
+        ("security: {authorization: }", "security.authorization"),
+        ("setParameter: {a: 1, a: 2}", "duplicate key: setParameter.a"),
+        ("setParameter: {a: 1}\nsetParameter: {b: 2}", "duplicate key: setParameter"),
+        ("net: &loop {net: *loop}", "does not name an option"),
     ],
 )
 def test_invalid_options_are_rejected_by_name(tmp_path: Path, text: str, named: str) -> None:
@@ -138,3 +154,39 @@ def test_the_file_of_mongodbs_packages(tmp_path: Path, capsys: pytest.CaptureFix
     assert (options.port, options.dbpath) == (27017, f"{tmp_path}/data")
     (warning,) = capsys.readouterr().err.splitlines()
     assert "'processManagement.timeZoneInfo' has no effect" in warning
+
+
+@pytest.mark.parametrize(
+    "rest",
+    [
+        "security:\n  javascriptEnabled: false",
+        "security.javascriptEnabled: 'false'",
+        "security: {}\nsecurity: {javascriptEnabled: {value: false}}\n---\n",
+        "systemLog: {quiet: &no false}\nsecurity: {javascriptEnabled: *no}",
+    ],
+)
+def test_repeated_sections_are_merged(tmp_path: Path, rest: str) -> None:
+    options = parse(["shardsvr", "-f", written(tmp_path, AUTHORIZED + rest)])
+    assert (options.auth, options.noscripting) == (True, True)
+
+
+@pytest.mark.parametrize("name", ["007", "on", "1.10", "1_000", "2024-01-01"])
+def test_a_value_keeps_its_spelling(tmp_path: Path, name: str) -> None:
+    path = written(tmp_path, f"replication:\n  replSetName: {name}")
+    assert parse(["shardsvr", "-f", path]).replSet == name
+
+
+def test_a_repeated_section_keeps_authorization_on(tmp_path: Path) -> None:
+    path = written(tmp_path, AUTHORIZED + "security:\n  javascriptEnabled: false")
+    server = Server(["shardsvr", "-f", path, "--dbpath", str(tmp_path / "data")], tmp_path / "data")
+    with server, MongoClient(server.uri) as client:
+        assert code_of(lambda: client.test.c.insert_one({})) == 13
+
+
+@pytest.mark.parametrize("module", ["psdb.mongod", "psdb.container"])
+def test_the_launcher_and_the_image_refuse_a_repeated_option(tmp_path: Path, module: str) -> None:
+    path = written(tmp_path, AUTHORIZED + "  authorization: disabled")
+    command = [sys.executable, "-m", module, "mongod", "-f", path, "--dbpath", tmp_path]
+    result = subprocess.run(command, capture_output=True, text=True, timeout=60)
+    assert result.returncode == 2
+    assert "duplicate key: security.authorization" in result.stderr

@@ -1,0 +1,98 @@
+"""The syntax of MongoDB's configuration files.
+
+MongoDB reads YAML as a list of options rather than as a mapping: sections with the same name are
+merged, an option may appear only once, and every value is text until its option interprets it.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, Final, TypeAlias
+
+Settings: TypeAlias = dict[str, Any]
+"""Maps an option's dotted name to its text, to a list of texts, or to None if it has no value."""
+
+_PASTED: Final = re.compile(r"^[ \xa0]*(\w+:[ \xa0]*)?", re.MULTILINE)
+"""Indentation and key separators, where text pasted from a web page has no-break spaces."""
+_DEPTH_MAX: Final = 16
+"""Deeper than any option. It ends the walk through an alias that contains itself."""
+_TRUE: Final = ("true", "yes", "on", "1")
+_FALSE: Final = ("false", "no", "off", "0")
+
+
+class ConfigError(Exception):
+    """The configuration file is unreadable or contains an unsupported option."""
+
+
+def read_settings(path: str) -> Settings:
+    """Return the options in a file. Raises ConfigError if it is unreadable or ambiguous."""
+    from psdb.tools.transfer.text_encoding import detect_encoding
+
+    try:
+        data = Path(path).read_bytes()
+        text = data.decode(detect_encoding(data))
+    except (OSError, UnicodeDecodeError) as error:
+        raise ConfigError(f"cannot read the configuration file {path}: {error}") from None
+    text = _PASTED.sub(lambda match: match[0].replace("\xa0", " "), text)
+    try:
+        return _unique(_yaml_options(text))
+    except ConfigError as error:
+        raise ConfigError(f"{path}: {error}") from None
+
+
+def boolean(value: Any) -> bool:
+    if type(value) is not str or value.lower() not in (*_TRUE, *_FALSE):
+        raise ConfigError("must be true or false")
+    return value.lower() in _TRUE
+
+
+def _unique(options: Iterator[tuple[str, Any]]) -> Settings:
+    settings: Settings = {}
+    for name, value in options:
+        if name in settings:
+            raise ConfigError(f"duplicate key: {name}")
+        settings[name] = value
+    for name, value in settings.items():
+        if value is None and any(other.startswith(f"{name}.") for other in settings):
+            raise ConfigError(f"the section '{name}' is repeated without options; remove it")
+    return settings
+
+
+def _yaml_options(text: str) -> Iterator[tuple[str, Any]]:
+    import yaml
+
+    try:
+        documents = [node for node in yaml.compose_all(text, yaml.SafeLoader) if not _is_null(node)]
+    except (yaml.YAMLError, RecursionError) as error:
+        raise ConfigError(f"not valid YAML: {' '.join(str(error).split())}") from None
+    if len(documents) > 1:
+        # MongoDB ignores all but the first, which could drop an option that restricts access.
+        raise ConfigError("the options must be in one YAML document; remove the line '---'")
+    for document in documents:
+        if document.id != "mapping":
+            raise ConfigError("the file must contain a YAML mapping of options")
+        if [key.value for key, _ in document.value].count("setParameter") > 1:
+            raise ConfigError("duplicate key: setParameter")  # one option, whose value is a mapping
+        yield from _flattened(document, ())
+
+
+def _flattened(mapping: Any, section: tuple[str, ...]) -> Iterator[tuple[str, Any]]:
+    for key, node in mapping.value:
+        if key.id != "scalar" or len(section) > _DEPTH_MAX:
+            raise ConfigError(f"line {key.start_mark.line + 1} does not name an option")
+        path = (*section, key.value)
+        name = ".".join(section if key.value == "value" and section else path)
+        if node.id == "mapping":
+            yield from _flattened(node, path)
+        elif node.id == "sequence":
+            yield name, [item.value for item in node.value]
+        elif name.startswith("setParameter.") and node.tag.endswith(":bool"):
+            yield name, str(boolean(node.value)).lower()
+        else:
+            yield name, None if _is_null(node) else node.value
+
+
+def _is_null(node: Any) -> bool:
+    return bool(node.tag.endswith(":null"))
