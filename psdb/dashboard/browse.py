@@ -13,7 +13,7 @@ from psdb.dashboard.editing import document_key
 from psdb.dashboard.index_advice import suggest_indexes
 from psdb.dashboard.queries import QUERY_MS, Query, query_of
 from psdb.dashboard.sessions import Session
-from psdb.tools.transfer.json_writer import to_json
+from psdb.tools.transfer.extended_json.writer import to_json
 from psdb_base import bson_codec
 from psdb_base.values import Document
 

@@ -14,8 +14,8 @@ from bson.objectid import ObjectId
 from bson.regex import Regex
 
 from psdb.dashboard.errors import BadRequestError
-from psdb.tools.transfer.json_values import JsonSyntaxError, parse_document
-from psdb.tools.transfer.json_writer import to_json
+from psdb.tools.transfer.extended_json.values import JsonSyntaxError, parse_document
+from psdb.tools.transfer.extended_json.writer import to_json
 from psdb_base import bson_codec
 
 _IDENTIFIER: Final = re.compile(r"[$A-Za-z_][\w$]*", re.ASCII)

@@ -10,11 +10,11 @@ from psdb.cli.messages import error_summary
 from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.queries import collection_of, query_of
 from psdb.dashboard.sessions import Session
-from psdb.tools.transfer.exporter import export_documents
-from psdb.tools.transfer.json_writer import to_json
-from psdb.tools.transfer.loader import LoadResult, load
+from psdb.tools.transfer.exporting.exporter import export_documents
+from psdb.tools.transfer.extended_json.writer import to_json
+from psdb.tools.transfer.importing.loader import LoadResult, load
+from psdb.tools.transfer.importing.reader import read_input
 from psdb.tools.transfer.options import ExportOptions, ReadOptions, WriteOptions
-from psdb.tools.transfer.reader import read_input
 from psdb_base.values import Document
 
 UPLOAD_BYTES_MAX: Final = 256 * 2**20

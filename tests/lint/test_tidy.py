@@ -138,7 +138,10 @@ BANNED_IMPORTS = {
     "tempfile": TESTS
     | EMBEDDED
     | {"psdb/dashboard/web.py", "lib/psdb_world/platforms/windows.py"}
-    | {f"psdb/tools/transfer/{name}.py" for name in ("output_file", "spool", "workbook_writer")},
+    | {
+        f"psdb/tools/transfer/{name}.py"
+        for name in ("exporting/output_file", "spool", "workbooks/writer")
+    },
     "threading": (
         REAL_WORLD | SCRIPTS | TESTS | EMBEDDED | DASHBOARD | SYNC | {"psdb/container/initdb.py"}
     ),

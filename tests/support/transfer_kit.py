@@ -5,9 +5,9 @@ from __future__ import annotations
 import io
 from typing import Any, NamedTuple
 
-from psdb.tools.transfer.exporter import export_documents
+from psdb.tools.transfer.exporting.exporter import export_documents
+from psdb.tools.transfer.importing.reader import read_input
 from psdb.tools.transfer.options import ExportOptions, ReadOptions
-from psdb.tools.transfer.reader import read_input
 from psdb_base import bson_codec
 
 

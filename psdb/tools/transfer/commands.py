@@ -13,12 +13,12 @@ from psdb.cli.messages import print_error
 from psdb.cli.progress import Progress
 from psdb.tools.transfer.connection import open_collection
 from psdb.tools.transfer.errors import TransferError, UsageError
-from psdb.tools.transfer.exporter import export_documents, find_documents
-from psdb.tools.transfer.json_writer import to_json
-from psdb.tools.transfer.loader import LoadResult, load
+from psdb.tools.transfer.exporting.exporter import export_documents, find_documents
+from psdb.tools.transfer.exporting.output_file import open_output
+from psdb.tools.transfer.extended_json.writer import to_json
+from psdb.tools.transfer.importing.loader import LoadResult, load
+from psdb.tools.transfer.importing.reader import CheckedInput, read_input
 from psdb.tools.transfer.options import ExportOptions, ReadOptions, WriteOptions
-from psdb.tools.transfer.output_file import open_output
-from psdb.tools.transfer.reader import CheckedInput, read_input
 from psdb.tools.transfer.text_encoding import detect_encoding
 
 _PREVIEW_DOCUMENTS: Final = 5

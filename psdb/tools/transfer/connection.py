@@ -13,7 +13,7 @@ from pymongo.errors import ConfigurationError, InvalidName
 
 from psdb.tools.connecting import arguments
 from psdb.tools.transfer.errors import UsageError
-from psdb.tools.transfer.exporter import parse_argument
+from psdb.tools.transfer.exporting.exporter import parse_argument
 from psdb_base import bson_codec
 
 _SERVER_SELECTION_MS: Final = 10_000

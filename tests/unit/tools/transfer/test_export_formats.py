@@ -10,10 +10,10 @@ import pytest
 from bson import Binary, Code, Decimal128, Int64, MaxKey, MinKey, ObjectId, Regex, Timestamp
 from bson.datetime_ms import DatetimeMS
 
-from psdb.tools.transfer import workbook_writer
 from psdb.tools.transfer.errors import TransferError
-from psdb.tools.transfer.exporter import export_documents
+from psdb.tools.transfer.exporting.exporter import export_documents
 from psdb.tools.transfer.options import ExportOptions
+from psdb.tools.transfer.workbooks import writer as workbook_writer
 from psdb_base import bson_codec
 from psdb_base.values import UNDEFINED, DBPointer, RawRegex, Symbol
 from support.transfer_kit import export, read, same_bson

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from psdb.tools.transfer import json_reader
 from psdb.tools.transfer.errors import TransferError
+from psdb.tools.transfer.extended_json import reader as json_reader
+from psdb.tools.transfer.importing.reader import read_input
 from psdb.tools.transfer.options import ReadOptions
-from psdb.tools.transfer.reader import read_input
 
 pytestmark = pytest.mark.slow
 

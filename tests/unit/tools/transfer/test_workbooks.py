@@ -11,8 +11,8 @@ import pytest
 from bson.datetime_ms import DatetimeMS
 from xlsxwriter import Workbook
 
-from psdb.tools.transfer import workbook_limits
 from psdb.tools.transfer.errors import TransferError
+from psdb.tools.transfer.workbooks import limits
 from support.transfer_kit import check, read, same_bson
 
 ROWS = [
@@ -127,7 +127,7 @@ def test_limits_apply_before_a_sheet_is_loaded(monkeypatch: pytest.MonkeyPatch) 
     with pytest.raises(TransferError, match="spans 1,000,000 rows and 90 columns"):
         read(ods(repeated))
     data = xlsx(ROWS)
-    monkeypatch.setattr(workbook_limits, "WORKBOOK_BYTES_MAX", len(data) + 1)
+    monkeypatch.setattr(limits, "WORKBOOK_BYTES_MAX", len(data) + 1)
     with pytest.raises(TransferError, match="uncompressed, and the limit is"):
         read(data)
 

@@ -11,20 +11,20 @@ from typing import Any, Final
 
 from bson.datetime_ms import DatetimeMS
 
-from psdb.tools.transfer import cell_kinds
-from psdb.tools.transfer.column_profile import ColumnProfile
-from psdb.tools.transfer.declared_types import (
+from psdb.tools.transfer.cells import kinds
+from psdb.tools.transfer.cells.column_profile import ColumnProfile
+from psdb.tools.transfer.cells.declared_types import (
     PARSE_ERRORS,
     DeclaredType,
     declared_type,
     split_heading,
 )
+from psdb.tools.transfer.cells.inference import ColumnType, TypeInference, cell_text
 from psdb.tools.transfer.errors import Problem, TransferError, UsageError, excerpt
-from psdb.tools.transfer.field_paths import FieldPath, check_paths, field_path, set_path
-from psdb.tools.transfer.header import SAMPLE_ROWS, find_header
-from psdb.tools.transfer.inference import ColumnType, TypeInference, cell_text
 from psdb.tools.transfer.options import ReadOptions
-from psdb.tools.transfer.table import Row, Table, is_blank
+from psdb.tools.transfer.tables.field_paths import FieldPath, check_paths, field_path, set_path
+from psdb.tools.transfer.tables.header import SAMPLE_ROWS, find_header
+from psdb.tools.transfer.tables.table import Row, Table, is_blank
 from psdb_base import bson_codec
 from psdb_base.errors import MongoError
 
@@ -112,7 +112,7 @@ class TableReader:
             suspect, remedy = names[0], f"if it is a title, add --skipLines {line}"
         else:
             # Whole numbers beside other names are usually years.
-            numbers = [name for name in names if cell_kinds.classify(name) in cell_kinds.ANY_NUMBER]
+            numbers = [name for name in names if kinds.classify(name) in kinds.ANY_NUMBER]
             if self._options.header_line or (numbers != names and all(map(str.isdigit, numbers))):
                 return
             suspect, remedy = numbers[0], "if the table has no header, give --fields"
@@ -236,6 +236,6 @@ class TableReader:
 
     def _normalize_number(self, column: _Column, text: str) -> str:
         decimal = self._options.decimal or self._inference.declared_separator(column.profile)
-        if decimal is None or cell_kinds.classify(text) not in cell_kinds.NUMBERS[decimal]:
+        if decimal is None or kinds.classify(text) not in kinds.NUMBERS[decimal]:
             return text
-        return cell_kinds.normalize_number(text, decimal)
+        return kinds.normalize_number(text, decimal)

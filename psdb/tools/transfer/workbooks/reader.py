@@ -9,11 +9,11 @@ from datetime import date, datetime, time, timedelta
 from itertools import islice
 from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
-from psdb.tools.transfer import workbook_limits
 from psdb.tools.transfer.errors import Problem, TransferError
 from psdb.tools.transfer.options import ReadOptions
 from psdb.tools.transfer.sources import ARCHIVE_ERRORS, ZIP_SIGNATURE, first_bytes
-from psdb.tools.transfer.table import Row, Table, is_blank
+from psdb.tools.transfer.tables.table import Row, Table, is_blank
+from psdb.tools.transfer.workbooks import limits
 
 if TYPE_CHECKING:
     from python_calamine import CalamineSheet, CalamineWorkbook
@@ -51,13 +51,13 @@ def open_workbook(file: BinaryIO, options: ReadOptions) -> Table:
 
 def _check(file: BinaryIO) -> tuple[str, int]:
     """Enforce the limits; return the format and the number of cells with formula errors."""
-    workbook_limits.check_size(file.seek(0, io.SEEK_END))
+    limits.check_size(file.seek(0, io.SEEK_END))
     if first_bytes(file).startswith(_XLS_SIGNATURE):
         return "XLS", 0
     with zipfile.ZipFile(file) as archive:
         for member, kind in _FORMATS.items():
             if member in archive.namelist():
-                return kind, workbook_limits.check_archive(archive)
+                return kind, limits.check_archive(archive)
     raise TransferError(
         "the file is not an .xlsx, .xls or .ods workbook; save it as one, or as CSV"
     )

@@ -11,7 +11,7 @@ from bson import Binary, Code, Decimal128, MaxKey, MinKey, ObjectId, Regex
 from bson.datetime_ms import DatetimeMS
 
 from psdb.tools.transfer.errors import excerpt
-from psdb.tools.transfer.json_writer import to_json
+from psdb.tools.transfer.extended_json.writer import to_json
 from psdb.tools.transfer.options import ExportOptions
 from psdb_base.exact_codec import regex_options
 from psdb_base.values import RawRegex, Symbol

@@ -14,8 +14,8 @@ from pymongo.collection import Collection
 from pymongo.errors import BulkWriteError
 
 from psdb.tools.transfer.errors import Problem, TransferError
+from psdb.tools.transfer.importing.reader import CheckedInput, size_error
 from psdb.tools.transfer.options import WriteOptions
-from psdb.tools.transfer.reader import CheckedInput, size_error
 from psdb_base import bson_codec
 from psdb_base.values import Document
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Final, TextIO
 
 from psdb.tools.transfer.errors import TransferError, excerpt
-from psdb.tools.transfer.json_values import JsonSyntaxError, parse_document
+from psdb.tools.transfer.extended_json.values import JsonSyntaxError, parse_document
 
 _CHUNK_CHARACTERS: Final = 256 * 1024
 _DOCUMENT_CHARACTERS_MAX: Final = 256 * 1024 * 1024

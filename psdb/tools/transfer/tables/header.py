@@ -6,7 +6,7 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
-from psdb.tools.transfer.table import Row, is_blank
+from psdb.tools.transfer.tables.table import Row, is_blank
 
 SAMPLE_ROWS: Final = 200
 _PREAMBLE_ROWS_MAX: Final = 50

@@ -10,11 +10,11 @@ from functools import partial
 from itertools import islice
 from typing import BinaryIO, Final
 
-from psdb.tools.transfer.delimiters import detect_delimiter
 from psdb.tools.transfer.errors import TransferError
-from psdb.tools.transfer.header import SAMPLE_ROWS
 from psdb.tools.transfer.options import ReadOptions
-from psdb.tools.transfer.table import Row, Table
+from psdb.tools.transfer.tables.delimiters import detect_delimiter
+from psdb.tools.transfer.tables.header import SAMPLE_ROWS
+from psdb.tools.transfer.tables.table import Row, Table
 from psdb.tools.transfer.text_encoding import encoding_label, read_text
 from psdb_base.limits import DOCUMENT_BYTES_MAX
 from psdb_base.possessive import any_number_of

@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterable
 from datetime import datetime
 from typing import Any, Final, NamedTuple
 
-from psdb.tools.transfer.cell_kinds import ANY_NUMBER, NUMBERS, Kind, classify, parse_number
-from psdb.tools.transfer.column_profile import ColumnProfile, Example
+from psdb.tools.transfer.cells.column_profile import ColumnProfile, Example
+from psdb.tools.transfer.cells.kinds import ANY_NUMBER, NUMBERS, Kind, classify, parse_number
 from psdb.tools.transfer.errors import Problem, TransferError, excerpt
 
 _TEXT: Final = frozenset({Kind.FORMATTED, Kind.LOCAL_DATE, Kind.TEXT})

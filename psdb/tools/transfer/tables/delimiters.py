@@ -9,8 +9,8 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from psdb.tools.transfer.errors import TransferError
-from psdb.tools.transfer.header import find_header, is_text
-from psdb.tools.transfer.table import Row
+from psdb.tools.transfer.tables.header import find_header, is_text
+from psdb.tools.transfer.tables.table import Row
 
 _CANDIDATES: Final = (",", ";", "\t", "|")
 _NUMBER_WITH_COMMA: Final = re.compile(r"\s*[-+]?[\d.\s]*\d,\d+\s*[%€]?\s*")

@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import Any, Final, NamedTuple
 
-from psdb.tools.transfer.cell_kinds import ANY_NUMBER, NUMBERS, Kind, classify
+from psdb.tools.transfer.cells.kinds import ANY_NUMBER, NUMBERS, Kind, classify
 
 _VERSION_COLUMN: Final = re.compile(
     r"(?<![a-z])(?i:version|ver|release|revision|rev|section|chapter|code)s?(?![a-z])|Version"

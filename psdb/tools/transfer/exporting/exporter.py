@@ -10,13 +10,13 @@ from typing import Any, BinaryIO, Final
 from bson.raw_bson import RawBSONDocument
 from pymongo.collection import Collection
 
-from psdb.tools.transfer.delimited_writer import DelimitedWriter
 from psdb.tools.transfer.errors import TransferError
-from psdb.tools.transfer.json_values import JsonSyntaxError, parse_document
-from psdb.tools.transfer.json_writer import write_json
+from psdb.tools.transfer.extended_json.values import JsonSyntaxError, parse_document
+from psdb.tools.transfer.extended_json.writer import write_json
 from psdb.tools.transfer.options import ExportOptions
 from psdb.tools.transfer.spool import DocumentSpool
-from psdb.tools.transfer.workbook_writer import COLUMNS_MAX, write_workbook
+from psdb.tools.transfer.tables.delimited_writer import DelimitedWriter
+from psdb.tools.transfer.workbooks.writer import COLUMNS_MAX, write_workbook
 from psdb_base import bson_codec
 from psdb_base.values import Document
 

@@ -11,21 +11,21 @@ from itertools import islice
 from pathlib import Path
 from typing import BinaryIO, Final, TypeVar
 
-from psdb.tools.transfer.delimited import open_delimited
 from psdb.tools.transfer.errors import Problem, TransferError, UsageError
-from psdb.tools.transfer.json_reader import JsonReader
+from psdb.tools.transfer.extended_json.reader import JsonReader
 from psdb.tools.transfer.options import ReadOptions
 from psdb.tools.transfer.sources import Source, first_bytes, open_source
 from psdb.tools.transfer.spool import DocumentSpool
-from psdb.tools.transfer.table import Table
-from psdb.tools.transfer.table_reader import TableReader
+from psdb.tools.transfer.tables.delimited_reader import open_delimited
+from psdb.tools.transfer.tables.reader import TableReader
+from psdb.tools.transfer.tables.table import Table
 from psdb.tools.transfer.text_encoding import (
     SAMPLE_BYTES,
     detect_encoding,
     encoding_label,
     read_text,
 )
-from psdb.tools.transfer.workbook_reader import is_workbook, open_workbook
+from psdb.tools.transfer.workbooks.reader import is_workbook, open_workbook
 from psdb_base import bson_codec
 from psdb_base.errors import MongoError
 from psdb_base.limits import DOCUMENT_BYTES_MAX, NESTING_STORED_MAX

@@ -10,8 +10,8 @@ from typing import Any, BinaryIO, Final
 from bson import Decimal128
 from bson.datetime_ms import DatetimeMS
 
-from psdb.tools.transfer.delimited_writer import DATE_RANGE, format_cell
 from psdb.tools.transfer.errors import TransferError
+from psdb.tools.transfer.tables.delimited_writer import DATE_RANGE, format_cell
 
 ROWS_MAX: Final = 1_048_576
 COLUMNS_MAX: Final = 16_384

@@ -1,0 +1,1 @@
+"""Single cells and columns: how a value is written, and how its type is recovered."""

@@ -1,0 +1,1 @@
+"""Export: querying a collection and writing the results to a file."""
