@@ -146,8 +146,9 @@ def _add_table_flags(parser: argparse.ArgumentParser) -> None:
         action="append",
         default=[],
         metavar="NAME=TYPE",
-        help="type of one column, such as zip=string or day=date; the name * stands for all "
-        "other columns; may be repeated (default: inferred from the whole column)",
+        help="type of one column, such as zip=string, day=date or _id=objectId; the name * "
+        "stands for all other columns; may be repeated (default: inferred from the whole "
+        "column)",
     )
     add(
         "--columnsHaveTypes",
@@ -162,6 +163,16 @@ def _add_table_flags(parser: argparse.ArgumentParser) -> None:
     )
     add("--ignoreBlanks", action="store_true", help="omit fields with empty values")
     add("--useArrayIndexFields", action="store_true", help="read columns a.0,a.1 as an array")
+    add(
+        "--literalNames",
+        action="store_true",
+        help="keep column names as written: a.b and a[0] are not nested, and spaces remain",
+    )
+    add(
+        "--unescapeFormulas",
+        action="store_true",
+        help="remove the apostrophes that psdb export --escapeFormulas has added",
+    )
 
 
 def _add_write_flags(parser: argparse.ArgumentParser) -> None:

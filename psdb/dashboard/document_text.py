@@ -14,7 +14,7 @@ from bson.objectid import ObjectId
 from bson.regex import Regex
 
 from psdb.dashboard.errors import BadRequestError
-from psdb.tools.transfer.extended_json.values import JsonSyntaxError, parse_document
+from psdb.tools.transfer.extended_json.values import JsonSyntaxError, parse_either
 from psdb.tools.transfer.extended_json.writer import to_json
 from psdb_base import bson_codec
 
@@ -87,15 +87,9 @@ def _parse(text: str, prefix: str, suffix: str) -> bytes:
     whole = prefix + text + suffix
     start = len(whole) - len(whole.lstrip())
     try:
-        try:
-            raw, end = parse_document(whole, start, legacy=False)
-        except JsonSyntaxError:
-            raw, end = parse_document(whole, start, legacy=True)
-        if whole[end:].strip():
-            raise JsonSyntaxError("unexpected text after the document", end)
+        return parse_either(whole, start)
     except JsonSyntaxError as error:
         lines = text[: error.position - len(prefix)].split("\n")
         raise BadRequestError(f"{error} (line {len(lines)}, column {len(lines[-1]) + 1})") from None
     except ValueError as error:
         raise BadRequestError(f"invalid document: {error}") from None
-    return raw

@@ -2,42 +2,59 @@
 
     {age: {$gt: 30}, born: ISODate("1990-01-01"), name: /^a/i}
 
-Unquoted field names, single-quoted strings and trailing commas are allowed. Nothing is executed:
-anything but a literal or a known constructor is rejected with its position.
+Unquoted field names, JavaScript strings, trailing commas and arithmetic are allowed. Nothing is
+executed: anything but a literal or a known constructor is rejected with its position.
 """
 
 from __future__ import annotations
 
 import json
+import math
+import operator
 import re
 from collections.abc import Callable
-from datetime import UTC, datetime
+from datetime import datetime
 from typing import Any, ClassVar, Final, NoReturn
 
 from bson import json_util
 from bson.binary import UuidRepresentation
-from bson.decimal128 import Decimal128
+from bson.codec_options import DatetimeConversion
+from bson.datetime_ms import DatetimeMS
 from bson.errors import BSONError
 from bson.int64 import Int64
-from bson.max_key import MaxKey
-from bson.min_key import MinKey
-from bson.objectid import ObjectId
 from bson.regex import Regex
-from bson.timestamp import Timestamp
+
+from psdb.tools.constructors import ARGUMENT_ERRORS, CONSTRUCTORS, Constructor, milliseconds
 
 DEPTH_MAX: Final = 100
 _SPACE: Final = re.compile(r"(?:\s|//[^\n]*|/\*.*?\*/)*", re.DOTALL)
-_NAME: Final = re.compile(r"[$A-Za-z_][\w$]*")
+_NAME: Final = re.compile(r"(?!\d)[\w$]+")
+_FIELD: Final = re.compile(r"[\w$]+")
+_PATH: Final = re.compile(r"[\w$]+(?:[-. ][\w$]+)+(?=\s*:)")
+_DOTTED_NAME: Final = re.compile(r"(?!\d)[\w$]+(?:\.[\w$]+)?")
 _NUMBER: Final = re.compile(
-    r"[+-]?(?:0[xX][0-9a-fA-F]+|Infinity\b|\d+\.?\d*(?:[eE][+-]?\d+)?|\.\d+(?:[eE][+-]?\d+)?)"
+    r"[+-]?(?:0[xX][0-9a-fA-F]+|Infinity\b|\d+n|\d+\.?\d*(?:[eE][+-]?\d+)?|\.\d+(?:[eE][+-]?\d+)?)"
 )
-_STRING: Final = re.compile(r"""(["'])(?:(?!\1)[^\\\n]|\\.)*\1""")
+_STRING: Final = re.compile(r"""(["'])(?:(?!\1)[^\\\n]|\\.)*\1|`(?:[^`\\]|\\.)*`""")
 _REGEX: Final = re.compile(r"/((?:[^/\\\n\[]|\\.|\[(?:[^\]\\\n]|\\.)*\])+)/([a-z]*)")
-_ESCAPE: Final = re.compile(r"\\(u[0-9a-fA-F]{4}|.)")
+_ESCAPE: Final = re.compile(r"\\(?:u([\da-fA-F]{4})|x([\da-fA-F]{2})|u\{([\da-fA-F]{1,6})\}|(.))")
+_GET_TIME: Final = re.compile(r"\.(?:getTime|valueOf)\(\)")
+_ELISION: Final = re.compile(r"\.\.\. \d+ more|\[(?:Object|Array)\]")
 _ESCAPED: Final = {"n": "\n", "t": "\t", "r": "\r", "b": "\b", "f": "\f", "0": "\0", "v": "\v"}
 _EXTENDED: Final = json_util.JSONOptions(
-    tz_aware=True, document_class=dict, uuid_representation=UuidRepresentation.UNSPECIFIED
+    tz_aware=True,
+    document_class=dict,
+    uuid_representation=UuidRepresentation.UNSPECIFIED,
+    datetime_conversion=DatetimeConversion.DATETIME_AUTO,
 )
+_OPERATIONS: Final[dict[str, Callable[[Any, Any], Any]]] = {
+    "+": operator.add,
+    "-": operator.sub,
+    "*": operator.mul,
+    "/": operator.truediv,
+    "%": math.fmod,
+}
+_OPERANDS: Final = frozenset({datetime, DatetimeMS, float, int, Int64, str})
 
 
 class NotationError(ValueError):
@@ -59,38 +76,6 @@ def parse(text: str) -> Any:
     return value
 
 
-def _date(text: str | int | None = None) -> datetime:
-    if text is None:
-        raise ValueError("a date requires an argument")
-    if isinstance(text, int):
-        return datetime.fromtimestamp(text / 1000, UTC)
-    date = datetime.fromisoformat(text)
-    return date if date.tzinfo is not None else date.replace(tzinfo=UTC)
-
-
-_CONSTRUCTORS: Final[dict[str, Callable[..., Any]]] = {
-    "BinData": lambda kind, text: json_util.object_hook(
-        {"$binary": {"base64": text, "subType": f"{kind:02x}"}}, _EXTENDED
-    ),
-    "Boolean": bool,
-    "Date": _date,
-    "Decimal128": lambda text: Decimal128(str(text)),
-    "Double": float,
-    "ISODate": _date,
-    "Int32": int,
-    "Long": lambda text: Int64(int(text)),
-    "MaxKey": MaxKey,
-    "MinKey": MinKey,
-    "NumberDecimal": lambda text: Decimal128(str(text)),
-    "NumberInt": int,
-    "NumberLong": lambda text: Int64(int(text)),
-    "ObjectId": ObjectId,
-    "RegExp": lambda pattern, options="": Regex(pattern, options),
-    "Timestamp": Timestamp,
-    "UUID": lambda text: json_util.object_hook({"$uuid": text}, _EXTENDED),
-}
-
-
 class Parser:
     """A recursive descent parser. `position` is the offset of the next character."""
 
@@ -101,6 +86,7 @@ class Parser:
         "undefined": None,
         "NaN": float("nan"),
     }
+    constructors: ClassVar[dict[str, Constructor]] = CONSTRUCTORS
 
     def __init__(self, text: str, position: int = 0) -> None:
         self._text = text
@@ -119,23 +105,89 @@ class Parser:
         self.position = match.end() if match else self.position
 
     def value(self, depth: int) -> Any:
+        value = self._term(depth)
+        if type(value) is str:
+            return self._concatenation(value, depth)
+        while symbol := self._operator(value, "+-"):
+            value = self._calculate(symbol, value, self._term(depth))
+        return value
+
+    def _term(self, depth: int) -> Any:
+        value = self._operand(depth)
+        while symbol := self._operator(value, "*/%"):
+            value = self._calculate(symbol, value, self._operand(depth))
+        return value
+
+    def _concatenation(self, first: str, depth: int) -> str:
+        """Parse a sum of strings, which is how mongosh prints one with several lines."""
+        parts = [first]
+        while self._operator(first, "+"):
+            parts.append(self._operand(depth))
+            if type(parts[-1]) is not str:
+                self.fail("only a string can be added to a string")
+        return "".join(parts)
+
+    def _operator(self, left: Any, symbols: str) -> str | None:
+        """Consume and return the next character if it is one of these operators."""
+        if type(left) not in _OPERANDS:
+            return None
+        self.skip()
+        symbol = self._text[self.position : self.position + 1]
+        if not symbol or symbol not in symbols:
+            return None
+        self.position += 1
+        return symbol
+
+    def _calculate(self, symbol: str, *operands: Any) -> int | float:
+        dates = [isinstance(one, datetime | DatetimeMS) for one in operands]
+        if symbol == "+" and any(dates):  # JavaScript would concatenate their text
+            self.fail("to add to a date, write new Date(Date.now() + 1000) or use .getTime()")
+        numbers = [
+            milliseconds(x) if is_date else x for x, is_date in zip(operands, dates, strict=True)
+        ]
+        if not all(type(number) in (float, int, Int64) for number in numbers):
+            self.fail(f"{symbol} needs a number on each side")
+        try:
+            result = _OPERATIONS[symbol](*numbers)
+        except (ArithmeticError, ValueError):
+            self.fail("the result is not a number")
+        is_whole = float not in map(type, numbers) and result == int(result)
+        return int(result) if is_whole and abs(result) < 2**63 else float(result)
+
+    def _operand(self, depth: int) -> Any:
         self.skip()
         if depth > DEPTH_MAX:
             self.fail(f"more than {DEPTH_MAX} levels")
         char = self._text[self.position : self.position + 1]
         if char == "{":
             return self._object(depth)
+        if _ELISION.match(self._text, self.position):
+            self.fail("mongosh has shortened this value; print it with EJSON.stringify()")
+        if char == "(":
+            values = self._arguments(depth)
+            return values[0] if len(values) == 1 else self.fail("expected one value in parentheses")
         if char == "[":
             return [value for _, value in self._items("]", lambda: (None, self.value(depth + 1)))]
-        if char and char in "\"'":
-            return self._string()
+        if char and char in "\"'`":
+            return self.string()
         if char == "/":
             return self._regex()
         number = _NUMBER.match(self._text, self.position)
         if number is not None:
             self.position = number.end()
             return self._number(number[0])
-        return self._word(depth)
+        if char == "-":
+            self.position += 1
+            return self._calculate("-", 0, self._operand(depth + 1))
+        value = self._word(depth)
+        if isinstance(value, datetime | DatetimeMS):
+            if call := _GET_TIME.match(self._text, self.position):
+                self.position = call.end()
+                return milliseconds(value)
+        return value
+
+    def _arguments(self, depth: int) -> list[Any]:
+        return [value for _, value in self._items(")", lambda: (None, self.value(depth + 1)))]
 
     def _items(self, end: str, parse_item: Callable[[], tuple[Any, Any]]) -> list[tuple[Any, Any]]:
         """Parse comma-separated items from the opening bracket through `end`."""
@@ -163,8 +215,8 @@ class Parser:
         if next(iter(document), "").startswith("$"):
             try:
                 return self.unwrap(document)
-            except (ArithmeticError, BSONError, LookupError, TypeError, ValueError) as error:
-                self.fail(str(error))
+            except (ArithmeticError, BSONError, LookupError, TypeError, ValueError):
+                self.fail(f"invalid value for {next(iter(document))}")
         return document
 
     def unwrap(self, document: dict[str, Any]) -> Any:
@@ -174,34 +226,34 @@ class Parser:
         return json_util.object_hook(document, _EXTENDED)
 
     def _field(self, depth: int) -> tuple[str, Any]:
-        name = _NAME.match(self._text, self.position)
-        if name is not None:
-            self.position = name.end()
-            text = name[0]
-        elif self._text[self.position : self.position + 1] in ('"', "'"):
-            text = self._string()
+        if path := _PATH.match(self._text, self.position):
+            self.fail(f'this field name must be quoted: "{path[0]}"')
+        if name := _FIELD.match(self._text, self.position):
+            self.position, text = name.end(), name[0]
+        elif self._text[self.position : self.position + 1] in ('"', "'", "`"):
+            text = self.string()
         else:
-            number = re.compile(r"\d+").match(self._text, self.position)
-            if number is None:
-                self.fail("expected the name of a field")
-            self.position, text = number.end(), number[0]
+            self.fail("expected the name of a field")
         self.skip()
         if not self._text.startswith(":", self.position):
             self.fail(f"expected : after {text}")
         self.position += 1
         return text, self.value(depth + 1)
 
-    def _string(self) -> str:
+    def string(self) -> str:
         match = _STRING.match(self._text, self.position)
         if match is None:
             self.fail("unterminated string")
+        if match[0][0] == "`" and re.search(r"(?<!\\)\$\{", match[0]):
+            self.fail("a string cannot contain ${…}")
         self.position = match.end()
         if match[0][0] == '"':
             try:
                 return str(json.loads(match[0]))
             except ValueError:
                 pass  # JavaScript has more escape sequences than JSON
-        return _ESCAPE.sub(_escaped, match[0][1:-1])
+        text = _ESCAPE.sub(_escaped, match[0][1:-1])
+        return text.encode("utf-16", "surrogatepass").decode("utf-16", "surrogatepass")
 
     def _regex(self) -> Regex[str]:
         match = _REGEX.match(self._text, self.position)
@@ -210,13 +262,18 @@ class Parser:
         self.position = match.end()
         return Regex(match[1], match[2])
 
-    @staticmethod
-    def _number(text: str) -> int | float:
+    def double(self, text: str) -> float:
+        return float(text)
+
+    def _number(self, text: str) -> int | float:
+        if text[-1] == "n" and -(2**63) <= int(text[:-1]) < 2**63:
+            return Int64(text[:-1])
+        text = text.removesuffix("n")
         if "x" in text.lower():
             return int(text, 16)
         if re.fullmatch(r"[+-]?\d+", text) and -(2**63) <= int(text) < 2**63:
             return int(text)
-        return float(text)
+        return self.double(text)
 
     def _word(self, depth: int) -> Any:
         word = _NAME.match(self._text, self.position)
@@ -229,22 +286,42 @@ class Parser:
         if word[0] in self.keywords:
             self.position = word.end()
             return self.keywords[word[0]]
-        constructor = _CONSTRUCTORS.get(word[0])
-        if constructor is None:
-            self.fail(f"{word[0]} is not a value; strings must be quoted")
-        self.position = word.end()
+        dotted = _DOTTED_NAME.match(self._text, self.position)
+        name = dotted[0] if dotted and dotted[0] in self.constructors else word[0]
+        if name not in self.constructors:
+            self._fail_for_unknown(name, word.end())
+        self.position += len(name)
         self.skip()
-        if not self._text.startswith("(", self.position):
-            if constructor in (MaxKey, MinKey):
-                return constructor()
-            self.fail(f"expected ( after {word[0]}")
-        arguments = [value for _, value in self._items(")", lambda: (None, self.value(depth + 1)))]
+        if self._text.startswith("(", self.position):
+            arguments = self._arguments(depth)
+        elif name in ("MaxKey", "MinKey"):
+            arguments = []
+        else:
+            self.fail(f"expected ( after {name}")
+        make, usage = self.constructors[name]
         try:
-            return constructor(*arguments)
-        except (ArithmeticError, BSONError, TypeError, ValueError) as error:
-            self.fail(f"{word[0]}: {error}")
+            return make(*arguments)
+        except ARGUMENT_ERRORS:
+            given = ", ".join(
+                repr(one) if type(one) in (float, int, str) else "…" for one in arguments
+            )
+            cause = f"{given[:60]} is not a valid argument" if given else "an argument is missing"
+            self.fail(f"{name}: {cause}; write {name}{usage}")
+
+    def _fail_for_unknown(self, name: str, end: int) -> NoReturn:
+        if name == "db" and self._text.startswith((".", "["), end):
+            self.fail(
+                "db is not a value; enter only what is inside find(…) or aggregate(…), such as "
+                "{a: 1}"
+            )
+        if self._text[end : end + 20].lstrip().startswith(":"):
+            self.fail(f"a document needs braces, as in {{{name}: …}}")
+        if self._text.startswith("(", end):
+            self.fail(f"{name}() is not supported; use a constructor such as ISODate or ObjectId")
+        self.fail(f"{name} is not a value; strings must be quoted")
 
 
 def _escaped(match: re.Match[str]) -> str:
-    escape = match[1]
-    return chr(int(escape[1:], 16)) if len(escape) == 5 else _ESCAPED.get(escape, escape)
+    if match[4] is None:
+        return chr(min(int(match[1] or match[2] or match[3], 16), 0x10FFFF))
+    return _ESCAPED.get(match[4], match[4])

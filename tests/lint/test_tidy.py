@@ -91,6 +91,8 @@ CLIENTS = (
 )
 SCRIPTS = {"lib/psdb_world/script_worker/__main__.py"}  # a separate program
 """External clients of running servers, which wait in real time."""
+NOTATION = {"psdb/tools/constructors.py"}
+"""A client evaluates `new Date()` and `UUID()`."""
 BANNED_CALLS = {
     "asyncio.shield": set(),  # see psdb_world.futures
     "asyncio.wait": set(),
@@ -112,7 +114,7 @@ BANNED_CALLS = {
         "lib/psdb_world/platforms/windows.py",
     },
     "time.time": REAL_WORLD | SYNC,
-    "time.time_ns": REAL_WORLD,
+    "time.time_ns": REAL_WORLD | NOTATION,
     "uuid.uuid4": set(),
 }
 BANNED_IMPORTS = {
@@ -127,7 +129,7 @@ BANNED_IMPORTS = {
     | {"psdb/launch/first_user.py", "psdb/cli/options.py", "psdb/cli/argument_types.py"},
     "pickle": set(),
     "random": {"lib/psdb_world/ports.py"},
-    "secrets": REAL_WORLD | SYNC,
+    "secrets": REAL_WORLD | SYNC | NOTATION,
     "shutil": REAL_WORLD | TESTS | EMBEDDED | {"psdb/launch/fork_server.py"},
     "socket": REAL_WORLD | PROCESS | TESTS | EMBEDDED,
     "subprocess": PROCESS
@@ -145,7 +147,7 @@ BANNED_IMPORTS = {
     "threading": (
         REAL_WORLD | SCRIPTS | TESTS | EMBEDDED | DASHBOARD | SYNC | {"psdb/container/initdb.py"}
     ),
-    "time": REAL_WORLD | CLIENTS | SCRIPTS,
+    "time": REAL_WORLD | NOTATION | CLIENTS | SCRIPTS,
     "uuid": set(),
 }
 SORTED_TABLES = (

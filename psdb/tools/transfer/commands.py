@@ -12,7 +12,7 @@ from psdb.cli.exit_codes import EXIT_BAD_OPTIONS, EXIT_FAILED
 from psdb.cli.messages import print_error
 from psdb.cli.progress import Progress
 from psdb.tools.transfer.connection import open_collection
-from psdb.tools.transfer.errors import TransferError, UsageError
+from psdb.tools.transfer.errors import Problem, TransferError, UsageError
 from psdb.tools.transfer.exporting.exporter import export_documents, find_documents
 from psdb.tools.transfer.exporting.output_file import open_output
 from psdb.tools.transfer.extended_json.writer import to_json
@@ -67,7 +67,8 @@ def _import(flags: argparse.Namespace) -> int:
     name = flags.collection or (path.name.split(".")[0] if path else "")
     if not name and not flags.dry_run:
         raise UsageError("name the collection with --collection")
-    read_options, write_options = _read_options(flags), _write_options(flags)
+    write_options = _write_options(flags)
+    read_options = _read_options(flags, write_options)
     with ExitStack() as stack:
         collection = None if flags.dry_run else stack.enter_context(open_collection(flags, name))
         with Progress("psdb import: checking", 0, quiet=flags.quiet) as progress:
@@ -100,7 +101,7 @@ def _input_path(flags: argparse.Namespace) -> Path | None:
     return Path(names[0]) if names and names[0] != "-" else None
 
 
-def _read_options(flags: argparse.Namespace) -> ReadOptions:
+def _read_options(flags: argparse.Namespace, write_options: WriteOptions) -> ReadOptions:
     fields = _fields(flags)
     if flags.type in ("csv", "tsv") and not (flags.headerline or fields):
         raise TransferError(
@@ -122,6 +123,9 @@ def _read_options(flags: argparse.Namespace) -> ReadOptions:
         parse_grace=flags.parseGrace,
         ignore_blanks=flags.ignoreBlanks,
         array_index_fields=flags.useArrayIndexFields,
+        literal_names=flags.literalNames,
+        unescape_formulas=flags.unescapeFormulas,
+        keep_cells=write_options.mode != "insert" and not flags.dry_run,
     )
 
 
@@ -141,11 +145,15 @@ def _write_options(flags: argparse.Namespace) -> WriteOptions:
 
 def _report_detection(flags: argparse.Namespace, checked: CheckedInput) -> None:
     _report(flags, f"detected {checked.summary}")
-    shown = checked.warnings if flags.verbose else checked.warnings[:_WARNINGS_MAX]
+    _report_warnings(flags, checked.warnings)
+
+
+def _report_warnings(flags: argparse.Namespace, warnings: list[Problem]) -> None:
+    shown = warnings if flags.verbose else warnings[:_WARNINGS_MAX]
     for warning in shown:
         _report(flags, f"warning: {warning}")
-    if len(shown) < len(checked.warnings):
-        _report(flags, f"{len(checked.warnings) - len(shown)} more warning(s); see --verbose")
+    if len(shown) < len(warnings):
+        _report(flags, f"{len(warnings) - len(shown)} more warning(s); see --verbose")
 
 
 def _dry_run(flags: argparse.Namespace, checked: CheckedInput) -> int:
@@ -166,9 +174,12 @@ def _report_result(flags: argparse.Namespace, result: LoadResult, checked: Check
         _report(flags, f"{error}{remedy}")
     if flags.quiet:
         return
+    _report_warnings(flags, result.warnings)
     verb, done = ("delete", "deleted") if flags.mode == "delete" else ("import", "imported")
     line = f"{result.written} document(s) {done} successfully. "
     line += f"{result.failed} document(s) failed to {verb}."
+    if result.unchanged:
+        line += f" {result.unchanged} document(s) were already up to date."
     remaining = checked.count - result.written - result.failed
     if remaining and flags.mode != "delete":
         line += f" The import stopped with {remaining} document(s) unconfirmed."

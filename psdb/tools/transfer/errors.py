@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import NamedTuple
 
 
@@ -30,3 +31,9 @@ def excerpt(value: object) -> str:
     """Quote a value for a message, shortened and on one line."""
     text = str(value)
     return repr(text if len(text) <= 40 else f"{text[:40]}...")
+
+
+def listing(names: Sequence[str], limit: int = 8, separator: str = ", ") -> str:
+    """Join the first few names for a message."""
+    more = f" and {len(names) - limit} more" if len(names) > limit else ""
+    return separator.join(names[:limit]) + more

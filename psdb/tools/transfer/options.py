@@ -34,6 +34,11 @@ class ReadOptions:
     parse_grace: Literal["autoCast", "skipField", "skipRow", "stop"] = "stop"
     ignore_blanks: bool = False
     array_index_fields: bool = False
+    literal_names: bool = False
+    """Take each heading for the name of a top-level field, exactly as it is written."""
+    unescape_formulas: bool = False
+    keep_cells: bool = False
+    """Keep a table's cells, which the modes other than `insert` compare with stored values."""
 
 
 @dataclass(frozen=True, kw_only=True)

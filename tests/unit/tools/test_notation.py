@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import subprocess
 from contextlib import suppress
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
 
+import bson
 import pytest
 from bson.binary import Binary
 from bson.decimal128 import Decimal128
@@ -15,6 +18,7 @@ from bson.regex import Regex
 from hypothesis import given
 from hypothesis import strategies as st
 
+from psdb.tools.constructors import CONSTRUCTORS
 from psdb.tools.notation import NotationError, parse
 
 OID = "65f0c0ffee0123456789abcd"
@@ -32,6 +36,11 @@ OID = "65f0c0ffee0123456789abcd"
     ("NumberDecimal('1.10')", Decimal128("1.10")), ("BinData(0, 'YQ==')", b"a"),
     ("UUID('00112233-4455-6677-8899-aabbccddeeff')",
      Binary(bytes.fromhex("00112233445566778899aabbccddeeff"), 4)),
+    ("5*60", 300), ("2 + 3 * (4 - -1) / 2", 9.5), ("-(7 % 4)", -3), ("1.0 * 2 /* x */", 2.0),
+    ("new Date(2026, 2, 1)", datetime(2026, 3, 1, tzinfo=UTC)), ("10n", Int64(10)),
+    ("new Date(2025, 13, 0, 25)", datetime(2026, 2, 1, 1, tzinfo=UTC)),
+    ('new Date("March 1, 2026")', datetime(2026, 3, 1, tzinfo=UTC)),
+    ("ISODate('1970-01-02').getTime() + 1", 86_400_001),
     ("// all\n{a: 1 /* one */}", {"a": 1}),
 ])  # fmt: skip
 def test_values(text: str, value: object) -> None:
@@ -45,9 +54,14 @@ def test_values(text: str, value: object) -> None:
     ("{a 1}", "expected : after a"), ("[1,,2]", "expected a value"),
     ("{a: b}", "b is not a value; strings must be quoted (column 5)"), ("{} {}", "unexpected text"),
     ("{a: 1, a: 2}", "duplicate field name"), ("{a: 'x}", "unterminated string"),
-    ("ObjectId('x')", "ObjectId: 'x' is not a valid"), ("Date()", "a date requires an argument"),
+    ("ObjectId('x')", "ObjectId: 'x' is not a valid"), ("Date({})", 'write Date("2026-01-31'),
     ("[" * 200, "more than 100 levels"), ("{\n a: ?}", "(line 2, column 5)"),
-    ("db.dropDatabase()", "db is not a value"), ("ObjectId.constructor", "expected ( after"),
+    ("db.orders.find({})", "enter only what is inside find(…)"), ("a: 1", "needs braces"),
+    ('{ship.city: "York"}', 'must be quoted: "ship.city"'), ("UUID(1, 2)", "1, 2 is not a valid"),
+    ("Decimal128()", "an argument is missing"), ("1 / 0", "not a number"), ("1 + 'a'", "needs a"),
+    ("[1, ... 20 more items]", "mongosh has shortened"), ("new Date() + 1", "use .getTime()"),
+    ("`${a}`", "cannot contain"), ("-" * 200, "more than 100 levels"), ("f(1)", "not supported"),
+    ("ObjectId.constructor", "expected ( after"),
 ])  # fmt: skip
 def test_errors_include_their_position(text: str, why: str) -> None:
     with pytest.raises(NotationError) as failure:
@@ -66,7 +80,58 @@ def test_json_is_read_as_it_is(value: object) -> None:
     assert parse(dumps(value)) == value
 
 
-@given(st.text("{}[]:,'\"/\\$ab1.() \n"))
+@given(st.text("{}[]:,'\"/\\$ab1.() \n+-*%`n"))
 def test_no_text_breaks_it(text: str) -> None:
     with suppress(NotationError):
         parse(text)
+
+
+def test_the_current_time_and_new_identifiers() -> None:
+    before = datetime.now(UTC) - timedelta(milliseconds=1)
+    now, yesterday = parse("[new Date(), new Date(Date.now() - 24*60*60*1000)]")
+    assert before <= now <= yesterday + timedelta(days=1) <= datetime.now(UTC)
+    first, second = parse("[UUID(), UUID()]")
+    assert (first.as_uuid().version, first != second) == (4, True)
+
+
+@pytest.mark.parametrize(
+    "arguments", ["", "{}", "'x'", "[[]], null", "1e300", "1, 2, 3, 4, 5, 6, 7, 8"]
+)
+def test_no_constructor_shows_a_python_error(arguments: str) -> None:
+    for name in CONSTRUCTORS:
+        try:
+            parse(f"{name}({arguments})")
+        except NotationError as error:
+            message = error.reason
+        else:
+            continue
+        assert message.endswith(f"; write {name}{CONSTRUCTORS[name].usage}")
+
+
+EVERY_TYPE = r"""({
+  id: ObjectId(), now: new Date(), late: new Date(8.64e15), early: new Date(-7e13), n: Long("5"),
+  decimal: Decimal128("1.50"), stamp: Timestamp(1, 2), bytes: BinData(0, "YQ=="), uuid: UUID(),
+  md5: BinData(5, "00112233445566778899aA=="), own: BinData(128, "YQ=="), regex: /a.b/i,
+  min: MinKey(), max: MaxKey(), code: Code("f()"), scoped: Code("f()", {a: 1}), big: 10n,
+  ref: DBRef("c", ObjectId(), "db"), double: Double(1), int: Int32(1), spaced: BSONRegExp("a", "x"),
+  low: -Infinity, quotes: `it's "q"`, more: "it's \"q\" `b` ${a}", "é b": "\x01\x7f😀",
+  lines: "a line that is long enough to be split\n".repeat(3), nested: {a: [{b: [1.5, null]}]},
+  floats: Binary.fromFloat32Array(new Float32Array([1.5, 2])), bits: Binary.fromBits([1, 0, 1]),
+  ints: Binary.fromInt8Array(new Int8Array([1, -2])),
+})"""
+
+
+@pytest.mark.external
+def test_what_mongosh_prints_is_what_it_stores() -> None:
+    mongosh = Path(__file__).parents[3] / "node_modules/.bin/mongosh"
+    if not mongosh.exists():
+        pytest.skip("mongosh is missing (tests/tools.sh installs it)")
+    script = (
+        f"const value = {EVERY_TYPE}; printjson(value); "
+        "const bson = require('module').createRequire(process.argv[1])('bson');"
+        "print(Buffer.from(bson.serialize(value)).toString('hex'))"
+    )
+    command = [mongosh.resolve(), "--nodb", "--quiet", "--eval", script]
+    output = subprocess.run(command, capture_output=True, text=True, check=True).stdout
+    printed, _, stored = output.strip().rpartition("\n")
+    assert bson.encode(parse(printed)).hex() == stored

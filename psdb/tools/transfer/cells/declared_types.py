@@ -10,7 +10,9 @@ from typing import Any, Final, NamedTuple
 
 from bson import Decimal128, Int64
 
+from psdb.tools.transfer.cells import forms
 from psdb.tools.transfer.errors import TransferError, excerpt
+from psdb.tools.transfer.extended_json.values import parse_value
 
 _TYPED_HEADING: Final = re.compile(r"(.+?)\.(\w+\(.*\))", re.DOTALL)
 _TYPE: Final = re.compile(r"(\w+)(?:\((.*)\))?", re.DOTALL)
@@ -95,20 +97,11 @@ _LAYOUTS: Final = {"date": _GO, "date_go": _GO, "date_ms": _MICROSOFT, "date_ora
 class DeclaredType(NamedTuple):
     """A type's name and its parser, which is None for `auto`.
 
-    The parser raises one of `PARSE_ERRORS` for a cell that is not of the type.
+    The parser raises one of `forms.PARSE_ERRORS` for a cell that is not of the type.
     """
 
     name: str
     parse: Callable[[str], Any] | None
-
-
-PARSE_ERRORS: Final = (ArithmeticError, LookupError, ValueError)
-
-
-def _integer(cell: str, bits: int) -> int:
-    if not -(2 ** (bits - 1)) <= int(cell) < 2 ** (bits - 1):
-        raise OverflowError
-    return int(cell)
 
 
 _PARSERS: Final[dict[str, Callable[[str], Any] | None]] = {
@@ -116,13 +109,16 @@ _PARSERS: Final[dict[str, Callable[[str], Any] | None]] = {
     "binary(base32)": base64.b32decode,
     "binary(base64)": lambda cell: base64.b64decode(cell, validate=True),
     "binary(hex)": bytes.fromhex,
-    "boolean()": lambda cell: {"0": False, "1": True, "false": False, "true": True}[cell.lower()],
+    "boolean()": forms.parse_boolean,
     "date()": datetime.fromisoformat,
     "decimal()": Decimal128,
     "double()": float,
-    "int32()": lambda cell: _integer(cell, 32),
-    "int64()": lambda cell: Int64(_integer(cell, 64)),
+    "int32()": lambda cell: forms.parse_integer(cell, 32),
+    "int64()": lambda cell: Int64(forms.parse_integer(cell, 64)),
+    "json()": parse_value,
+    "objectId()": forms.parse_object_id,
     "string()": str,
+    "uuid()": forms.parse_uuid,
 }
 
 
@@ -141,13 +137,14 @@ def declared_type(text: str) -> DeclaredType:
     """Parse a type such as `date(2006-01-02)`. Empty parentheses are optional."""
     match = _TYPE.fullmatch(text)
     name, argument = match.groups("") if match else ("", "")
+    name = {"objectid": "objectId", "uuid": "uuid", "json": "json"}.get(name.lower(), name)
     if name in _LAYOUTS and argument:
         layout = argument.upper() if name == "date_oracle" else argument
         return DeclaredType("date", _date_parser(layout, _LAYOUTS[name]))
     if f"{name}({argument})" not in _PARSERS:
         raise TransferError(
             f"unknown column type {excerpt(text)}; use auto, binary(base32|base64|hex), boolean, "
-            "date(LAYOUT), decimal, double, int32, int64 or string"
+            "date(LAYOUT), decimal, double, int32, int64, json, objectId, string or uuid"
         )
     return DeclaredType(name, _PARSERS[f"{name}({argument})"])
 

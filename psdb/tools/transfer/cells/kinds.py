@@ -7,6 +7,8 @@ import re
 from datetime import datetime
 from typing import Any, Final
 
+from psdb.tools.transfer.cells.forms import OBJECT_ID
+
 
 class Kind(enum.StrEnum):
     """What a cell looks like, regardless of its column."""
@@ -35,6 +37,10 @@ class Kind(enum.StrEnum):
     """`$5`, `12 %`, `3 kg` or `(3.5)`: text that is probably meant as a number."""
     LOCAL_DATE = enum.auto()
     """A date that is not in ISO 8601 format, such as `31/01/2024`."""
+    OBJECT_ID = enum.auto()
+    """`ObjectId(…)`, as an export writes it."""
+    HEX_ID = enum.auto()
+    """24 hexadecimal digits, as Compass writes an ObjectId."""
     TEXT = enum.auto()
     DATE = enum.auto()
     BOOLEAN = enum.auto()
@@ -47,6 +53,8 @@ _WHOLE: Final = rf"(?:0|[1-9][0-9]{{0,2}}(?:[{_SPACES}][0-9]{{3}})+|[1-9][0-9]*)
 _GROUP: Final = "[1-9][0-9]{0,2}"
 _EXPONENT: Final = "(?:[eE][-+]?[0-9]{1,3})?"
 _PATTERNS: Final = {
+    Kind.OBJECT_ID: OBJECT_ID,
+    Kind.HEX_ID: "[0-9a-fA-F]{24}",
     # Programs write exponents as 1e5, 1E+05 or 1.0E5, whereas 4E7 is a part number or an airport.
     Kind.CODE: rf"{_SIGN}0[0-9]+(?:[.,][0-9]+)?|[0-9]+E[0-9]+",
     Kind.NUMBER: rf"{_SIGN}{_WHOLE}{_EXPONENT}",

@@ -11,11 +11,13 @@ from bson.raw_bson import RawBSONDocument
 from pymongo.collection import Collection
 
 from psdb.tools.transfer.errors import TransferError
-from psdb.tools.transfer.extended_json.values import JsonSyntaxError, parse_document
+from psdb.tools.transfer.exporting.lost_types import LostTypes
+from psdb.tools.transfer.extended_json.values import parse_either
 from psdb.tools.transfer.extended_json.writer import write_json
 from psdb.tools.transfer.options import ExportOptions
 from psdb.tools.transfer.spool import DocumentSpool
 from psdb.tools.transfer.tables.delimited_writer import DelimitedWriter
+from psdb.tools.transfer.tables.field_paths import find_field
 from psdb.tools.transfer.workbooks.writer import COLUMNS_MAX, write_workbook
 from psdb_base import bson_codec
 from psdb_base.values import Document
@@ -48,19 +50,12 @@ def find_documents(collection: Collection[Any], options: ExportOptions) -> Itera
 
 def parse_argument(text: str, flag: str) -> bytes:
     """Parse a flag's value, a document in Extended JSON or mongo shell notation, to BSON."""
-    text = text.strip()
     try:
-        try:
-            raw, end = parse_document(text, 0, legacy=False)
-        except JsonSyntaxError:
-            raw, end = parse_document(text, 0, legacy=True)
-        if end < len(text):
-            raise ValueError("text follows the closing brace")
+        return parse_either(text.strip(), 0)
     except ValueError as error:
         raise TransferError(
             f"{flag} is not a valid JSON document ({error}); write it as in '{{\"a\": 1}}'"
         ) from error
-    return raw
 
 
 def _projection(fields: Sequence[str]) -> dict[str, int] | None:
@@ -80,27 +75,30 @@ def export_documents(
     if options.format == "json":
         return ExportResult(write_json(map(bson_codec.decode, documents), out, options))
     if options.fields:
-        paths = [tuple(name.split(".")) for name in options.fields]
-        return _write_table(documents, paths, out, options)
+        return _write_table(documents, options.fields, out, options)
     with DocumentSpool() as spool:  # the header depends on all documents
         columns = _ColumnTree()
         for raw in documents:
             columns.add(bson_codec.decode(raw))
             spool.append(0, raw)
-        return _write_table((raw for _, raw in spool), list(columns.paths()), out, options)
+        names = list(dict.fromkeys(map(".".join, columns.paths())))
+        return _write_table((raw for _, raw in spool), names, out, options)
 
 
 def _write_table(
-    documents: Iterable[bytes], paths: list[tuple[str, ...]], out: BinaryIO, options: ExportOptions
+    documents: Iterable[bytes], names: Sequence[str], out: BinaryIO, options: ExportOptions
 ) -> ExportResult:
     result = ExportResult()
+    lost_types = LostTypes(names, is_worksheet=options.format == "xlsx")
 
-    def rows() -> Iterator[list[Any]]:
-        if options.header_line and paths:
-            yield [".".join(path) for path in paths]
+    def rows() -> Iterator[Sequence[Any]]:
+        if options.header_line and names:
+            yield names
         for document in map(bson_codec.decode, documents):
             result.count += 1
-            yield [_value_at(document, path) for path in paths]
+            values = [find_field(document, name)[1] for name in names]
+            lost_types.add(values)
+            yield values
 
     if options.format == "xlsx":
         write_workbook(rows(), out, has_header=options.header_line)
@@ -108,16 +106,8 @@ def _write_table(
         writer = DelimitedWriter(out, options)
         writer.write(rows())
         result.warnings = writer.warnings()
+    result.warnings += lost_types.warnings()
     return result
-
-
-def _value_at(value: Any, path: tuple[str, ...]) -> Any:
-    for name in path:
-        if type(value) is list and name.isdecimal() and int(name) < len(value):
-            value = value[int(name)]
-        else:
-            value = value.get(name) if type(value) is dict else None
-    return value
 
 
 class _ColumnTree:

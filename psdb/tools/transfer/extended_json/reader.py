@@ -6,8 +6,8 @@ import re
 from collections.abc import Iterator
 from typing import Final, TextIO
 
-from psdb.tools.transfer.errors import TransferError, excerpt
-from psdb.tools.transfer.extended_json.values import JsonSyntaxError, parse_document
+from psdb.tools.transfer.errors import Problem, TransferError, excerpt
+from psdb.tools.transfer.extended_json.values import JsonSyntaxError, Losses, parse_document
 
 _CHUNK_CHARACTERS: Final = 256 * 1024
 _DOCUMENT_CHARACTERS_MAX: Final = 256 * 1024 * 1024
@@ -26,6 +26,9 @@ class JsonReader:
         self._position = 0
         self._line = 1
         self._count = 0
+        self._losses = Losses()
+        self.warnings: dict[str, Problem] = {}
+        """The first warning of each kind."""
         self.is_array = self._peek() == "["
 
     def __iter__(self) -> Iterator[tuple[int, bytes]]:
@@ -93,7 +96,9 @@ class JsonReader:
         line, failed_at = self._line, -1
         while True:
             try:
-                raw, end = parse_document(self._buffer, self._position, legacy=self._legacy)
+                raw, end = parse_document(
+                    self._buffer, self._position, legacy=self._legacy, losses=self._losses
+                )
             except JsonSyntaxError as error:
                 # The buffer may end inside the document. The error is real if more text does not
                 # move it, except in a string, whose error is reported at its start.
@@ -109,6 +114,9 @@ class JsonReader:
                 ) from error
             else:
                 self._advance(end)
+                while self._losses.found:
+                    kind, message = self._losses.found.popitem()
+                    self.warnings.setdefault(kind, Problem(line, message))
                 return line, raw
 
     def _syntax_error(self, error: JsonSyntaxError) -> TransferError:

@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 import json
+import re
+from collections import Counter
 from datetime import UTC, datetime
 from typing import Any, Final
 
 from bson.datetime_ms import DatetimeMS
 
 from psdb.tools import notation
+from psdb.tools.constructors import CONSTRUCTORS, Constructor
+from psdb.tools.transfer.doubles import is_rounded, may_be_rounded
+from psdb.tools.transfer.errors import excerpt
 from psdb_base import bson_codec, extjson
 from psdb_base.errors import MongoError
-from psdb_base.values import UNDEFINED
+from psdb_base.values import UNDEFINED, Symbol
 
-_DECODER: Final = json.JSONDecoder()
+_SURROGATE: Final = re.compile("[\ud800-\udfff]")
 _DEPRECATED_TYPES: Final = frozenset({"$dbPointer", "$symbol", "$undefined"})
 
 
@@ -25,21 +30,71 @@ class JsonSyntaxError(ValueError):
         self.position = position
 
 
-def parse_document(text: str, start: int, *, legacy: bool) -> tuple[bytes, int]:
+class Losses:
+    """Parses JSON, and notes what BSON cannot keep of it. `found` has a message of each kind."""
+
+    def __init__(self) -> None:
+        self.found: dict[str, str] = {}
+        self.decoder = json.JSONDecoder(object_pairs_hook=self._object, parse_float=self.double)
+
+    def _object(self, pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+        fields = dict(pairs)
+        if len(fields) < len(pairs):
+            ((name, _),) = Counter(name for name, _ in pairs).most_common(1)
+            self.found["name"] = f"the field {excerpt(name)} is repeated; its last value is stored"
+        return fields
+
+    def double(self, text: str) -> float:
+        if may_be_rounded(text) and is_rounded(text):
+            self.found["digits"] = (
+                f"{excerpt(text)} is rounded to a double; to keep 34 digits, write it as "
+                '{"$numberDecimal": "…"}'
+            )
+        return float(text)
+
+    def text(self, text: str) -> str:
+        if _SURROGATE.search(text) is None:
+            return text
+        self.found["surrogate"] = "half of a surrogate pair, such as \\ud83d, becomes U+FFFD"
+        return text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")
+
+
+def parse_value(text: str) -> Any:
+    """Parse any value in Extended JSON or mongo shell notation. Raises ValueError."""
+    wrapped = f'{{"":{text}\n}}'
+    (value,) = bson_codec.decode(parse_either(wrapped, 0)).values()
+    return value
+
+
+def parse_either(text: str, start: int) -> bytes:
+    """Parse a document in Extended JSON or mongo shell notation that extends to the end."""
+    try:
+        raw, end = parse_document(text, start, legacy=False)
+    except JsonSyntaxError:
+        raw, end = parse_document(text, start, legacy=True)
+    if text[end:].strip():
+        raise JsonSyntaxError("unexpected text after the document", end)
+    return raw
+
+
+def parse_document(
+    text: str, start: int, *, legacy: bool, losses: Losses | None = None
+) -> tuple[bytes, int]:
     """Parse the document at offset `start`; return its BSON and the offset after it.
 
     Raises JsonSyntaxError for invalid syntax, and ValueError for a value that BSON cannot hold.
     """
+    losses = losses or Losses()
     try:
         if legacy:
-            parser = _LegacyParser(text, start)
+            parser = _LegacyParser(text, start, losses)
             return _encode(parser.value(0)), parser.position
-        value, end = _DECODER.raw_decode(text, start)
+        value, end = losses.decoder.raw_decode(text, start)
         has_wrappers = text.find('"$', start, end) >= 0 or text.find("\\u0024", start, end) >= 0
         try:
             return _encode(_unwrap(value) if has_wrappers else value), end
-        except MongoError:
-            return _encode(_unwrap(_normalize(value))), end
+        except (MongoError, UnicodeError):
+            return _encode(_unwrap(_normalize(value, losses))), end
     except json.JSONDecodeError as error:
         message = error.msg.removesuffix(" at").removesuffix(" starting")
         raise JsonSyntaxError(message[0].lower() + message[1:], error.pos) from error
@@ -64,12 +119,15 @@ def _unwrap(value: Any) -> Any:
     return extjson.from_json({"": value})[""]
 
 
-def _normalize(value: Any) -> Any:
+def _normalize(value: Any, losses: Losses) -> Any:
     """Rewrite the rare forms that are accepted here but are not strict Extended JSON."""
     if type(value) is int and not -(2**63) <= value < 2**63:
+        losses.double(str(value))
         return float(value)
+    if type(value) is str:
+        return losses.text(value)
     if type(value) is list:
-        return [_normalize(item) for item in value]
+        return [_normalize(item, losses) for item in value]
     if type(value) is not dict:
         return value
     date = value.get("$date") if len(value) == 1 else None
@@ -78,13 +136,26 @@ def _normalize(value: Any) -> Any:
     if type(date) is str:
         moment = datetime.fromisoformat(date)
         return {"$date": moment.replace(tzinfo=moment.tzinfo or UTC).isoformat()}
-    return {name: _normalize(item) for name, item in value.items()}
+    return {losses.text(name): _normalize(item, losses) for name, item in value.items()}
 
 
 class _LegacyParser(notation.Parser):
     """Produces the types of `psdb_base.values`, which include those that PyMongo lacks."""
 
     keywords = notation.Parser.keywords | {"undefined": UNDEFINED}
+    constructors = CONSTRUCTORS | {
+        "BSONSymbol": Constructor(lambda name: Symbol(str.__str__(name)), '("name")')
+    }
+
+    def __init__(self, text: str, position: int, losses: Losses) -> None:
+        super().__init__(text, position)
+        self._losses = losses
+
+    def double(self, text: str) -> float:
+        return self._losses.double(text)
+
+    def string(self) -> str:
+        return self._losses.text(super().string())
 
     def value(self, depth: int) -> Any:
         value = super().value(depth)

@@ -3,34 +3,41 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass, field
+from itertools import chain
 from typing import Any, Final
 
-from bson.raw_bson import RawBSONDocument
-from pymongo import DeleteOne, InsertOne, ReplaceOne, UpdateOne
 from pymongo.collection import Collection
-from pymongo.errors import BulkWriteError
+from pymongo.errors import BulkWriteError, OperationFailure
 
 from psdb.tools.transfer.errors import Problem, TransferError
-from psdb.tools.transfer.importing.reader import CheckedInput, size_error
+from psdb.tools.transfer.importing.operations import Batch, TableMerge, document_batches
+from psdb.tools.transfer.importing.reader import CheckedInput
+from psdb.tools.transfer.importing.rejections import describe_rejection
 from psdb.tools.transfer.options import WriteOptions
-from psdb_base import bson_codec
-from psdb_base.values import Document
+from psdb_base.errors import Code
 
-_BATCH_DOCUMENTS: Final = 1000
-_BATCH_BYTES: Final = 8 * 1024 * 1024
 _REPORTED_ERRORS_MAX: Final = 10
 
 
 @dataclass
 class LoadResult:
-    """The numbers of written and failed documents, and the first few errors."""
+    """The numbers of written and failed documents, and the first few errors.
+
+    `written` includes `unchanged`, the rows of a table that equal their stored documents.
+    """
 
     written: int = 0
     failed: int = 0
+    unchanged: int = 0
     errors: list[Problem] = field(default_factory=list)
+    warnings: list[Problem] = field(default_factory=list)
+
+    def add_unchanged(self, count: int) -> None:
+        self.written += count
+        self.unchanged += count
 
     def add(self, written: int, errors: list[Problem]) -> None:
         self.written += written
@@ -38,22 +45,12 @@ class LoadResult:
         self.errors += errors[: _REPORTED_ERRORS_MAX - len(self.errors)]
 
 
-@dataclass
-class _Batch:
-    """Write operations with their input lines, and the documents that could not become one."""
-
-    operations: list[Any] = field(default_factory=list)
-    lines: list[int] = field(default_factory=list)
-    rejected: list[Problem] = field(default_factory=list)
-    size: int = 0
-
-
 def load(
     collection: Collection[Any],
     checked: CheckedInput,
     options: WriteOptions,
     result: LoadResult,
-    on_progress: Callable[[int], None] | None = None,
+    on_progress: Callable[[int], None] = lambda _count: None,
 ) -> None:
     """Write the documents. `result` is updated after each batch, so it survives an exception.
 
@@ -66,15 +63,50 @@ def load(
             line, message = checked.errors[0]
             raise TransferError(f"{message} (the collection was not dropped)", line)
         collection.drop()
+    merge = None if checked.cells is None else _start_merge(collection, checked, options, result)
+    if merge is None:
+        _load_documents(collection, checked, options, result, on_progress)
+        return
+    try:
+        for batch in merge:
+            result.add(*_write(collection, batch, options))
+            if options.ordered and result.failed:
+                return
+            result.add_unchanged(batch.unchanged)
+            on_progress(result.written + result.failed)
+    finally:
+        result.warnings = merge.warnings()
+
+
+def _start_merge(
+    collection: Collection[Any], checked: CheckedInput, options: WriteOptions, result: LoadResult
+) -> TableMerge | None:
+    """Return None if the user may write to the collection but not read it."""
+    try:
+        return TableMerge(collection, checked, options)
+    except OperationFailure as error:
+        if error.code != Code.UNAUTHORIZED:
+            raise
+    message = "without the privilege to read the collection, stored types are not kept"
+    result.warnings = [Problem(None, message), *chain(*checked.type_warnings.values())]
+    return None
+
+
+def _load_documents(
+    collection: Collection[Any],
+    checked: CheckedInput,
+    options: WriteOptions,
+    result: LoadResult,
+    on_progress: Callable[[int], None],
+) -> None:
     workers = options.workers if options.mode == "insert" and not options.ordered else 1
     pending: deque[Future[tuple[int, list[Problem]]]] = deque()
     with ThreadPoolExecutor(workers) as pool:
         # The next batch is prepared while the server works on the pending ones.
-        for batch in _batches(checked, options):
+        for batch in document_batches(checked, options):
             if len(pending) == workers:
                 result.add(*pending.popleft().result())
-                if on_progress is not None:
-                    on_progress(result.written + result.failed)
+                on_progress(result.written + result.failed)
             if options.ordered and result.failed:
                 return
             pending.append(pool.submit(_write, collection, batch, options))
@@ -82,55 +114,8 @@ def load(
             result.add(*future.result())
 
 
-def _batches(checked: CheckedInput, options: WriteOptions) -> Iterator[_Batch]:
-    batch = _Batch()
-    for line, raw in checked.documents():
-        try:
-            operation = _operation(raw, options)
-        except TransferError as error:
-            batch.rejected.append(Problem(line, str(error)))
-        else:
-            if operation is not None:
-                batch.operations.append(operation)
-                batch.lines.append(line)
-                batch.size += len(raw)
-        if batch.rejected or len(batch.lines) == _BATCH_DOCUMENTS or batch.size > _BATCH_BYTES:
-            yield batch
-            batch = _Batch()
-    yield batch
-
-
-def _operation(raw: bytes, options: WriteOptions) -> Any:
-    """Return the write for a document, or None if there is nothing to delete."""
-    if error := size_error(raw):
-        raise TransferError(error)
-    document = RawBSONDocument(raw)
-    if options.mode == "insert":
-        return InsertOne(document)
-    fields = bson_codec.decode(raw)
-    keys = {path: _value_at(fields, path) for path in options.upsert_fields}
-    if all(value is None for value in keys.values()):
-        return None if options.mode == "delete" else InsertOne(document)
-    # Without $eq, a value such as {"$gt": ""} would act as an operator and match other documents.
-    query = RawBSONDocument(bson_codec.encode({path: {"$eq": keys[path]} for path in keys}))
-    if options.mode == "delete":
-        return DeleteOne(query)
-    if options.mode == "merge":
-        return UpdateOne(query, {"$set": document}, upsert=True)
-    if next(iter(fields)).startswith("$"):
-        raise TransferError("a replacement cannot begin with a $ field; rename the field")
-    return ReplaceOne(query, document, upsert=True)
-
-
-def _value_at(document: Document, path: str) -> Any:
-    value: Any = document
-    for name in path.split("."):
-        value = value.get(name) if type(value) is dict else None
-    return value
-
-
 def _write(
-    collection: Collection[Any], batch: _Batch, options: WriteOptions
+    collection: Collection[Any], batch: Batch, options: WriteOptions
 ) -> tuple[int, list[Problem]]:
     """Write one batch; return the number of documents written and the errors."""
     if not batch.operations:
@@ -151,6 +136,8 @@ def _write(
             f"the write concern was not satisfied ({failure['errmsg']}); check the replica set, "
             "then repeat the import with --mode upsert or --drop"
         )
-    errors = [Problem(batch.lines[row["index"]], row["errmsg"]) for row in reply["writeErrors"]]
+    errors = [
+        Problem(batch.lines[row["index"]], describe_rejection(row)) for row in reply["writeErrors"]
+    ]
     written = sum(reply[name] for name in ("nInserted", "nMatched", "nUpserted", "nRemoved"))
     return written, errors if errors and options.ordered else errors + batch.rejected

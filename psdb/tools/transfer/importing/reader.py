@@ -5,17 +5,19 @@ from __future__ import annotations
 import io
 import re
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
-from itertools import islice
+from itertools import chain, islice
 from pathlib import Path
 from typing import BinaryIO, Final, TypeVar
 
-from psdb.tools.transfer.errors import Problem, TransferError, UsageError
+from psdb.tools.transfer.errors import Problem, TransferError, UsageError, listing
 from psdb.tools.transfer.extended_json.reader import JsonReader
+from psdb.tools.transfer.importing.rows import TableRow, decode_row, encode_cells
 from psdb.tools.transfer.options import ReadOptions
 from psdb.tools.transfer.sources import Source, first_bytes, open_source
 from psdb.tools.transfer.spool import DocumentSpool
+from psdb.tools.transfer.tables.columns import Column
 from psdb.tools.transfer.tables.delimited_reader import open_delimited
 from psdb.tools.transfer.tables.reader import TableReader
 from psdb.tools.transfer.tables.table import Table
@@ -43,7 +45,6 @@ _SUFFIXES: Final = {
 }
 _CLEARLY_JSON: Final = re.compile(r'(?:\[\s*)?\{\s*"[^"\n]*"\s*:')
 _PROBABLY_JSON: Final = re.compile(r"$|\{|\[\s*(?:$|[\]\[{])|//|/\*|```json")
-_LISTED_COLUMNS_MAX: Final = 8
 _TABLES: Final = ("CSV or TSV", "a workbook")
 _OPTION_SCOPES: Final = {
     "array_index_fields": ("--useArrayIndexFields", _TABLES),
@@ -58,8 +59,10 @@ _OPTION_SCOPES: Final = {
     "ignore_blanks": ("--ignoreBlanks", _TABLES),
     "json_array": ("--jsonArray", ("JSON",)),
     "legacy": ("--legacy", ("JSON",)),
+    "literal_names": ("--literalNames", _TABLES),
     "sheet": ("--sheet", ("a workbook",)),
     "skip_lines": ("--skipLines", _TABLES),
+    "unescape_formulas": ("--unescapeFormulas", ("CSV or TSV",)),
 }
 """The flag of each format-specific option, and the inputs to which it applies."""
 
@@ -70,31 +73,44 @@ class CheckedInput:
 
     Attributes:
         errors: The documents that are too large to store. The others can still be loaded.
-        column_types: For a table, the name of each column's type.
+        columns: The columns of a table.
+        remarks: Further phrases of the summary.
+        cells: The cells of a table's rows, if `ReadOptions.keep_cells` is set.
+        type_warnings: With `cells`, the warnings that apply only if a column's inferred type is
+            used, by column.
     """
 
     spool: DocumentSpool
     description: list[str] = field(default_factory=list)
-    column_types: dict[str, str] = field(default_factory=dict)
+    columns: list[Column] = field(default_factory=list)
+    remarks: list[str] = field(default_factory=list)
     warnings: list[Problem] = field(default_factory=list)
     errors: list[Problem] = field(default_factory=list)
+    cells: DocumentSpool | None = None
+    type_warnings: dict[str, list[Problem]] = field(default_factory=dict)
 
     @property
     def count(self) -> int:
         return self.spool.count
 
     @property
+    def column_types(self) -> dict[str, str]:
+        """The name of each column's type. The elements of an array are one column, `a[]`."""
+        return {one.profile.name: (one.declared or one.inferred).name for one in self.columns}
+
+    @property
     def summary(self) -> str:
         """One line that states everything that was detected."""
-        parts = [", ".join([*self.description, f"{self.count:,} document(s)"])]
         by_type: dict[str, list[str]] = {}
         for name, type_name in self.column_types.items():
             by_type.setdefault(type_name, []).append(name)
-        for type_name, names in by_type.items():
-            unlisted = len(names) - _LISTED_COLUMNS_MAX
-            more = f" and {unlisted} more" if unlisted > 0 else ""
-            parts.append(f"{type_name}: {', '.join(names[:_LISTED_COLUMNS_MAX])}{more}")
-        return "; ".join(parts)
+        types = [f"{type_name}: {listing(names)}" for type_name, names in by_type.items()]
+        start = ", ".join([*self.description, f"{self.count:,} document(s)"])
+        return "; ".join([start, *types, *self.remarks])
+
+    def rows(self) -> Iterator[TableRow]:
+        for (line, raw), (_, cells) in zip(self.spool, self.cells or (), strict=True):
+            yield decode_row(line, cells, raw, self.columns)
 
     def documents(self) -> Iterator[tuple[int, bytes]]:
         """Yield the line number and the BSON of each document."""
@@ -125,12 +141,17 @@ def read_input(
     """
     if options.header_line and options.fields:
         raise UsageError("incompatible options: --fields and --headerline; give only one")
-    with DocumentSpool() as spool:
+    if options.literal_names and options.array_index_fields:
+        raise UsageError("incompatible options: --literalNames and --useArrayIndexFields")
+    with (
+        DocumentSpool() as spool,
+        DocumentSpool() if options.keep_cells else nullcontext() as cells,
+    ):
         checked = CheckedInput(spool)
         with ExitStack() as stack:
             name = source.name if isinstance(source, Path) else name
             opened = open_source(stack, source, name, size_limit)
-            _Checker(opened, options, checked, on_progress).run()
+            _Checker(opened, options, checked, cells, on_progress).run()
         yield checked
 
 
@@ -142,11 +163,13 @@ class _Checker:
         source: Source,
         options: ReadOptions,
         checked: CheckedInput,
+        cells: DocumentSpool | None,
         on_progress: Callable[[int, int], None] | None,
     ) -> None:
         self._source = source
         self._options = options
         self._checked = checked
+        self._cells = cells
         self._on_progress = on_progress
         self._size = source.file.seek(0, io.SEEK_END)
 
@@ -177,7 +200,7 @@ class _Checker:
         default = "\t" if text_format == "tsv" else ","
         self._read_table(open_delimited(file, encoding, default, options))
         # Any text is a valid table of one column, including the error output of another program.
-        is_table = len(self._checked.column_types) > 1 and self._checked.count
+        is_table = len(self._checked.columns) > 1 and self._checked.count
         if text_format is None and not is_table:
             raise TransferError("the format of the input is not recognized; give it with --type")
 
@@ -211,14 +234,19 @@ class _Checker:
             self._spool(self._with_progress(reader))
         kind = "JSON array" if reader.is_array else "JSON"
         self._checked.description = [kind, encoding_label(encoding)]
+        self._checked.warnings = list(reader.warnings.values())
 
     def _read_table(self, table: Table) -> None:
         observed = replace(table, rows=lambda: self._with_progress(table.rows()))
         reader = TableReader(observed, self._options)
-        self._spool(reader)
-        self._checked.description = reader.description()
-        self._checked.column_types = reader.column_types()
-        self._checked.warnings = reader.warnings()
+        checked = self._checked
+        self._spool(reader if self._cells is None else _spool_cells(reader, self._cells))
+        checked.description, checked.remarks = reader.description(), reader.nesting()
+        checked.columns, checked.warnings = reader.columns, reader.warnings()
+        if self._cells is None:
+            checked.warnings += chain.from_iterable(reader.type_warnings().values())
+        else:
+            checked.cells, checked.type_warnings = self._cells, reader.type_warnings()
 
     def _spool(self, documents: Iterable[tuple[int, bytes]]) -> None:
         checked = self._checked
@@ -236,6 +264,12 @@ class _Checker:
             if self._on_progress is not None and count % 1024 == 0:
                 self._on_progress(self._source.file.tell(), self._size)
             yield item
+
+
+def _spool_cells(reader: TableReader, cells: DocumentSpool) -> Iterator[tuple[int, bytes]]:
+    for line, raw, row in reader.with_cells():
+        cells.append(line, encode_cells(row))
+        yield line, raw
 
 
 def size_error(raw: bytes) -> str | None:

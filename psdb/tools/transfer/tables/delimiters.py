@@ -14,6 +14,7 @@ from psdb.tools.transfer.tables.table import Row
 
 _CANDIDATES: Final = (",", ";", "\t", "|")
 _NUMBER_WITH_COMMA: Final = re.compile(r"\s*[-+]?[\d.\s]*\d,\d+\s*[%€]?\s*")
+_EXPORT_HEADER: Final = re.compile(r'"?_id(?:\.\w+)*"?(?:([,;\t])|\r?$)')
 _PROSE_COMMAS: Final = re.compile(r"[^,]*(?:, [^,]*)+")
 
 
@@ -44,6 +45,8 @@ def detect_delimiter(lines: Sequence[str], default: str, field_count: int) -> st
 
     Raises TransferError if two delimiters fit equally well.
     """
+    if not field_count and lines and (export := _EXPORT_HEADER.match(lines[0])):
+        return export[1] or default
     splits = [split for one in _CANDIDATES if (split := _split(lines, one, field_count))]
     if not splits:
         first = next((line for line in lines if line.strip()), "")

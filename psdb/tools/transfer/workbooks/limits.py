@@ -1,83 +1,70 @@
-"""Size checks that run before a workbook is loaded.
+"""The limits that a workbook must meet before it is loaded.
 
-A worksheet is loaded as a dense rectangle of cells, so a file of a few kilobytes with one distant
-or endlessly repeated cell could exhaust memory. The limits therefore apply to the uncompressed size
-and to the area of each sheet.
+The reader loads a sheet as a dense rectangle, with its own copy of the text in each cell. A file of
+a few kilobytes could exhaust memory with one distant cell, a repeated row, or a long string that
+many cells share. The limits therefore apply to the expanded content.
 """
 
 from __future__ import annotations
 
-import re
-import zipfile
 from typing import Final
 
 from psdb.tools.transfer.errors import TransferError
 
 WORKBOOK_BYTES_MAX: Final = 200_000_000
-SHEET_CELLS_MAX: Final = 10_000_000
-
-_XLSX_CELL: Final = re.compile(
-    rb"""<(?:\w+:)?c\s[^<>]*?\br=["']([A-Z]{1,3})(\d{1,9})["'][^<>]*(?<!/)>"""
-)
-_ODS_TAG: Final = re.compile(rb"<table:(table|table-row|(?:covered-)?table-cell)(\s[^<>]*|/)?>")
-_ODS_REPEAT: Final = re.compile(rb"""number-(?:rows|columns)-repeated=["'](\d{1,18})""")
+CELLS_MAX: Final = 10_000_000
+_COPIES_FREE: Final = 1_000_000
+_COPIES_PER_CELL: Final = 10
+_REMEDY: Final = "save the sheet as CSV, which has no limit"
 
 
 def check_size(size: int) -> None:
     if size > WORKBOOK_BYTES_MAX:
         raise TransferError(
             f"the workbook holds {size // 10**6:,} MB uncompressed, and the limit is "
-            f"{WORKBOOK_BYTES_MAX // 10**6} MB; save the sheet as CSV, which has no limit"
+            f"{WORKBOOK_BYTES_MAX // 10**6} MB; {_REMEDY}"
         )
 
 
-def check_area(rows: int, columns: int) -> None:
-    if rows * columns > SHEET_CELLS_MAX:
-        raise TransferError(
-            f"a sheet spans {rows:,} rows and {columns:,} columns, and the limit is "
-            f"{SHEET_CELLS_MAX:,} cells; delete stray cells, or save the sheet as CSV"
-        )
+class Extent:
+    """The expanded size of the sheets that are in memory together."""
 
+    def __init__(self) -> None:
+        self._earlier_cells = 0
+        self._rows = self._columns = 0
+        self._text_bytes = 0
+        self._written = self._copies = 0
 
-def check_archive(archive: zipfile.ZipFile) -> int:
-    """Check an .xlsx or .ods file, and return the number of cells that hold a formula error."""
-    check_size(sum(member.file_size for member in archive.infolist()))
-    errors = 0
-    for member in archive.infolist():
-        content = archive.read(member)  # fails if the directory understates the size
-        if member.filename == "content.xml":
-            _check_ods(content)
-            errors += content.count(b'value-type="error"')
-        elif b"sheetData" in content:
-            _check_xlsx(content)
-            errors += content.count(b' t="e"')
-    return errors
+    def next_sheet(self) -> None:
+        self._earlier_cells += self._rows * self._columns
+        self._rows = self._columns = 0
 
+    def add_cell(self, row: int, column: int) -> None:
+        """Extend the sheet to a cell that has a value. Rows and columns count from 1."""
+        self._rows, self._columns = max(self._rows, row), max(self._columns, column)
+        if self._earlier_cells + self._rows * self._columns > CELLS_MAX:
+            others = f", the sheets before it {self._earlier_cells:,} cells" * (
+                self._earlier_cells > 0
+            )
+            raise TransferError(
+                f"a sheet spans {self._rows:,} rows and {self._columns:,} columns{others}, and the "
+                f"limit is {CELLS_MAX:,} cells; delete stray cells, or {_REMEDY}"
+            )
 
-def _check_xlsx(sheet: bytes) -> None:
-    rows, letters = 0, set()
-    for cell in _XLSX_CELL.finditer(sheet):
-        letters.add(cell[1])
-        rows = max(rows, int(cell[2]))
-    check_area(rows, max(map(_column_number, letters), default=0))
+    def add_text(self, size: int) -> None:
+        self._text_bytes += size
+        if self._text_bytes > WORKBOOK_BYTES_MAX:
+            raise TransferError(
+                f"the cells of the workbook hold more than {WORKBOOK_BYTES_MAX // 10**6} MB of "
+                f"text; {_REMEDY}"
+            )
 
-
-def _column_number(letters: bytes) -> int:
-    return sum((letter - ord("@")) * 26**power for power, letter in enumerate(letters[::-1]))
-
-
-def _check_ods(content: bytes) -> None:
-    row = column = width = 0
-    for tag in _ODS_TAG.finditer(content):
-        attributes = tag[2] or b""
-        repeat = _ODS_REPEAT.search(attributes)
-        count = int(repeat[1]) if repeat else 1
-        if tag[1] == b"table":
-            row = width = 0
-        elif tag[1] == b"table-row":
-            row, column = row + count, 0
-        else:
-            column += count
-            if b"value" in attributes:  # empty cells pad every sheet to its maximum size
-                width = max(width, column)
-                check_area(row, width)
+    def add_repetition(self, count: int) -> None:
+        """Count a cell that the file writes once for `count` positions."""
+        self._written += 1
+        self._copies += count - 1
+        if self._copies > _COPIES_FREE + _COPIES_PER_CELL * self._written:
+            raise TransferError(
+                f"the workbook repeats {self._written:,} cell(s) to fill {self._copies:,} more; "
+                f"delete the repeated rows, or {_REMEDY}"
+            )

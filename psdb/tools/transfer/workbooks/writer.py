@@ -2,23 +2,18 @@
 
 from __future__ import annotations
 
-import math
 import tempfile
 from collections.abc import Iterable, Sequence
+from datetime import datetime
 from typing import Any, BinaryIO, Final
 
-from bson import Decimal128
-from bson.datetime_ms import DatetimeMS
-
+from psdb.tools.transfer.cells.forms import worksheet_cell
 from psdb.tools.transfer.errors import TransferError
-from psdb.tools.transfer.tables.delimited_writer import DATE_RANGE, format_cell
+from psdb_base.values import MISSING
 
 ROWS_MAX: Final = 1_048_576
 COLUMNS_MAX: Final = 16_384
 _CELL_CHARACTERS_MAX: Final = 32_767
-_DIGITS_MAX: Final = 15
-_DATES: Final = range(-2_203_891_200_000, DATE_RANGE.stop)
-"""From March 1, 1900. Spreadsheets disagree about earlier dates or cannot show them."""
 
 
 def write_workbook(rows: Iterable[Sequence[Any]], out: BinaryIO, *, has_header: bool) -> None:
@@ -42,7 +37,7 @@ def write_workbook(rows: Iterable[Sequence[Any]], out: BinaryIO, *, has_header: 
             if row == 0 and values:
                 sheet.set_column(0, len(values) - 1, 20)  # wide enough to show a date
             for column, value in enumerate(values):
-                if value is not None:
+                if value is not None and value is not MISSING:
                     _write_cell(sheet, row, column, value)
         try:
             workbook.close()
@@ -51,35 +46,26 @@ def write_workbook(rows: Iterable[Sequence[Any]], out: BinaryIO, *, has_header: 
 
 
 def _write_cell(sheet: Any, row: int, column: int, value: Any) -> None:
-    if type(value) is bool:
-        sheet.write_boolean(row, column, value)
-    elif type(value) is DatetimeMS and int(value) in _DATES:
-        sheet.write_datetime(row, column, value.as_datetime().replace(tzinfo=None))
-    elif (number := _as_number(value)) is not None:
-        sheet.write_number(row, column, number)
+    cell = worksheet_cell(value)
+    if isinstance(cell, bool):
+        sheet.write_boolean(row, column, cell)
+    elif isinstance(cell, datetime):
+        sheet.write_datetime(row, column, cell)
+    elif not isinstance(cell, str):
+        sheet.write_number(row, column, cell)
     else:
-        text = format_cell(value)
-        if len(text) > _CELL_CHARACTERS_MAX:
-            raise TransferError(
-                f"the value in row {row + 1}, column {column + 1} exceeds the "
-                f"{_CELL_CHARACTERS_MAX:,} characters of a cell; omit it with --fields, or export "
-                "to CSV or JSON"
-            )
-        if text.startswith("<r>") and text.endswith("</r>"):
-            # XlsxWriter would take this for its own rich text markup and write it unescaped.
-            sheet.write_rich_string(row, column, text[0], text[1], text[2:])
-        else:
-            sheet.write_string(row, column, text)
+        _write_text(sheet, row, column, cell)
 
 
-def _as_number(value: Any) -> float | None:
-    """Return a value as a number, unless a spreadsheet would round an exact one."""
-    if type(value) is float:
-        return value if math.isfinite(value) else None
-    if isinstance(value, int):
-        return value if abs(value) < 10**_DIGITS_MAX else None
-    if type(value) is Decimal128:
-        exact = value.to_decimal()
-        fits = len(exact.as_tuple().digits) <= _DIGITS_MAX and abs(exact.adjusted()) < 300
-        return float(exact) if exact.is_finite() and fits else None
-    return None
+def _write_text(sheet: Any, row: int, column: int, text: str) -> None:
+    if len(text) > _CELL_CHARACTERS_MAX:
+        raise TransferError(
+            f"the value in row {row + 1}, column {column + 1} exceeds the "
+            f"{_CELL_CHARACTERS_MAX:,} characters of a cell; omit it with --fields, or export "
+            "to CSV or JSON"
+        )
+    if text.startswith("<r>") and text.endswith("</r>"):
+        # XlsxWriter would take this for its own rich text markup and write it unescaped.
+        sheet.write_rich_string(row, column, text[0], text[1], text[2:])
+    else:
+        sheet.write_string(row, column, text)

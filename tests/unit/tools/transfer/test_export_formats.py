@@ -68,7 +68,7 @@ def test_without_fields_every_field_gets_a_column() -> None:
 def test_formulas_are_reported_or_escaped() -> None:
     documents = [{"=h": cell} for cell in ("=1+1", "@SUM(A1)", "-2+3", "+49", -5, "-", "a=b")]
     raws = list(map(bson_codec.encode, documents))
-    (warning,) = export_documents(raws, io.BytesIO(), ExportOptions(format="csv")).warnings
+    warning = export_documents(raws, io.BytesIO(), ExportOptions(format="csv")).warnings[0]
     assert "4 cell(s) as formulas, such as '=h'; add --escapeFormulas" in warning
     escaped = export(documents, format="csv", escape_formulas=True).decode().split()
     assert escaped == ["'=h", "'=1+1", "'@SUM(A1)", "'-2+3", "+49", "-5", "-", "a=b"]

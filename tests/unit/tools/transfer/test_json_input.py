@@ -69,7 +69,6 @@ def test_values_are_read_as_mongoimport_reads_them(text: str, value: Any) -> Non
     [
         ('{}\n{"a":{"$oid":"x"}}', r"line 2: document 2 cannot be imported: .*\$oid"),
         ('{}\n{"a":{"$date":"soon"}}', r"line 2: document 2 cannot be imported: .*soon"),
-        ('{"a":"\\ud800"}', r"document 1 cannot be imported: .*UTF-8"),
         ('{"a":' + "9" * 400 + "}", r"document 1 cannot be imported: a number is too large"),
         ('{"a":' * 190 + "1" + "}" * 190, r"line 1: .*depth"),
         ('{"a":' * 100_000, r"nested too deeply"),

@@ -83,7 +83,7 @@ def test_the_summary_states_what_was_detected() -> None:
     data = gzip.compress(f"Prices\n\n{SEMICOLONS}".encode("utf-16"))
     assert check(data, "prices.CSV.gz").summary == (
         "CSV, gzip, UTF-16, delimiter ';', decimal comma, header on line 3 (1 title row(s) "
-        "skipped), 2 document(s); text: name, code; number: price"
+        "skipped; --skipLines 0 keeps them), 2 document(s); text: name, code; number: price"
     )
 
 

@@ -1,0 +1,257 @@
+"""The one definition of a cell: how each BSON type is written to a table, and read back.
+
+A cell is text or, in a worksheet, also a number, a boolean or a date. The text is that of
+mongoexport. It does not identify the type: `10115` may be a string, an integer or a decimal. A
+reader therefore needs a declared type, or a stored value to compare the cell with.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Callable
+from contextlib import suppress
+from datetime import datetime
+from typing import Any, Final, NamedTuple
+
+from bson import Binary, Code, Decimal128, Int64, MaxKey, MinKey, ObjectId, Regex
+from bson.datetime_ms import DatetimeMS
+
+from psdb.tools.transfer.extended_json.values import parse_value
+from psdb.tools.transfer.extended_json.writer import to_json
+from psdb_base.exact_codec import make_regex, regex_options
+from psdb_base.values import MISSING, RawRegex, Symbol
+
+PARSE_ERRORS: Final = (ArithmeticError, LookupError, ValueError)
+"""Raised by a parser for text that is not of its type."""
+NUMBER_TYPES: Final = frozenset({Decimal128, float, int, Int64})
+OBJECT_ID: Final = r"""ObjectId\(["']?[0-9a-fA-F]{24}["']?\)"""
+
+_DATES: Final = range(-62_135_596_800_000, 253_402_300_800_000)
+"""The years 1 to 9999, in milliseconds since the epoch."""
+_WORKSHEET_DATES: Final = range(-2_203_891_200_000, _DATES.stop)
+"""From March 1, 1900. Spreadsheets disagree about earlier dates or cannot show them."""
+_WORKSHEET_DIGITS: Final = 15
+_BINARY_SUBTYPES: Final = (*range(1, 10), 128)
+_FORMULA: Final = re.compile(r"[\t\r]|\s*[=@]|\s*[-+](?![\d.]*\Z)")
+"""What a spreadsheet evaluates, apart from a signed number or a lone dash, which are harmless."""
+_OBJECT_ID: Final = re.compile(rf"{OBJECT_ID}|[0-9a-fA-F]{{24}}")
+_UUID: Final = re.compile(r"""(?:UUID\(["']?)?((?:[0-9a-fA-F]-?){32})(?:["']?\))?""")
+_ISO_DATE: Final = re.compile(r"\s*\d{4}-\d\d-\d\d")
+
+
+# Parsers
+
+
+def parse_integer(text: str, bits: int) -> int:
+    number = int(text)
+    if not -(2 ** (bits - 1)) <= number < 2 ** (bits - 1):
+        raise OverflowError
+    return number
+
+
+def parse_boolean(text: str) -> bool:
+    return {"0": False, "1": True, "false": False, "true": True}[text.strip().lower()]
+
+
+def parse_object_id(text: str) -> ObjectId:
+    """Parse `ObjectId(…)`, or the bare digits that Compass writes."""
+    if _OBJECT_ID.fullmatch(text := text.strip()) is None:
+        raise ValueError(text)
+    return ObjectId(text.removeprefix("ObjectId").strip("()\"'"))
+
+
+def parse_uuid(text: str) -> Binary:
+    match = _UUID.fullmatch(text.strip())
+    if match is None:
+        raise ValueError(text)
+    return Binary(bytes.fromhex(match[1].replace("-", "")), 4)
+
+
+def _parse_date(text: str, _like: Any) -> Any:
+    if _ISO_DATE.match(text):
+        return DatetimeMS(datetime.fromisoformat(text.strip()))
+    return _parse_json(text, DatetimeMS(0))
+
+
+def _parse_binary(text: str, like: Binary) -> Binary:
+    return parse_uuid(text) if like.subtype == 4 else Binary(bytes.fromhex(text), like.subtype)
+
+
+def _parse_regex(text: str, _like: Any) -> Any:
+    match = re.fullmatch(r"/([^\0]*)/([a-z]*)", text)
+    if match is None:
+        raise ValueError(text)
+    return make_regex(match[1], match[2])
+
+
+def _parse_json(text: str, like: Any) -> Any:
+    value = parse_value(text)
+    if type(value) is not type(like):
+        raise ValueError(text)
+    return _restore_types(value, like)
+
+
+def _restore_types(value: Any, like: Any) -> Any:
+    """Take the unedited parts of a value from `like`, because relaxed JSON has no int64."""
+    if type(value) is dict and type(like) is dict:
+        return {n: _restore_types(v, like[n]) if n in like else v for n, v in value.items()}
+    if type(value) is list and type(like) is list:
+        if len(value) == len(like):
+            return list(map(_restore_types, value, like))
+        originals = {to_json(item): item for item in like}
+        return [originals.get(to_json(item), item) for item in value]
+    return like if to_json(value) == to_json(like) else value
+
+
+# The forms
+
+
+class _Form(NamedTuple):
+    """A type's text. `parse(text, like)` takes from `like` what the text omits, as a subtype."""
+
+    format: Callable[[Any], str]
+    parse: Callable[[str, Any], Any]
+
+
+def _format_date(value: DatetimeMS) -> str:
+    if int(value) not in _DATES:
+        return to_json(value)
+    return value.as_datetime().replace(tzinfo=None).isoformat(timespec="milliseconds") + "Z"
+
+
+def _format_double(value: float) -> str:
+    if math.isfinite(value):
+        return repr(value)
+    return "NaN" if math.isnan(value) else "+Inf" if value > 0 else "-Inf"
+
+
+def _constant(text: str) -> _Form:
+    return _Form(lambda _: text, lambda cell, like: {text: like}[cell])
+
+
+_JSON: Final = _Form(to_json, _parse_json)
+_REGEX: Final = _Form(lambda value: "/{}/{}".format(*regex_options(value)), _parse_regex)
+_FORMS: Final[dict[type, _Form]] = {
+    Binary: _Form(lambda value: value.hex().upper(), _parse_binary),
+    bool: _Form(lambda value: str(value).lower(), lambda text, _: parse_boolean(text)),
+    bytes: _Form(lambda value: value.hex().upper(), lambda text, _: bytes.fromhex(text)),
+    Code: _Form(str, lambda text, like: Code(text, like.scope)),
+    DatetimeMS: _Form(_format_date, _parse_date),
+    Decimal128: _Form(str, lambda text, _: Decimal128(text.strip())),
+    float: _Form(_format_double, lambda text, _: float(text)),
+    int: _Form(str, lambda text, _: parse_integer(text, 64)),
+    Int64: _Form(lambda value: str(int(value)), lambda text, _: Int64(parse_integer(text, 64))),
+    MaxKey: _constant("$MaxKey"),
+    MinKey: _constant("$MinKey"),
+    type(MISSING): _constant(""),
+    type(None): _constant(""),
+    ObjectId: _Form(lambda value: f"ObjectId({value})", lambda text, _: parse_object_id(text)),
+    RawRegex: _REGEX,
+    Regex: _REGEX,
+    str: _Form(str, lambda text, _: text),
+    Symbol: _Form(lambda value: value.name, lambda text, _: Symbol(text)),
+}
+"""The other types, including documents and arrays, are written as relaxed Extended JSON."""
+
+
+# Writing
+
+
+def format_cell(value: Any) -> str:
+    return _FORMS.get(type(value), _JSON).format(value)
+
+
+def worksheet_cell(value: Any) -> bool | datetime | float | str:
+    """Return a value's cell in a worksheet. It is text if a spreadsheet would alter the value."""
+    if type(value) is bool:
+        return value
+    if type(value) is DatetimeMS and int(value) in _WORKSHEET_DATES:
+        return value.as_datetime().replace(tzinfo=None)
+    if type(value) is float and math.isfinite(rounded := float(f"{value:.16G}")):
+        return rounded  # XlsxWriter keeps 16 digits
+    if isinstance(value, int) and abs(value) < 10**_WORKSHEET_DIGITS:
+        return int(value)
+    if type(value) is Decimal128 and (exact := value.to_decimal()).is_finite():
+        if len(exact.as_tuple().digits) <= _WORKSHEET_DIGITS and abs(exact.adjusted()) < 300:
+            return float(exact)
+    return format_cell(value)
+
+
+def is_formula(value: Any, text: str) -> bool:
+    """Return whether a spreadsheet would run the text of a value in a CSV file."""
+    return isinstance(value, str | Symbol) and _FORMULA.match(text) is not None
+
+
+def escape_formula(text: str) -> str:
+    return f"'{text}"
+
+
+# Reading
+
+
+def unescape_formula(cell: Any) -> Any:
+    """Reverse `escape_formula`. Any other cell is returned as it is."""
+    return cell[1:] if type(cell) is str and cell[:1] == "'" and _FORMULA.match(cell, 1) else cell
+
+
+def cell_text(cell: Any) -> str:
+    """Return the text of a cell, which in a worksheet may be a number, date or boolean."""
+    if type(cell) is datetime:
+        return cell.isoformat().removesuffix("T00:00:00")
+    return str(cell).lower() if type(cell) is bool else str(cell)
+
+
+def is_cell_of(cell: Any, value: Any) -> bool:
+    """Return whether an export writes this cell for a value, which may be `MISSING`."""
+    if type(cell) is str:
+        text = format_cell(value)
+        return cell == text or (is_formula(value, text) and cell == escape_formula(text))
+    written = worksheet_cell(value)
+    return bool(written == cell) and (type(written) is bool) == (type(cell) is bool)
+
+
+def parse_like(text: str, like: Any) -> Any:
+    """Parse text as a value of the type of `like`. Raises one of `PARSE_ERRORS`."""
+    return _FORMS.get(type(like), _JSON).parse(text, like)
+
+
+def readings(cell: Any) -> list[Any]:
+    """Return the values that a cell may stand for, so that a query can find the stored one."""
+    if type(cell) is datetime:
+        return [DatetimeMS(cell)]
+    if type(cell) is bool:
+        return [cell]
+    text = cell_text(cell)
+    values: list[Any] = [text, unescape_formula(text)]
+    likes: list[Any] = []
+    for shape, examples in _SHAPES:
+        if shape.fullmatch(text):
+            likes += examples
+    for like in likes:
+        with suppress(*PARSE_ERRORS):
+            values.append(parse_like(text, like))
+    if text.startswith(("{", "[")):
+        with suppress(*PARSE_ERRORS):
+            values.append(parse_value(text))
+    if type(cell) is not str and len(text) > _WORKSHEET_DIGITS:
+        # A double with 17 digits was rounded, so it is one of the cell's neighbors.
+        neighbors = (cell + math.ulp(cell) * half / 2 for half in range(-12, 13))
+        values += {number for number in neighbors if worksheet_cell(number) == cell}
+    return values
+
+
+_SHAPES: Final[list[tuple[re.Pattern[str], list[Any]]]] = [
+    (re.compile(r"-?(?:0|[1-9]\d*)"), [0]),
+    (
+        re.compile(r"(?i)-?(?:0|[1-9]\d*)(?:\.\d+)?(?:e[-+]?\d+)?|nan|[-+]?inf(?:inity)?"),
+        [0.0, Decimal128("0")],
+    ),
+    (re.compile("(?i)true|false"), [False]),
+    (re.compile(r"\d{4}-\d\d-\d\d.*"), [DatetimeMS(0)]),
+    (_OBJECT_ID, [ObjectId(bytes(12))]),
+    (_UUID, [Binary(b"", 4)]),
+    (re.compile("(?:[0-9A-F]{2})+"), [b"", *(Binary(b"", kind) for kind in _BINARY_SUBTYPES)]),
+    (re.compile(r"\$M(?:in|ax)Key"), [MinKey(), MaxKey()]),
+]
+"""The text of the types that a key can have, with an example of each such type."""

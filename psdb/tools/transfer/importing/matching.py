@@ -1,0 +1,212 @@
+"""Finds the stored document that each row of a table was exported from.
+
+The type of a key is not known: the cell `10115` may stand for a string or for a number. The query
+therefore asks for every reading of a cell.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+from itertools import islice, permutations, product
+from math import factorial, prod
+from typing import Any, Final, TypeAlias
+
+from bson import Regex
+from pymongo import ReadPreference
+from pymongo.collection import Collection
+
+from psdb.tools.transfer.cells.forms import is_cell_of, readings
+from psdb.tools.transfer.importing.rows import TableRow, stored_field
+from psdb.tools.transfer.raw_documents import encode_document
+from psdb.tools.transfer.tables.columns import Column
+from psdb.tools.transfer.tables.field_paths import set_path
+from psdb_base import bson_codec, order
+from psdb_base.values import MISSING, UNDEFINED, Document
+
+_Readings: TypeAlias = dict[bytes, Any]
+"""The values that a key may have, by their sort keys."""
+
+_READINGS_MAX: Final = 200
+"""Bounds the combinations for a key that spans several columns."""
+_CANDIDATES_MAX: Final = 16
+"""The number of documents that are compared with a row if its key is not unique."""
+_QUERY_VALUES: Final = 20_000
+
+
+@dataclass
+class _Search:
+    row: TableRow
+    keys: list[_Readings]
+    found: list[Document] = field(default_factory=list)
+
+
+class Matcher:
+    def __init__(
+        self, collection: Collection[Any], columns: Sequence[Column], keys: Sequence[str]
+    ) -> None:
+        self._collection = collection.with_options(read_preference=ReadPreference.PRIMARY)
+        self._columns = columns
+        self._keys = keys
+        self._key_columns = {
+            key: [
+                index
+                for index, column in enumerate(columns)
+                if column.name == key or (column.name.startswith(f"{key}.") and column.path[1:])
+            ]
+            for key in {"_id", *keys}
+        }
+
+    def has_blank_id(self, row: TableRow) -> bool:
+        return all(row.cells[index] in ("", MISSING) for index in self._key_columns["_id"])
+
+    def candidates(self, rows: Sequence[TableRow]) -> list[list[Document]]:
+        """Return the documents that have each row's key, the most similar one first."""
+        found: dict[int, list[Document]] = {row.line: [] for row in rows}
+        for keys, read in self._attempts():
+            searches = [
+                _Search(row, wanted)
+                for row in rows
+                if not found[row.line] and (wanted := read(row))
+            ]
+            self._search(keys, searches)
+            for search in searches:
+                matches = search.found
+                if keys != list(self._keys):
+                    matches = [one for one in matches if self._has_key(search.row, one)]
+                found[search.row.line] = matches
+        self._rank([(row, found[row.line]) for row in rows if len(found[row.line]) > 1])
+        return list(found.values())
+
+    def _attempts(self) -> Iterator[tuple[list[str], Callable[[TableRow], list[_Readings]]]]:
+        """Yield the fields of each query, and a function that returns a row's values for them."""
+        id_names = [self._columns[index].name for index in self._key_columns["_id"]]
+        # `_id` identifies the document even if the key is blank or not unique.
+        if id_names:
+            yield ["_id"], lambda row: [self._readings(row, "_id")]
+        if len(id_names) > 1:
+            yield ["_id"], lambda row: [self._readings(row, "_id", reorder=True)]
+            yield id_names, self._id_field_readings
+        keys = list(self._keys)
+        if keys != ["_id"] and any(self._key_columns[key] for key in keys):
+            yield keys, lambda row: [self._readings(row, key) for key in keys]
+
+    def _id_field_readings(self, row: TableRow) -> list[_Readings]:
+        """Search by field only if a row has too many combinations, because that needs a scan."""
+        indexes = self._key_columns["_id"]
+        choices = [self._cell_readings(row, index, [MISSING, None]) for index in indexes]
+        if prod(map(len, choices)) * factorial(len(choices)) <= _READINGS_MAX:
+            return []
+        return list(map(_by_sort_key, choices))
+
+    def _rank(self, contested: list[tuple[TableRow, list[Document]]]) -> None:
+        """Sort the candidates of each row. A document that equals another row comes last."""
+        scores = {
+            (row.line, id(one)): self._similarity(row, one)
+            for row, matches in contested
+            for one in matches
+        }
+        width = len(self._columns)
+        taken = {key for (_, key), score in scores.items() if score >= width}
+        for row, matches in contested:
+            own = {id(one): scores[row.line, id(one)] for one in matches}
+            ranks = {key: s - width * (s < width and key in taken) for key, s in own.items()}
+            matches[:] = [
+                one
+                for *_, one in sorted((-ranks[id(one)], n, one) for n, one in enumerate(matches))
+            ]
+
+    def _readings(self, row: TableRow, key: str, *, reorder: bool = False) -> _Readings:
+        indexes = self._key_columns[key]
+        if not indexes:
+            values: Any = [None]
+        elif self._columns[indexes[0]].name == key:
+            values = self._cell_readings(row, indexes[0], [None] if key == "_id" else [])
+        else:
+            values = self._documents(row, indexes, key.count(".") + 1, reorder=reorder)
+        return _by_sort_key(islice(values, _READINGS_MAX))
+
+    def _cell_readings(self, row: TableRow, index: int, blanks: list[Any]) -> list[Any]:
+        cell, value = row.cells[index], row.values[index]
+        if cell is MISSING or cell == "":
+            return [*blanks, ""]
+        declared = self._columns[index].declared
+        values = [value] if declared and declared.parse else [value, *readings(cell)]
+        return list({order.key(one): one for one in reversed(values)}.values())[::-1]
+
+    def _documents(
+        self, row: TableRow, indexes: list[int], depth: int, *, reorder: bool
+    ) -> Iterator[Document]:
+        """Yield the readings of a key that is a document, with a column for each field."""
+        choices = [self._cell_readings(row, index, [MISSING, None]) for index in indexes]
+        for values in product(*choices):
+            document: Document = {}
+            for index, value in zip(indexes, values, strict=True):
+                if value is not MISSING:
+                    set_path(document, self._columns[index].path[depth:], value, row.line, pad=True)
+            # Equality depends on the order of the fields, which a table does not record.
+            yield from map(dict, permutations(document.items())) if reorder else [document]
+
+    def _search(self, keys: list[str], searches: list[_Search]) -> None:
+        by_first_key: dict[bytes, list[_Search]] = {}
+        for count, search in enumerate(searches, 1):
+            for sort_key in search.keys[0]:
+                by_first_key.setdefault(sort_key, []).append(search)
+            if len(by_first_key) > _QUERY_VALUES or (by_first_key and count == len(searches)):
+                self._query(keys, by_first_key)
+                by_first_key = {}
+
+    def _query(self, keys: list[str], by_first_key: dict[bytes, list[_Search]]) -> None:
+        values: list[_Readings] = [{} for _ in keys]
+        for searches in by_first_key.values():
+            for search in searches:
+                for wanted, own in zip(values, search.keys, strict=True):
+                    wanted.update(own)
+        query = {key: {"$in": list(one.values())} for key, one in zip(keys, values, strict=True)}
+        for document in map(bson_codec.decode, read_raw(self._collection, query)):
+            first, *rest = (order.key(key_value(document, key)) for key in keys)
+            waiting = by_first_key.get(first, [])
+            for search in waiting:
+                if all(own in known for own, known in zip(rest, search.keys[1:], strict=True)):
+                    search.found.append(document)
+            waiting[:] = (search for search in waiting if len(search.found) < _CANDIDATES_MAX)
+
+    def _has_key(self, row: TableRow, document: Document) -> bool:
+        indexes = [index for key in self._keys for index in self._key_columns[key]]
+        return bool(indexes) and all(self._is_unedited(row, index, document) for index in indexes)
+
+    def _similarity(self, row: TableRow, document: Document) -> float:
+        """Count the equal cells. In a tie, the key that has the inferred type wins."""
+        score = sum(self._is_unedited(row, index, document) for index in range(len(row.cells)))
+        return score + 0.5 * all(
+            order.equal(row.values[index], stored_field(document, self._columns[index])[1])
+            for key in self._keys
+            for index in self._key_columns[key]
+        )
+
+    def _is_unedited(self, row: TableRow, index: int, document: Document) -> bool:
+        cell = row.cells[index]
+        return cell is MISSING or is_cell_of(cell, stored_field(document, self._columns[index])[1])
+
+
+def _by_sort_key(values: Iterable[Any]) -> _Readings:
+    """Omit the values that `$in` rejects, or would take for operators or patterns."""
+    return {
+        order.key(value): value
+        for value in values
+        if value is not UNDEFINED and value is not MISSING and type(value) is not Regex
+        if not (type(value) is dict and next(iter(value), "")[:1] == "$" and "$ref" not in value)
+    }
+
+
+def read_raw(collection: Collection[Any], query: Document, limit: int = 0) -> Iterator[bytes]:
+    with collection.find_raw_batches(encode_document(query), limit=limit) as cursor:
+        for batch in cursor:
+            yield from bson_codec.split(batch)
+
+
+def key_value(document: Document, path: str) -> Any:
+    value: Any = document
+    for name in path.split("."):
+        value = value.get(name) if type(value) is dict else None
+    return value

@@ -1,0 +1,258 @@
+"""Exporting a table, editing it and merging it back, against a real server."""
+
+from __future__ import annotations
+
+import csv
+import io
+from collections.abc import Iterator
+from datetime import datetime
+from typing import Any
+
+import pytest
+from bson import Binary, Code, Decimal128, Int64, MaxKey, MinKey, ObjectId, Regex, Timestamp
+from bson.datetime_ms import DatetimeMS
+from hypothesis import HealthCheck, Phase, given, settings
+from hypothesis import strategies as st
+from pymongo import MongoClient
+from python_calamine import CalamineWorkbook
+from xlsxwriter import Workbook
+
+from e2e.clients.test_export_import import psdb
+from psdb.tools.transfer.cells.forms import format_cell, is_cell_of, worksheet_cell
+from psdb.tools.transfer.importing.loader import LoadResult, load
+from psdb.tools.transfer.importing.reader import read_input
+from psdb.tools.transfer.options import ReadOptions, WriteOptions
+from psdb.tools.transfer.raw_documents import encode_document
+from psdb_base import bson_codec, order
+from psdb_base.values import UNDEFINED, DBPointer, RawRegex, Symbol
+from support.servers import Server
+from support.slices import examples
+from support.transfer_kit import export, same_bson
+
+FORMATS = ("csv", "tsv", "xlsx")
+ID = ObjectId("65a000000000000000000001")
+DAY = DatetimeMS(datetime(2026, 1, 31, 12))
+
+LOOKALIKES = [
+    *("", " ", " a ", "10115", "007", "1.10", "1,5", "a;b", "true", "null", "NA", "=1+1", "'=1"),
+    *("-x", "[1]", f"ObjectId({ID})", str(ID), "2026-01-31T12:00:00.000Z", "a\r\nb", '"', "\t"),
+]
+TEXT = st.sampled_from(LOOKALIKES) | st.text(st.characters(codec="utf-8"), max_size=6)
+OBJECT_IDS = st.binary(min_size=12, max_size=12).map(ObjectId)
+KEY_TYPES = [
+    TEXT,
+    OBJECT_IDS,
+    st.booleans(),
+    st.integers(-(2**31), 2**31 - 1),
+    st.integers(-(2**63), 2**63 - 1).map(Int64),
+    st.floats(allow_nan=False) | st.just(float("nan")),
+    st.decimals(-(10**20), 10**20, places=2).map(Decimal128),
+    (st.integers(-(2**63), 2**63 - 1) | st.integers(0, 2**42)).map(DatetimeMS),
+    st.binary(min_size=1, max_size=4),
+    st.binary(min_size=16, max_size=16).map(lambda data: Binary(data, 4)),
+    st.binary(min_size=1, max_size=4).map(lambda data: Binary(data, 128)),
+    st.builds(Timestamp, st.integers(1, 2**32 - 1), st.integers(1, 9)),
+]
+OTHER_TYPES = [
+    st.sampled_from([Regex("a/b", "i"), Regex("^x"), RawRegex("a", "g")]),
+    st.builds(
+        Code, TEXT.filter(lambda text: "\0" not in text), st.none() | st.just({"a": Int64(1)})
+    ),
+    st.builds(Symbol, TEXT),
+    st.builds(DBPointer, st.just("a.b"), OBJECT_IDS),
+    st.sampled_from([None, UNDEFINED, MinKey(), MaxKey(), {}]),
+]
+SCALARS = st.one_of(*KEY_TYPES, *OTHER_TYPES)
+NAMES = st.sampled_from(["a", "b", "No.", "PM2.5", "two  words", "=x", "0", "t[0]"])
+ARRAYS = st.lists(SCALARS | st.fixed_dictionaries({"a": SCALARS}), max_size=3)
+VALUES = SCALARS | ARRAYS | st.dictionaries(NAMES, SCALARS, max_size=2)
+IDS = st.one_of(*KEY_TYPES, st.sampled_from([None, MinKey()])).filter(lambda key: key != "")
+COMPOUND_IDS = st.dictionaries(st.sampled_from("xy"), st.one_of(KEY_TYPES), min_size=1)
+COLLECTIONS = st.sampled_from([IDS, COMPOUND_IDS]).flatmap(
+    lambda ids: st.lists(
+        st.builds(lambda key, rest: {"_id": key, **rest}, ids, st.dictionaries(NAMES, VALUES)),
+        min_size=1,
+        max_size=4,
+        unique_by=lambda document: order.key(document["_id"]),
+    )
+)
+# Shrinking would take minutes, because each example is written to the server.
+PROPERTY = settings(
+    max_examples=examples(200), phases=[Phase.generate], suppress_health_check=list(HealthCheck)
+)
+
+
+@pytest.fixture
+def things(server: Server) -> Iterator[Any]:
+    with MongoClient(server.uri) as client:
+        yield client.tools.things
+        client.drop_database("tools")
+
+
+def store(things: Any, documents: list[dict[str, Any]]) -> None:
+    things.delete_many({})
+    things.insert_many(list(map(encode_document, documents)))
+
+
+def stored(things: Any) -> list[dict[str, Any]]:
+    return list(map(bson_codec.decode, bson_codec.split(b"".join(things.find_raw_batches()))))
+
+
+def merge(
+    things: Any, data: bytes | str, kind: str = "csv", read: Any = (), **write: Any
+) -> LoadResult:
+    stream = io.BytesIO(data.encode() if isinstance(data, str) else data)
+    result = LoadResult()
+    with read_input(
+        stream, ReadOptions(keep_cells=True, **dict(read)), name=f"t.{kind}"
+    ) as checked:
+        load(things, checked, WriteOptions(**{"mode": "merge", **write}), result)
+    assert not result.errors
+    return result
+
+
+def edit(data: bytes, kind: str, row: int, column: str, value: Any) -> bytes:
+    """Replace one cell with that of a value, and save the table again."""
+    if kind != "xlsx":
+        delimiter = "," if kind == "csv" else "\t"
+        rows = list(csv.reader(io.StringIO(data.decode(), newline=""), delimiter=delimiter))
+        rows[row + 1][rows[0].index(column)] = format_cell(value)
+        text = io.StringIO(newline="")
+        csv.writer(text, delimiter=delimiter, quoting=csv.QUOTE_ALL).writerows(rows)
+        return text.getvalue().encode()
+    rows = CalamineWorkbook.from_filelike(io.BytesIO(data)).get_sheet_by_index(0).to_python()
+    rows[row + 1][rows[0].index(column)] = worksheet_cell(value)
+    out = io.BytesIO()
+    options = {"strings_to_formulas": False, "default_date_format": "yyyy-mm-dd", "in_memory": True}
+    with Workbook(out, options) as workbook:
+        sheet = workbook.add_worksheet()
+        for number, cells in enumerate(rows):
+            sheet.write_row(number, 0, cells)
+    return out.getvalue()
+
+
+@pytest.mark.parametrize("kind", FORMATS)
+@PROPERTY
+@given(COLLECTIONS, st.sampled_from(["merge", "upsert"]), st.booleans())
+def test_an_unedited_export_changes_nothing(things, kind, documents, mode, escape) -> None:
+    store(things, documents)
+    data = export(documents, format=kind, escape_formulas=escape and kind != "xlsx")
+    result = merge(things, data, kind, mode=mode)
+    assert same_bson(stored(things), documents)
+    assert (result.written, result.warnings) == (result.unchanged, [])
+
+
+@pytest.mark.parametrize("kind", FORMATS)
+@PROPERTY
+@given(COLLECTIONS, st.data())
+def test_one_edited_cell_changes_one_field(things, kind, documents, data) -> None:
+    values = data.draw(st.sampled_from([*KEY_TYPES, ARRAYS]))
+    old, new = data.draw(values), data.draw(values)
+    row = data.draw(st.integers(0, len(documents) - 1))
+    documents = [{**one, "row": n, "in": {"kept": ID}} for n, one in enumerate(documents)]
+    documents[row]["in"]["edited"] = old
+    store(things, documents)
+    merge(things, edit(export(documents, format=kind), kind, row, "in.edited", new), kind)
+    after = stored(things)
+    value = after[row]["in"]["edited"]
+    after[row]["in"]["edited"] = old
+    assert same_bson(after, documents)
+    cell = worksheet_cell(new) if kind == "xlsx" else format_cell(new)
+    if format_cell(old) not in ("", " ", "\t", "null", "NA") and not str(cell).startswith("'"):
+        assert type(value) is type(old)
+        assert is_cell_of(cell, value) or order.equal(value, new)
+
+
+@pytest.mark.parametrize("kind", FORMATS)
+@pytest.mark.parametrize("flags", ["--mode merge", "--mode upsert", "--upsertFields item"])
+def test_the_commands_keep_every_document(server, things, tmp_path, kind, flags) -> None:
+    documents = [
+        {"_id": ID, "item": "lamp", "at": DAY, "ok": True, "tags": ["a", "b"], "zip": "10115"},
+        {"_id": ObjectId(), "item": "bed", "price": Decimal128("19.90"), "at": None},
+    ]
+    store(things, documents)
+    file = str(tmp_path / f"things.{kind}")
+    assert "price (decimal)" in psdb(server, "export", "-c", "things", "-o", file).stderr
+    done = psdb(server, "import", file, *flags.split())
+    assert (done.returncode, "warning" in done.stderr) == (0, False)
+    assert "2 document(s) were already up to date" in done.stderr
+    assert same_bson(stored(things), documents)
+    assert psdb(server, "import", file, "--mode", "delete").returncode == 0
+    assert stored(things) == []
+
+
+def test_a_csv_file_as_a_spreadsheet_saves_it(things) -> None:
+    first = {"_id": "1", "price": Decimal128("19.90"), "n": 1.0, "ok": True, "zip": "02134"}
+    store(things, [first, {**first, "_id": "2"}])
+    result = merge(things, "_id;price;n;ok;zip\n1;19,9;1;TRUE;02134\n2;20,5;3;FALSE;2134\n")
+    edited = {"_id": "2", "price": Decimal128("20.5"), "n": 3.0, "ok": False, "zip": "2134"}
+    assert same_bson(stored(things), [first, edited])
+    assert "line 3: '2134' in column 'zip' replaces '02134'" in str(*result.warnings)
+
+
+def test_new_rows_get_the_types_of_the_collection(things) -> None:
+    store(things, [{"_id": ID, "at": DAY, "zip": "10115", "n": Int64(1)}])
+    merge(things, "_id,at,zip,n\n,2026-01-31T12:00:00Z,80202,2\n,2026-01-31T12:00:00Z,80202,2\n")
+    _, *added = stored(things)
+    assert [type(one.pop("_id")) for one in added] == [ObjectId, ObjectId]
+    assert same_bson(added, [{"at": DAY, "zip": "80202", "n": Int64(2)}] * 2)
+
+
+def test_a_change_of_type_is_reported_unless_it_is_declared(things) -> None:
+    store(things, [{"_id": 1, "at": DAY, "zip": 10115}])
+    result = merge(things, "_id,at,zip\n1,soon,10115\n", read={"column_types": {"zip": "string"}})
+    assert stored(things) == [{"_id": 1, "at": "soon", "zip": "10115"}]
+    assert "'soon' in column 'at' is not of the stored type, date" in str(*result.warnings)
+
+
+def test_fields_without_a_column(things) -> None:
+    document = {"_id": 1, "a": {"x": 1, "y": DAY}, "b": 2}
+    store(things, [document])
+    merge(things, "_id,a.x\n1,5\n1,6\n")
+    assert stored(things) == [{"_id": 1, "a": {"x": 6, "y": DAY}, "b": 2}]
+    merge(things, "_id,a.y\n1,2026-01-31T12:00:00.000Z\n", mode="upsert")
+    assert stored(things) == [{"_id": 1, "a": {"y": DAY}}]
+
+
+def test_a_blank_key_does_not_match_a_document_without_the_field(things) -> None:
+    store(things, [{"_id": 1, "v": 1}])
+    merge(things, "k,v\n,2\n", mode="delete", upsert_fields=["k"])
+    merge(things, "k,v\n,2\n", upsert_fields=["k"])
+    assert [one["v"] for one in stored(things)] == [1, 2]
+
+
+def test_a_file_from_compass_is_merged(things) -> None:
+    store(things, [{"_id": ID, "tags": ["x", "y", "z"], "items": [{"n": Int64(1)}, {"n": 2}]}])
+    merge(things, f"_id,tags[0],tags[1],tags[2],items[0].n,items[1].n\n{ID},x,w,,1,\n")
+    assert same_bson(stored(things), [{"_id": ID, "tags": ["x", "w"], "items": [{"n": Int64(1)}]}])
+
+
+@pytest.mark.long
+def test_several_batches_on_two_shards(tmp_path) -> None:
+    documents = [{"_id": str(n), "k": DatetimeMS(n), "n": Int64(n)} for n in range(2100)]
+    with (
+        Server.up(tmp_path / "data", "--shards", "2") as cluster,
+        MongoClient(cluster.uri) as client,
+    ):
+        client.admin.command("shardCollection", "merged.c", key={"k": "hashed"})
+        store(client.merged.c, documents)
+        result = merge(client.merged.c, edit(export(documents, format="csv"), "csv", 2050, "n", 7))
+        documents[2050]["n"] = Int64(7)
+        after = sorted(stored(client.merged.c), key=lambda one: int(one["_id"]))
+        assert (result.unchanged, same_bson(after, documents)) == (2099, True)
+
+
+@pytest.mark.parametrize(("validator", "document", "reason"), [
+    ({"$jsonSchema": {"properties": {"age": {"minimum": 0}}}}, '{"age": -1}',
+     'age is -1, which violates {"minimum":0}'),
+    ({"$jsonSchema": {"properties": {"a": {"items": {"required": ["n"]}}}}}, '{"a": [{}]}',
+     "a.0.n is missing, which violates required"),
+    ({"$jsonSchema": {"properties": {"_id": {}}, "additionalProperties": False}}, '{"x": 1}',
+     'x is present, which violates {"additionalProperties":false}'),
+    ({"$or": [{"a": {"$gt": 1}}, {"b": "x"}]}, '{"a": 0}',
+     'a is 0, which violates {"$gt":1} or b violates {"$eq":"x"} (field was missing)'),
+])  # fmt: skip
+def test_a_validator_names_the_field_rule_and_value(server, things, validator, document, reason):
+    things.database.create_collection("things", validator=validator)
+    done = psdb(server, "import", "-c", "things", stdin=document)
+    assert f"line 1: Document failed validation: {reason}\n" in done.stderr
