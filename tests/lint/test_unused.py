@@ -51,6 +51,11 @@ KEPT = {
     "debug",
     # It exists only to reserve space.
     "_padding",
+    # expat reads these.
+    "CharacterDataHandler",
+    "EndElementHandler",
+    "StartElementHandler",
+    "buffer_text",
     # ssl reads these.
     "check_hostname",
     "verify_flags",
