@@ -3,9 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import BinaryIO, Final, TypeAlias
 
-from psdb.dashboard import browse, charting, collection_info, editing, schema
+from psdb.dashboard import browse, charting, collection_info, editing, files, query_help, schema
+from psdb.dashboard.admin import (
+    accounts,
+    bulk,
+    definitions,
+    gridfs_files,
+    namespaces,
+    search_indexes,
+)
 from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.sessions import Session
 from psdb_base.values import Document
@@ -37,25 +45,65 @@ def stop_operation(session: Session, request: Document) -> Document:
 
 
 CALLS: Final[dict[str, Call]] = {
+    "accounts": accounts.list_accounts,
     "chart": charting.chart,
     "collection": collection_info.describe,
+    "completions": query_help.completions,
     "count": browse.count,
+    "database": namespaces.describe_database,
     "databases": browse.databases,
+    "definition": definitions.definition,
     "document": editing.load,
     "documents": browse.documents,
     "explain": browse.explain,
     "fields": charting.fields,
+    "files": gridfs_files.list_files,
     "indexes": collection_info.indexes,
     "news": poll_state,
     "schema": schema.infer,
+    "searchIndexes": search_indexes.list_indexes,
     "session": describe_session,
+    "stages": query_help.stages,
     "stop": stop_operation,
+    "value": editing.load_value,
 }
 EDIT_CALLS: Final[dict[str, Call]] = {
+    "createCollection": namespaces.create_collection,
     "createIndex": collection_info.create_index,
+    "createRole": accounts.create_role,
+    "createSearchIndex": search_indexes.create,
+    "createUser": accounts.create_user,
+    "createView": definitions.create_view,
     "delete": editing.delete,
+    "deleteFile": gridfs_files.delete,
+    "deleteMany": bulk.delete_many,
+    "dropCollection": namespaces.drop_collection,
+    "dropDatabase": namespaces.drop_database,
     "dropIndex": collection_info.drop_index,
+    "dropRole": accounts.drop_role,
+    "dropSearchIndex": search_indexes.drop,
+    "dropUser": accounts.drop_user,
+    "hideIndex": collection_info.hide_index,
     "insert": editing.insert,
+    "previewUpdate": bulk.preview_update,
+    "renameCollection": namespaces.rename_collection,
     "replace": editing.replace,
+    "setValidator": definitions.set_validator,
+    "setValue": editing.set_value,
+    "setView": definitions.set_view,
+    "updateMany": bulk.update_many,
+    "updateRole": accounts.update_role,
+    "updateSearchIndex": search_indexes.update,
+    "updateUser": accounts.update_user,
 }
-"""The calls that need a login or the edit token, as `/api/import` does."""
+"""The calls that need a login or the edit token."""
+UPLOADS: Final[dict[str, Callable[[Session, Document, BinaryIO], Document]]] = {
+    "import": files.import_file,
+    "uploadFile": gridfs_files.upload,
+}
+"""The calls whose body is a file, with their parameters in the URL. They are edit calls too."""
+DOWNLOADS: Final[dict[str, Callable[[Session, Document, BinaryIO], None]]] = {
+    "download": files.download,
+    "downloadFile": gridfs_files.download,
+}
+"""The calls whose response is a file."""

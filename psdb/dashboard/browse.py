@@ -9,18 +9,17 @@ from typing import Final
 
 from bson import json_util
 
+from psdb.dashboard.display import display_text
 from psdb.dashboard.editing import document_key
 from psdb.dashboard.index_advice import suggest_indexes
 from psdb.dashboard.queries import QUERY_MS, Query, query_of
 from psdb.dashboard.sessions import Session
-from psdb.tools.transfer.extended_json.writer import to_json
 from psdb_base import bson_codec
 from psdb_base.values import Document
 
 PAGE_DOCUMENTS: Final = 25
 PAGE_DOCUMENTS_MAX: Final = 100
 PAGE_BYTES: Final = 2_000_000
-DOCUMENT_BYTES: Final = 200_000
 
 
 def databases(session: Session, _request: Document) -> Document:
@@ -61,7 +60,7 @@ def documents(session: Session, request: Document) -> Document:
             more = True
             break
         document = bson_codec.decode(raw)
-        texts.append(_display_text(document))
+        texts.append(display_text(document))
         keys.append(document_key(document) if _preserves_id(query) else None)
         total += len(texts[-1])
     page = {"documents": texts, "keys": keys, "skip": skip, "more": more, "wrote": query.writes}
@@ -70,14 +69,6 @@ def documents(session: Session, request: Document) -> Document:
     elif query.pipeline is None and not query.filter:
         page["count"] = query.collection.estimated_document_count()
     return page
-
-
-def _display_text(document: Document) -> str:
-    text = to_json(document, canonical=True)
-    if len(text) <= DOCUMENT_BYTES:
-        return text
-    size = f"{len(text) / 1e6:.1f} MB, too large to display; use a projection"
-    return to_json({"_id": document.get("_id"), "…": size}, canonical=True)
 
 
 def _preserves_id(query: Query) -> bool:

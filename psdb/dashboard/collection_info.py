@@ -8,15 +8,14 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any, Final
 
-import bson
 from pymongo.collection import Collection
+from pymongo.database import Database
 from pymongo.errors import OperationFailure
 
 from psdb.dashboard.document_text import format_value
 from psdb.dashboard.errors import BadRequestError
-from psdb.dashboard.queries import QUERY_MS, collection_of, parse_field
+from psdb.dashboard.queries import QUERY_MS, collection_of, exact, parse_field, required_text
 from psdb.dashboard.sessions import Session
-from psdb_base import bson_codec
 from psdb_base.errors import Code
 from psdb_base.values import Document
 
@@ -31,22 +30,30 @@ _UNAVAILABLE: Final = (
 def describe(session: Session, request: Document) -> Document:
     """Return a collection's kind, options, sizes and shard key. A missing one has no kind."""
     collection = collection_of(session, request)
-    database, named = collection.database, {"name": collection.name}
-    entries = _if_available(lambda: database.list_collections(filter=named)) or list(
-        database.list_collections(filter=named, nameOnly=True, authorizedCollections=True)
-    )
+    entries = list_collections(collection.database, {"name": collection.name})
     if not entries:
         return {"kind": None}
     kind, options = entries[0]["type"], entries[0].get("options", {})
-    stats = {} if kind == "view" else _stats(collection)
     catalog = session.monitor.client["config"]["collections"]
     placement = _if_available(lambda: catalog.find({"_id": collection.full_name}))
     return {
         "kind": "capped" if options.get("capped") else kind,
         "options": [[name, _format(value)] for name, value in options.items()],
         "shardKey": next((_format(r["key"]) for r in placement if not r.get("unsplittable")), None),
-        **{name: int(stats[name]) for name in _SIZES if name in stats},
+        **({} if kind == "view" else statistics(collection)),
     }
+
+
+def list_collections(database: Database[Document], condition: Document) -> list[Document]:
+    """List collections with their options or, if the user may not, only with names and kinds."""
+    return _if_available(lambda: database.list_collections(filter=condition)) or list(
+        database.list_collections(filter=condition, nameOnly=True, authorizedCollections=True)
+    )
+
+
+def statistics(collection: Collection[Document]) -> Document:
+    stats = _stats(collection)
+    return {name: int(stats[name]) for name in _SIZES if name in stats}
 
 
 def indexes(session: Session, request: Document) -> Document:
@@ -66,6 +73,7 @@ def indexes(session: Session, request: Document) -> Document:
                     for name, value in spec.items()
                     if name not in ("key", "name", "ns", "v")
                 ],
+                "hidden": bool(spec.get("hidden")),
                 "bytes": sizes.get(spec["name"]),
                 "uses": sum(row["ops"] for row in accesses) if accesses else None,
                 "since": min((int(row["since"]) for row in accesses), default=None),
@@ -94,10 +102,18 @@ def create_index(session: Session, request: Document) -> Document:
 
 
 def drop_index(session: Session, request: Document) -> Document:
-    name = str(request["name"])
+    name = required_text(request, "name")
     if name == "*":  # the server would drop every index
         raise BadRequestError("name one index")
     collection_of(session, request).drop_index(name)
+    return {}
+
+
+def hide_index(session: Session, request: Document) -> Document:
+    """Hide an index from the query planner, or unhide it."""
+    collection = collection_of(session, request)
+    index = {"name": required_text(request, "name"), "hidden": bool(request.get("hidden"))}
+    collection.database.command({"collMod": collection.name, "index": index})
     return {}
 
 
@@ -116,5 +132,4 @@ def _if_available(read: Callable[[], Iterable[Any]]) -> list[Any]:
 
 
 def _format(value: Any) -> str:
-    """Format a value that PyMongo decoded, by way of PSDB's value types."""
-    return format_value(bson_codec.decode(bson.encode({"": value}))[""])
+    return format_value(exact(value))

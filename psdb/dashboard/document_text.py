@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import math
 import re
 from typing import Any, Final
 
+from bson import Binary, MaxKey, MinKey, Timestamp
 from bson.datetime_ms import DatetimeMS
 from bson.decimal128 import Decimal128
 from bson.int64 import Int64
@@ -20,7 +22,7 @@ from psdb_base import bson_codec
 
 _IDENTIFIER: Final = re.compile(r"[$A-Za-z_][\w$]*", re.ASCII)
 _CONSTRUCTORS: Final = {Decimal128: "Decimal128", ObjectId: "ObjectId"}
-_ARRAY_PREFIX: Final = '{"":'
+_VALUE_PREFIX: Final = '{"":'
 _LINE_COLUMNS: Final = 72
 
 
@@ -52,6 +54,12 @@ def _scalar(value: Any) -> str:
         return f'{_CONSTRUCTORS[kind]}("{value}")'
     if kind is float and not math.isfinite(value):
         return json.dumps(value)
+    if isinstance(value, bytes):
+        return _binary(value)
+    if kind is Timestamp:
+        return f"Timestamp({{ t: {value.time}, i: {value.inc} }})"
+    if kind in (MaxKey, MinKey):
+        return f"{kind.__name__}()"
     text = to_json(value)
     if kind is DatetimeMS and isinstance(date := json.loads(text)["$date"], str):
         return f'ISODate("{date}")'
@@ -59,6 +67,13 @@ def _scalar(value: Any) -> str:
         parts = json.loads(text)["$regularExpression"]
         return f"RegExp({to_json(parts['pattern'])}, {to_json(parts['options'])})"
     return text
+
+
+def _binary(value: bytes) -> str:
+    subtype = getattr(value, "subtype", 0)
+    if subtype == 4 and len(value) == 16:
+        return f'UUID("{Binary(value, 4).as_uuid()}")'
+    return f'BinData({subtype}, "{base64.b64encode(value).decode()}")'
 
 
 def editable_text(raw: bytes) -> str:
@@ -77,10 +92,18 @@ def parse_documents(text: str) -> list[bytes]:
     """Parse a document or an array of documents, in Extended JSON or mongosh notation."""
     if not text.lstrip().startswith("["):
         return [_parse(text, "", "")]
-    documents = bson_codec.decode(_parse(text, _ARRAY_PREFIX, "\n}"))[""]
+    documents = parse_any(text)
     if not documents or not all(type(document) is dict for document in documents):
         raise BadRequestError("expected a document, or an array of documents")
     return [bson_codec.encode(document) for document in documents]
+
+
+def parse_any(text: str) -> Any:
+    """Parse one value of any type."""
+    fields = bson_codec.decode(_parse(text, _VALUE_PREFIX, "\n}"))
+    if len(fields) > 1:
+        raise BadRequestError("expected one value")
+    return fields[""]
 
 
 def _parse(text: str, prefix: str, suffix: str) -> bytes:

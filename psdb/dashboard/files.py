@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any, BinaryIO, Final
 
 from pymongo.errors import PyMongoError
 
 from psdb.cli.messages import error_summary
+from psdb.dashboard.display import display_text
 from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.queries import collection_of, query_of
 from psdb.dashboard.sessions import Session
+from psdb.tools.transfer.errors import Problem
 from psdb.tools.transfer.exporting.exporter import export_documents
-from psdb.tools.transfer.extended_json.writer import to_json
 from psdb.tools.transfer.importing.loader import LoadResult, load
 from psdb.tools.transfer.importing.reader import read_input
-from psdb.tools.transfer.options import ExportOptions, ReadOptions, WriteOptions
+from psdb.tools.transfer.options import ExportOptions, ReadOptions, WriteOptions, split_names
 from psdb_base.values import Document
 
 UPLOAD_BYTES_MAX: Final = 256 * 2**20
@@ -22,6 +24,15 @@ UPLOAD_BYTES_MAX: Final = 256 * 2**20
 _DOWNLOAD_MS: Final = 300_000
 _PREVIEW_DOCUMENTS: Final = 5
 _PROBLEMS_MAX: Final = 10
+_COLUMN_TYPE: Final = "columnType."
+"""The prefix of the parameters that declare a type, as in `columnType.day=date`."""
+_SWITCHES: Final = {
+    "ignoreBlanks": "ignore_blanks",
+    "legacy": "legacy",
+    "literalNames": "literal_names",
+    "unescapeFormulas": "unescape_formulas",
+    "useArrayIndexFields": "array_index_fields",
+}
 _DOWNLOADS: Final = {
     "canonical": ExportOptions(canonical=True, json_array=True, pretty=True),
     "csv": ExportOptions(format="csv", escape_formulas=True),
@@ -39,34 +50,63 @@ def download(session: Session, request: Document, out: BinaryIO) -> None:
 
 
 def import_file(session: Session, request: Document, file: BinaryIO) -> Document:
-    """Check a whole file, then insert its documents unless `preview` is set."""
+    """Check a whole file, then write its documents unless `preview` is set."""
     collection = collection_of(session, request)
-    name = str(request.get("name") or "")
-    with read_input(
-        file, _read_options(request), name=name, size_limit=UPLOAD_BYTES_MAX
-    ) as checked:
+    name, write_options = str(request.get("name") or ""), _write_options(request)
+    keep_cells = write_options.mode != "insert"
+    read_options = replace(_read_options(request), keep_cells=keep_cells)
+    with read_input(file, read_options, name=name, size_limit=UPLOAD_BYTES_MAX) as checked:
         reply = {
             "summary": checked.summary,
             "count": checked.count,
-            "warnings": [str(problem) for problem in checked.warnings[:_PROBLEMS_MAX]],
+            "warnings": _texts(checked.warnings),
+            "columns": list(checked.column_types.items()),
         }
         if request.get("preview"):
-            return reply | {
-                "documents": [
-                    to_json(d, canonical=True) for d in checked.preview(_PREVIEW_DOCUMENTS)
-                ],
-                "errors": [str(problem) for problem in checked.errors[:_PROBLEMS_MAX]],
-            }
+            documents = list(map(display_text, checked.preview(_PREVIEW_DOCUMENTS)))
+            return reply | {"documents": documents, "errors": _texts(checked.errors)}
         result = LoadResult()
         try:
-            load(collection, checked, WriteOptions(), result)
+            load(collection, checked, write_options, result)
         except PyMongoError as error:
             if not result.written:
                 raise
             message = f"{error_summary(error)} (after {result.written} documents were imported)"
             raise BadRequestError(message) from None
-    errors = [str(problem) for problem in result.errors]
-    return reply | {"written": result.written, "failed": result.failed, "errors": errors}
+    return reply | {
+        "written": result.written,
+        "unchanged": result.unchanged,
+        "failed": result.failed,
+        "errors": _texts(result.errors),
+        "writeWarnings": _texts(result.warnings),
+    }
+
+
+def _texts(problems: list[Problem]) -> list[str]:
+    texts = [str(problem) for problem in problems[:_PROBLEMS_MAX]]
+    return texts + [f"and {len(problems) - len(texts)} more"] * (len(problems) > len(texts))
+
+
+def _choice(request: Document, name: str, choices: tuple[str, ...]) -> Any:
+    """Return a parameter that must be one of the choices. The first is the default."""
+    value = request.get(name) or choices[0]
+    if value not in choices:
+        raise BadRequestError(f"{name}: expected one of {', '.join(choices)}")
+    return value
+
+
+def _names(request: Document, name: str) -> tuple[str, ...]:
+    return split_names(str(request.get(name) or ""))
+
+
+def _write_options(request: Document) -> WriteOptions:
+    mode, keys = (
+        _choice(request, "mode", ("insert", "merge", "upsert")),
+        _names(request, "upsertFields"),
+    )
+    if keys and mode == "insert":
+        raise BadRequestError("upsertFields: documents are matched only by merge and upsert")
+    return WriteOptions(mode=mode, upsert_fields=keys or ("_id",))
 
 
 def _read_options(request: Document) -> ReadOptions:
@@ -87,4 +127,18 @@ def _read_options(request: Document) -> ReadOptions:
         if not skip_lines.isdecimal():
             raise BadRequestError("skipLines: expected a number of lines")
         given["skip_lines"] = int(skip_lines)
-    return ReadOptions(**given, ignore_blanks=bool(request.get("ignoreBlanks")))
+    if len(given.get("delimiter", ",")) != 1:
+        if given["delimiter"] not in ("tab", "\\t"):
+            raise BadRequestError("delimiter: expected one character or tab")
+        given["delimiter"] = "\t"
+    given |= {option: bool(request.get(flag)) for flag, option in _SWITCHES.items()}
+    return ReadOptions(
+        **given,
+        fields=_names(request, "fields"),
+        column_types={
+            name.removeprefix(_COLUMN_TYPE): str(value)
+            for name, value in request.items()
+            if name.startswith(_COLUMN_TYPE)
+        },
+        parse_grace=_choice(request, "parseGrace", ("stop", "autoCast", "skipField", "skipRow")),
+    )

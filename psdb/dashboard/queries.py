@@ -6,13 +6,15 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, Final
 
+import bson
 from bson.codec_options import CodecOptions, DatetimeConversion
-from bson.raw_bson import RawBSONDocument
 from pymongo.collection import Collection
+from pymongo.database import Database
 
 from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.sessions import Session
 from psdb.tools.notation import NotationError, parse
+from psdb.tools.transfer.raw_documents import RAW_OPTIONS
 from psdb_base import bson_codec
 from psdb_base.values import Document
 
@@ -21,23 +23,31 @@ _WRITING_STAGES: Final = frozenset({"$merge", "$out"})
 _CODEC: Final[CodecOptions[Document]] = CodecOptions(
     datetime_conversion=DatetimeConversion.DATETIME_MS
 )
-_RAW: Final[CodecOptions[Any]] = _CODEC.with_options(document_class=RawBSONDocument)
+
+
+def required_text(request: Document, name: str) -> str:
+    value = request.get(name)
+    if value is None or value == "":
+        raise BadRequestError(f"{name}: a value is required")
+    return str(value)
+
+
+def database_of(session: Session, request: Document) -> Database[Document]:
+    return session.monitor.client.get_database(required_text(request, "db"), codec_options=_CODEC)
 
 
 def collection_of(session: Session, request: Document) -> Collection[Document]:
-    return session.monitor.client[str(request["db"])].get_collection(
-        str(request["collection"]), codec_options=_CODEC
-    )
+    return database_of(session, request)[required_text(request, "collection")]
 
 
 def raw_collection(collection: Collection[Any]) -> Collection[Any]:
     """Return a collection that yields undecoded documents. PyMongo's decoder alters some types."""
-    return collection.with_options(codec_options=_RAW)
+    return collection.with_options(codec_options=RAW_OPTIONS)
 
 
-def raw_document(raw: bytes) -> RawBSONDocument:
-    """Wrap BSON for a write. PyMongo inspects it, which must not fail on a date out of range."""
-    return RawBSONDocument(raw, _RAW)
+def exact(value: Any) -> Any:
+    """Convert a value from PyMongo's types to those of `psdb_base.values`."""
+    return bson_codec.decode(bson.encode({"": value}))[""]
 
 
 def parse_field(request: Document, name: str, kind: type, empty: Any) -> Any:
@@ -50,9 +60,16 @@ def parse_field(request: Document, name: str, kind: type, empty: Any) -> Any:
     except NotationError as error:
         raise BadRequestError(f"{name}: {error}") from None
     if not isinstance(value, kind):
-        expected = "a list of stages, [ … ]" if kind is list else "a document, { … }"
+        expected = "a list, [ … ]" if kind is list else "a document, { … }"
         raise BadRequestError(f"{name}: expected {expected}")
     return value
+
+
+def parse_pipeline(request: Document) -> list[Document] | None:
+    pipeline: list[Document] | None = parse_field(request, "pipeline", list, None)
+    if not all(isinstance(stage, dict) for stage in pipeline or ()):
+        raise BadRequestError("pipeline: each stage must be a document, { … }")
+    return pipeline
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,9 +126,7 @@ class Query:
 
 def query_of(session: Session, request: Document, *, writes: bool = False) -> Query:
     """Parse a request's query. `$out` and `$merge` need `writes` and a session that may write."""
-    pipeline = parse_field(request, "pipeline", list, None)
-    if not all(isinstance(stage, dict) for stage in pipeline or ()):
-        raise BadRequestError("pipeline: each stage must be a document, { … }")
+    pipeline = parse_pipeline(request)
     find = request if pipeline is None else {}
     query = Query(
         collection_of(session, request),

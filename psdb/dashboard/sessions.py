@@ -39,7 +39,7 @@ class Session:
     Attributes:
         may_write: Whether it may kill operations and run `$out` and `$merge`.
         user: The user's name, or "" for the anonymous session.
-        may_edit: Whether it may change documents and indexes, and import files.
+        may_edit: Whether it may change data, definitions and accounts.
     """
 
     monitor: ClusterMonitor

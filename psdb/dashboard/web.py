@@ -14,15 +14,16 @@ from typing import Any, Final
 from urllib.parse import parse_qsl, urlsplit
 
 from bson.errors import BSONError
-from pymongo.errors import ConnectionFailure, PyMongoError
+from pymongo.errors import ConnectionFailure, PyMongoError, WriteError
 
 from psdb.cli.messages import error_summary
 from psdb.dashboard import files
-from psdb.dashboard.api import CALLS, EDIT_CALLS
+from psdb.dashboard.api import CALLS, DOWNLOADS, EDIT_CALLS, UPLOADS
 from psdb.dashboard.errors import BadRequestError, LoginRequiredError, ReadOnlyError
 from psdb.dashboard.origins import OriginPolicy
 from psdb.dashboard.sessions import Session, Sessions
 from psdb.tools.transfer.errors import TransferError
+from psdb.tools.transfer.importing.rejections import describe_rejection
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
 
@@ -58,8 +59,11 @@ class WebServer(ThreadingHTTPServer):
     def __init__(self, address: tuple[str, int], sessions: Sessions, names: list[str]) -> None:
         self.sessions = sessions
         self.files = {
-            f"/{path.name}": (_CONTENT_TYPES[path.suffix], path.read_bytes())
-            for path in _PAGE.iterdir()
+            f"/{path.relative_to(_PAGE).as_posix()}": (
+                _CONTENT_TYPES[path.suffix],
+                path.read_bytes(),
+            )
+            for path in _PAGE.rglob("*")
             if path.suffix in _CONTENT_TYPES
         }
         super().__init__(address, _Handler)
@@ -104,17 +108,18 @@ class _Handler(BaseHTTPRequestHandler):
         url = urlsplit(self.path)
         name = url.path.removeprefix("/api/")
         size = self.headers.get("Content-Length", "")
-        limit = files.UPLOAD_BYTES_MAX if name == "import" else BODY_BYTES_MAX
+        limit = files.UPLOAD_BYTES_MAX if name in UPLOADS else BODY_BYTES_MAX
         if not size.isdecimal() or float(size) > limit:
             self.close_connection = True
             message = f"the request is too large; the limit is {limit:,} bytes"
             self._send_error(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, message)
             return
-        if name == "import":
+        if name in UPLOADS:
             # A rejected upload is not read, so the connection cannot carry another request.
             self.close_connection = True
             if self._check_host() and self._check_origin():
-                self._respond(lambda: self._import(dict(parse_qsl(url.query)), int(float(size))))
+                request = dict(parse_qsl(url.query))
+                self._respond(lambda: self._upload(name, request, int(float(size))))
             return
         body = self.rfile.read(int(float(size)))
         if self._check_host() and self._check_origin():
@@ -141,8 +146,8 @@ class _Handler(BaseHTTPRequestHandler):
         elif name == "logout":
             sessions.log_out(self._token())
             self._send_json({}, token="")
-        elif name == "download":
-            self._download(request)
+        elif name in DOWNLOADS:
+            self._download(name, request)
         elif name in CALLS:
             self._send_json(CALLS[name](self._session(), request))
         elif name in EDIT_CALLS:
@@ -150,26 +155,29 @@ class _Handler(BaseHTTPRequestHandler):
         else:
             self._send_error(HTTPStatus.NOT_FOUND, "unknown API call")
 
-    def _download(self, request: Document) -> None:
-        """Send a query's results. They are spooled, so that a failure cannot truncate the file."""
+    def _download(self, name: str, request: Document) -> None:
+        """Send a file. It is spooled first, so that a failure cannot truncate it."""
         session = self._session()
         with TemporaryFile() as file:
-            files.download(session, request, file)
-            self._send_head(HTTPStatus.OK, "application/octet-stream", file.seek(0, SEEK_END))
+            DOWNLOADS[name](session, request, file)
+            size = file.seek(0, SEEK_END)
+            # Whatever type a stored file claims to have, a browser must not render it.
+            headers = {"Content-Disposition": "attachment"}
+            self._send_head(HTTPStatus.OK, "application/octet-stream", size, headers)
             file.seek(0)
             while block := file.read(_BLOCK_BYTES):
                 self.wfile.write(block)
 
-    def _import(self, request: Document, size: int) -> None:
+    def _upload(self, name: str, request: Document, size: int) -> None:
         session = self._editing_session()
         with TemporaryFile() as file:
             while file.tell() < size:
                 block = self.rfile.read(min(_BLOCK_BYTES, size - file.tell()))
                 if not block:
-                    raise BadRequestError("the upload is incomplete; nothing was imported")
+                    raise BadRequestError("the upload is incomplete; nothing was stored")
                 file.write(block)
             file.seek(0)
-            self._send_json(files.import_file(session, request, file))
+            self._send_json(UPLOADS[name](session, request, file))
 
     def _session(self) -> Session:
         return self.server.sessions.find(self._token(), self.headers.get("X-Edit-Token", ""))
@@ -194,10 +202,17 @@ class _Handler(BaseHTTPRequestHandler):
             self._send_error(HTTPStatus.BAD_REQUEST, str(error))
         except ConnectionFailure as error:
             self._send_error(HTTPStatus.BAD_GATEWAY, error_summary(error))
+        except WriteError as error:
+            reason = describe_rejection(error.details or {"errmsg": error})
+            self._send_error(HTTPStatus.BAD_REQUEST, reason)
         except PyMongoError as error:
             self._send_error(HTTPStatus.BAD_REQUEST, error_summary(error))
-        except (BSONError, KeyError, OverflowError, RecursionError, TypeError, ValueError) as error:
-            self._send_error(HTTPStatus.BAD_REQUEST, f"{type(error).__name__}: {error}")
+        except KeyError as error:
+            self._send_error(HTTPStatus.BAD_REQUEST, f"the request lacks {error}")
+        except UnicodeError:
+            self._send_error(HTTPStatus.BAD_REQUEST, "a string contains half of a surrogate pair")
+        except (BSONError, OverflowError, RecursionError, TypeError, ValueError) as error:
+            self._send_error(HTTPStatus.BAD_REQUEST, f"the request is invalid: {error}")
 
     def _token(self) -> str:
         # SimpleCookie would discard the whole header if another application's cookie is malformed.

@@ -2,6 +2,8 @@
 
 const TOKEN_KEY = "psdb-edit-token";
 
+export const UPLOAD_BYTES_MAX = 256 * 2 ** 20;
+
 export class LoginRequired extends Error {}
 
 /** The current user, and whether they may edit data. */
@@ -23,12 +25,12 @@ export async function callApi(call, body = {}, signal = undefined) {
   return (await post(call, JSON.stringify(body), "application/json", signal)).json();
 }
 
-/** Returns all results of a query as a Blob. */
-export async function fetchFile(body) {
-  return (await post("download", JSON.stringify(body), "application/json")).blob();
+/** Calls the API for a file, which is returned as a Blob. */
+export async function fetchFile(call, body) {
+  return (await post(call, JSON.stringify(body), "application/json")).blob();
 }
 
-export async function uploadFile(file, parameters, signal = undefined) {
+export async function uploadFile(call, file, parameters, signal = undefined) {
   const query = new URLSearchParams({...parameters, name: file.name});
-  return (await post(`import?${query}`, file, "application/octet-stream", signal)).json();
+  return (await post(`${call}?${query}`, file, "application/octet-stream", signal)).json();
 }

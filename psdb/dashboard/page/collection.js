@@ -1,56 +1,69 @@
 // The page of one collection: its summary, the tabs and the query form. The URL holds its state.
 
+import {definitionTab} from "./admin/definitions.js";
+import {filesTab} from "./admin/files.js";
+import {collectionActions, KINDS} from "./admin/namespaces.js";
 import {callApi} from "./api.js";
 import {chartTab} from "./chart.js";
+import {codeField, queryKinds, setText, vocabulary} from "./code_input.js";
 import {documentsTab} from "./documents.js";
-import {errorText, h, input, replace} from "./dom.js";
+import {errorText, h, replace} from "./dom.js";
 import {bytes, plural} from "./format.js";
 import {indexesTab} from "./indexes.js";
 import {planTab} from "./plans.js";
+import {rememberQuery, showQueries} from "./query_history.js";
 import {link} from "./routes.js";
 import {schemaTab} from "./schema.js";
+import {stagesTab} from "./stages.js";
 
 // `inputs` are the parts of the query form that a tab uses.
 const TABS = {
+  files: {title: "Files", render: filesTab, inputs: []},
   documents: {title: "Documents", render: documentsTab, inputs: ["query", "sort", "projection"]},
+  stages: {title: "Stages", render: stagesTab, inputs: ["query"]},
   schema: {title: "Schema", render: schemaTab, inputs: ["query"]},
   chart: {title: "Chart", render: chartTab, inputs: ["query"]},
   plan: {title: "Plan", render: planTab, inputs: ["query", "sort", "projection"]},
   indexes: {title: "Indexes", render: indexesTab, inputs: []},
+  definition: {title: "Validation", render: definitionTab, inputs: []},
 };
 const INPUTS = TABS.documents.inputs;
-const KINDS = {capped: "capped collection", timeseries: "time series"};
+const OPTION_CHARACTERS = 60;
 
 export class CollectionView {
   /** `onChange` is called after a write, and `onError` with every failure. */
   constructor(target, onChange, onError) {
     Object.assign(this, {target, onChange, onError, namespace: `${target.db}.${target.collection}`});
+    this.names = vocabulary(target);
+    this.actions = h("div", {class: "buttons"});
     this.summary = h("div", {class: "summary"});
     this.tabs = h("nav", {class: "tabs", "aria-label": "Views of the collection"});
     this.form = this.queryForm();
     this.result = h("div", {class: "result", "aria-live": "polite"});
-    this.node = h("div", {}, h("h1", {}, h("span", {}, `${target.db}.`), h("wbr"), target.collection), this.summary, this.tabs, this.form, this.result);
+    const title = h("h1", {}, h("a", {href: link({db: target.db})}, `${target.db}.`), h("wbr"), target.collection);
+    this.node = h("div", {}, h("div", {class: "title"}, title, this.actions), this.summary, this.tabs, this.form, this.result);
   }
 
   get isView() {
-    return this.info.kind === "view";
+    return this.info?.kind === "view";
   }
 
   queryForm() {
     const submit = (event) => {
       event.preventDefault();
+      rememberQuery(this, Object.fromEntries(new FormData(this.form)));
       this.change({skip: 0}, {mayWrite: true});
     };
-    const query = h("textarea", {
-      name: "query", rows: 1, spellcheck: "false", autocapitalize: "off", placeholder: "{ price: 10 }  or  [ … ]",
-      oninput: () => this.showInputs(),
+    const field = (label, name, attributes) => codeField(label, name, "", {
+      names: this.names, ...attributes,
       onkeydown: (event) => {
         if (event.key === "Enter" && !event.shiftKey && !event.isComposing) submit(event);
       },
     });
-    return h("form", {class: "query-form", onsubmit: submit}, h("label", {class: "query"}, h("span", {}, "Filter or pipeline"), query),
-      input("Sort", "sort", {placeholder: "{ price: -1 }"}), input("Fields", "projection", {placeholder: "{ name: 1 }"}),
-      h("button", {class: "main"}, "Run"));
+    return h("form", {class: "query-form", onsubmit: submit},
+      field("Filter or pipeline", "query", {kinds: queryKinds, placeholder: "{ price: 10 }  or  [ … ]", oninput: () => this.showInputs()}),
+      field("Sort", "sort", {placeholder: "{ price: -1 }"}), field("Fields", "projection", {placeholder: "{ name: 1 }"}),
+      h("div", {class: "buttons"}, h("button", {class: "main"}, "Run"), h("button", {type: "button", onclick: () => showQueries(this)}, "Queries")));
   }
 
   /** Hides the inputs that do not apply. A pipeline has its own sort and projection stages. */
@@ -58,7 +71,7 @@ export class CollectionView {
     const {inputs} = TABS[this.tab];
     const isPipeline = this.form.elements.query.value.trim().startsWith("[");
     this.form.hidden = !inputs.length;
-    for (const name of ["sort", "projection"]) this.form.elements[name].parentNode.hidden = isPipeline || !inputs.includes(name);
+    for (const name of ["sort", "projection"]) this.form.elements[name].closest("label").hidden = isPipeline || !inputs.includes(name);
   }
 
   /** Returns the current query as the API takes it. */
@@ -72,11 +85,17 @@ export class CollectionView {
     if (next !== this.tab) replace(this.result);
     this.tab = next;
     this.parameters = parameters;
-    for (const name of INPUTS) this.form.elements[name].value = parameters[name] || "";
+    for (const name of INPUTS) setText(this.form.elements[name], parameters[name] || "");
     this.showInputs();
-    replace(this.tabs, Object.entries(TABS).map(([name, {title}]) => h("a",
-      {href: link(this.target, name, {...parameters, create: ""}), "aria-current": name === this.tab && "page"}, title)));
+    this.drawTabs();
     this.load(trigger);
+  }
+
+  drawTabs() {
+    const applies = {files: this.target.collection.endsWith(".files"), stages: Boolean(this.query().pipeline)};
+    replace(this.tabs, Object.entries(TABS).map(([name, {title}]) => (name === this.tab || (applies[name] ?? true)) && h("a",
+      {href: link(this.target, name, {...this.parameters, create: ""}), "aria-current": name === this.tab && "page"},
+      name === "definition" && this.isView ? "Definition" : title)));
   }
 
   /** Applies the form and further parameters, as a new entry in the browser's history. */
@@ -107,7 +126,9 @@ export class CollectionView {
     let content;
     try {
       this.info = await callApi("collection", this.target, loading.signal);
-      replace(this.summary, summary(this.info));
+      replace(this.summary, summary(this.info, this.target));
+      replace(this.actions, collectionActions(this));
+      this.drawTabs();
       content = await TABS[this.tab].render(this, loading.signal, trigger);
     } catch (error) {
       if (loading.signal.aborted) return;
@@ -122,7 +143,7 @@ export class CollectionView {
   }
 }
 
-function summary(info) {
+function summary(info, target) {
   if (!info.kind) return h("p", {}, h("span", {class: "badge kind"}, "does not exist"));
   const facts = [
     info.count !== undefined && plural(info.count, "document"),
@@ -132,8 +153,10 @@ function summary(info) {
     info.nindexes !== undefined && `${plural(info.nindexes, "index", "indexes")} (${bytes(info.totalIndexSize)})`,
   ];
   const options = [...(info.shardKey ? [["shard key", info.shardKey]] : []), ...info.options];
+  const option = (name, text) => (["pipeline", "validator"].includes(name) && text.length > OPTION_CHARACTERS
+    ? h("a", {class: "link", href: link(target, "definition")}, "show") : h("code", {}, text));
   return [
     h("p", {}, h("span", {class: "badge kind"}, `${info.shardKey ? "sharded " : ""}${KINDS[info.kind] || info.kind}`), facts.filter(Boolean).map((text) => h("span", {}, text))),
-    options.length > 0 && h("dl", {}, options.map(([name, text]) => h("div", {}, h("dt", {}, name), h("dd", {}, h("code", {}, text))))),
+    options.length > 0 && h("dl", {}, options.map(([name, text]) => h("div", {}, h("dt", {}, name), h("dd", {}, option(name, text))))),
   ];
 }

@@ -1,13 +1,13 @@
-// The data view: the list of collections, the selected collection, and the drop target for files.
+// The data view: the list of collections, the selected database or collection, and the drop target for files.
 
+import {bucketOf} from "./admin/files.js";
+import {databasePage, databasesPage, SYSTEM_DATABASES} from "./admin/namespaces.js";
 import {callApi} from "./api.js";
 import {CollectionView} from "./collection.js";
 import {editButton, toast} from "./controls.js";
 import {empty, errorText, h, replace} from "./dom.js";
 import {chooseFile, importFile} from "./importing.js";
 import {link} from "./routes.js";
-
-const SYSTEM_DATABASES = new Set(["admin", "config", "local"]);
 
 export class DataView {
   constructor(onError) {
@@ -31,11 +31,31 @@ export class DataView {
     if (db !== this.target.db || collection !== this.target.collection || !collection) {
       this.target = {db, collection};
       this.view = collection && new CollectionView(this.target, () => this.loadList(), this.onError);
-      replace(this.content, this.view ? this.view.node : h("div", {class: "drop-hint"},
-        empty("Choose a collection, or drop a CSV, TSV, JSON or spreadsheet file here to import it.")));
+      this.overview = h("div", {class: "overview"});
+      replace(this.content, this.view ? this.view.node : [this.overview, !db && h("div", {class: "drop-hint"},
+        empty("Choose a collection, or drop a CSV, TSV, JSON or spreadsheet file here to import it."))]);
     }
     if (this.view) this.view.show(tab, parameters);
+    else if (db) this.loadDatabase(db, this.overview);
     this.loadList();
+  }
+
+  async loadDatabase(db, node) {
+    try {
+      replace(node, await databasePage(db));
+    } catch (error) {
+      this.onError(error);
+      replace(node, h("h1", {}, db), errorText(error.message));
+    }
+  }
+
+  /** A click on a database's name opens its page. On that page, it folds the list. */
+  clickedDatabase(event, db) {
+    const isCurrent = db === this.target.db && !this.target.collection;
+    this.expanded.set(db, !isCurrent || !event.target.parentNode.open);
+    if (isCurrent) return;
+    event.preventDefault();
+    location.hash = link({db});
   }
 
   dragged(event, isOver) {
@@ -65,6 +85,7 @@ export class DataView {
       const {databases} = await callApi("databases");
       this.databases = databases.sort((a, b) => SYSTEM_DATABASES.has(a.name) - SYSTEM_DATABASES.has(b.name));
       this.drawList();
+      if (!this.target.db) replace(this.overview, databasesPage(this.databases));
     } catch (error) {
       this.onError(error);
       replace(this.list, errorText(error.message));
@@ -74,12 +95,17 @@ export class DataView {
   drawList() {
     const wanted = this.search.value.trim().toLowerCase();
     const sections = this.databases.map(({name: db, collections, kinds}) => {
-      const links = collections.map((collection, at) => `${db}.${collection}`.toLowerCase().includes(wanted) && h("a", {
-        href: link({db, collection}), "aria-current": db === this.target.db && collection === this.target.collection && "page",
-      }, collection, kinds[at] !== "collection" && h("small", {}, kinds[at]))).filter(Boolean);
+      const links = collections.map((collection, at) => {
+        const bucket = bucketOf(collection, collections);
+        const isChunks = collection.endsWith(".chunks") && collections.includes(collection.replace(/chunks$/, "files"));
+        const kind = bucket ? "GridFS" : kinds[at];
+        return !isChunks && `${db}.${collection}`.toLowerCase().includes(wanted) && h("a", {
+          href: link({db, collection}, bucket ? "files" : ""), "aria-current": db === this.target.db && collection === this.target.collection && "page",
+        }, bucket || collection, kind !== "collection" && h("small", {}, kind));
+      }).filter(Boolean);
       const open = Boolean(wanted) || (this.expanded.get(db) ?? (db === this.target.db || !SYSTEM_DATABASES.has(db)));
       return (links.length > 0 || !wanted) && h("details", {open},
-        h("summary", {onclick: (event) => this.expanded.set(db, !event.target.parentNode.open)}, db), links);
+        h("summary", {onclick: (event) => this.clickedDatabase(event, db)}, db), links);
     });
     const isEmpty = this.databases.every(({name}) => SYSTEM_DATABASES.has(name));
     replace(this.list, isEmpty && empty("No data yet. Import a file here, or run ", h("code", {}, "psdb import FILE"), "."), sections);

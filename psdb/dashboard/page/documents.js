@@ -1,13 +1,16 @@
 // The Documents tab: one page of results as a table, a list or JSON, with paging and actions.
 
+import {deleteMany, updateMany} from "./admin/bulk.js";
+import {saveViewButton} from "./admin/definitions.js";
 import {callApi, fetchFile, session} from "./api.js";
-import {editButton, iconButton, openDialog, toast} from "./controls.js";
+import {editButton, iconButton, openDialog, saveFile} from "./controls.js";
+import {documentTable} from "./document_table.js";
 import {empty, h, select} from "./dom.js";
-import {cloneDocument, deleteDocument, editDocument, insertDocument} from "./editor.js";
+import {cloneDocument, deleteDocument, editDocument, editValue, insertDocument} from "./editor.js";
 import {parseExtendedJson} from "./extended_json.js";
 import {full} from "./format.js";
 import {chooseFile} from "./importing.js";
-import {documentTable, fieldName, isFlat, json, tree} from "./values.js";
+import {fieldName, isFlat, json, tree} from "./values.js";
 
 const PAGE_SIZES = ["25", "50", "100"];
 const LAYOUTS = {table: "Table", list: "List", json: "JSON"};
@@ -30,12 +33,18 @@ export async function documentsTab(view, signal, {mayWrite}) {
       {"aria-pressed": String(name === layout), onclick: () => view.change({view: name})}, text))),
     h("div", {class: "buttons"},
       !view.isView && [editButton("Insert", () => insertDocument(view)), editButton("Import", () => chooseFile(view.target, () => view.refresh()))],
+      view.query().pipeline ? saveViewButton(view) : session.mayEdit && !view.isView && documents.length > 0
+        && [editButton("Update all", () => updateMany(view)), editButton("Delete all", () => deleteMany(view))],
       h("button", {disabled: !documents.length, onclick: () => download(view)}, "Download")));
   if (!documents.length) return [toolbar, empty(emptyReason(view, page))];
   const actions = (at) => documentActions(view, page.keys[at], documents[at], layout);
-  if (layout === "table") return [toolbar, documentTable(documents, (name) => sortButton(view, name), actions)];
-  return [toolbar, documents.map((item, at) => (layout === "json" ? json : tree)(item, actions(at)))];
+  // A projection may rename fields or move array elements, so its paths are not those of the stored document.
+  const editor = (at) => isEditable(view, page.keys[at]) && !view.parameters.projection && ((path, node) => editValue(view, page.keys[at], path, node));
+  if (layout === "table") return [toolbar, documentTable(documents, {heading: (path) => sortButton(view, path), actions, editor})];
+  return [toolbar, documents.map((item, at) => (layout === "json" ? json : tree)(item, actions(at), editor(at)))];
 }
+
+const isEditable = (view, key) => session.mayEdit && key !== null && !view.isView;
 
 function emptyReason(view, page) {
   if (!view.info.kind) return `The collection ${view.namespace} does not exist. Inserting or importing a document creates it.`;
@@ -62,8 +71,9 @@ function pager(view, page, signal) {
 }
 
 /** Renders a column's name as a button that cycles through ascending, descending and unsorted. */
-function sortButton(view, name) {
-  if (view.query().pipeline || /^$|^\$|\./.test(name)) return h("span", {class: "column"}, name);
+function sortButton(view, path) {
+  const name = path.join(".");
+  if (view.query().pipeline || path.some((part) => /^$|^\$|\./.test(part))) return h("span", {class: "column"}, name);
   const sorts = [`{ ${fieldName(name)}: 1 }`, `{ ${fieldName(name)}: -1 }`, ""];
   const current = sorts.indexOf(view.parameters.sort || null);
   return h("button", {class: "column", title: "Sort by this field", onclick: () => view.change({sort: sorts[current + 1], skip: 0})},
@@ -73,7 +83,7 @@ function sortButton(view, name) {
 function documentActions(view, key, document, layout) {
   return h("div", {class: "actions"},
     layout === "table" && iconButton("View", () => openDialog({title: "Document", content: tree(document)})),
-    session.mayEdit && key !== null && !view.isView && [
+    isEditable(view, key) && [
       iconButton("Edit", () => editDocument(view, key)), iconButton("Clone", () => cloneDocument(view, key)),
       iconButton("Delete", () => deleteDocument(view, key, document)),
     ]);
@@ -84,11 +94,8 @@ function download(view) {
     title: "Download all results", action: "Download",
     content: FORMATS.map(([value, , text], at) => h("label", {class: "check"}, h("input", {type: "radio", name: "format", value, checked: !at}), text)),
     submit: async ({format}) => {
-      const href = URL.createObjectURL(await fetchFile({...view.query(), format}));
-      const name = `${view.namespace}.${FORMATS.find(([value]) => value === format)[1]}`;
-      h("a", {href, download: name}).click();
-      setTimeout(() => URL.revokeObjectURL(href), 60_000);
-      toast(`Downloaded ${name}.`);
+      const extension = FORMATS.find(([value]) => value === format)[1];
+      saveFile(await fetchFile("download", {...view.query(), format}), `${view.namespace}.${extension}`);
     },
   });
 }

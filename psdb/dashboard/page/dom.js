@@ -9,7 +9,7 @@ function fill(node, attributes, children) {
     else if (name === "style") Object.assign(node.style, value);
     else node.setAttribute(name, value === true ? "" : value);
   }
-  node.append(...children.flat(3).filter((item) => item !== null && item !== undefined && item !== false));
+  node.append(...children.flat(Infinity).filter((item) => item !== null && item !== undefined && item !== false));
   return node;
 }
 
@@ -31,7 +31,7 @@ export function replace(node, ...children) {
 
 /** Creates a labeled text input. */
 export function input(label, name, attributes = {}) {
-  return h("label", {class: name}, h("span", {}, label),
+  return h("label", {}, h("span", {}, label),
     h("input", {name, autocomplete: "off", spellcheck: "false", autocapitalize: "off", ...attributes}));
 }
 
@@ -43,6 +43,9 @@ export function checkbox(label, name) {
 export function select(options, selected, attributes) {
   return h("select", attributes, options.map(([value, text]) => h("option", {value, selected: value === selected}, text)));
 }
+
+/** Creates a labeled drop-down list. */
+export const choice = (label, name, options, selected) => h("label", {}, h("span", {}, label), select(options, selected, {name}));
 
 /** Creates a scrollable table. Each heading takes the class of the first cell below it. */
 export function table(headings, rows, emptyText) {

@@ -1,21 +1,21 @@
-// Dialogs that insert, edit, clone and delete documents.
+// Dialogs that insert, edit, clone and delete documents, and the editor of one value.
 
 import {callApi} from "./api.js";
+import {codeInput} from "./code_input.js";
 import {openDialog, toast} from "./controls.js";
-import {h} from "./dom.js";
+import {errorText, h} from "./dom.js";
 import {plural} from "./format.js";
 import {tree} from "./values.js";
 
 const NOTATION = 'JSON or mongosh notation, such as ObjectId("…"), ISODate("2026-01-31"), Long("5") and Decimal128("1.50").';
 
-function editor(text) {
-  const rows = Math.min(24, Math.max(8, text.split("\n").length + 1));
-  return [h("textarea", {name: "text", rows, spellcheck: "false", autocapitalize: "off", "aria-label": "Document"}, text), h("small", {}, NOTATION)];
+function editor(view, text) {
+  return [codeInput(text, {name: "text", names: view.names, rows: 8, "aria-label": "Document"}), h("small", {}, NOTATION)];
 }
 
 export function insertDocument(view, text = "{\n  \n}") {
   const form = openDialog({
-    title: `Insert into ${view.namespace}`, content: editor(text), action: "Insert",
+    title: `Insert into ${view.namespace}`, content: editor(view, text), action: "Insert",
     submit: async (values) => {
       try {
         const {inserted} = await callApi("insert", {...view.target, text: values.text});
@@ -29,9 +29,9 @@ export function insertDocument(view, text = "{\n  \n}") {
 }
 
 /** Loads the stored document, since the displayed one may be projected or stale. */
-async function load(view, key) {
+async function load(view, key, path) {
   try {
-    return await callApi("document", {...view.target, key});
+    return await callApi(path ? "value" : "document", {...view.target, key, path});
   } catch (error) {
     toast(error.message, true);
     return null;
@@ -42,13 +42,47 @@ export async function editDocument(view, key) {
   const stored = await load(view, key);
   if (!stored) return;
   openDialog({
-    title: "Edit document", content: editor(stored.text), action: "Save",
+    title: "Edit document", content: editor(view, stored.text), action: "Save",
     submit: async ({text}) => {
       await callApi("replace", {...view.target, key, version: stored.version, text});
       toast("Saved the document.");
       view.refresh();
     },
   });
+}
+
+/** Replaces the node of a value with an input. Enter saves, and Escape restores the node. */
+export async function editValue(view, key, path, node) {
+  const stored = await load(view, key, path);
+  if (!stored || !node.isConnected) return;
+  const message = errorText("");
+  const cancel = () => {
+    form.replaceWith(node);
+    node.focus();
+  };
+  const form = h("form", {
+    class: "in-place",
+    onkeydown: (event) => {
+      if (event.key === "Escape" && (form.elements.value.value === stored.text || confirm("Discard your changes?"))) cancel();
+      if (event.key !== "Enter" || event.shiftKey || event.isComposing || event.target.tagName === "BUTTON") return;
+      event.preventDefault();
+      form.requestSubmit();
+    },
+    onsubmit: async (event) => {
+      event.preventDefault();
+      try {
+        await callApi("setValue", {...view.target, key, path, version: stored.version, text: form.elements.value.value});
+        toast(`Saved ${path.join(".")}.`);
+        view.refresh();
+      } catch (error) {
+        message.textContent = error.message;
+      }
+    },
+  }, codeInput(stored.text, {name: "value", names: view.names, "aria-label": path.join(".")}),
+  h("button", {class: "main"}, "Save"), h("button", {type: "button", onclick: cancel}, "Cancel"), message);
+  node.replaceWith(form);
+  form.elements.value.select();
+  form.elements.value.focus();
 }
 
 export async function cloneDocument(view, key) {

@@ -8,6 +8,9 @@ export class Scalar {
   }
 }
 
+/** The name under which a shortened document states how many fields it omits. */
+export const REST_FIELD = "$psdbRest";
+
 const quote = JSON.stringify;
 
 function date(inner) {
@@ -23,6 +26,11 @@ function binary({base64, subType}) {
   return ["binData", "id", `UUID("${hex.replace(/^(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-")}")`];
 }
 
+function shortened({start, rest}) {
+  const {type = "omitted", style = "nothing", text = ""} = start === undefined ? {} : convert(start);
+  return [type, style, `${text}… (${rest})`, `${text}… (${rest})`];
+}
+
 // Each returns the arguments of a Scalar. The JSON defaults to the wrapper itself.
 const WRAPPERS = new Map(Object.entries({
   $binary: binary,
@@ -36,6 +44,7 @@ const WRAPPERS = new Map(Object.entries({
   $numberInt: (text) => ["int", "number", text, text],
   $numberLong: (text) => ["long", "number", `Long("${text}")`],
   $oid: (hex) => ["objectId", "id", `ObjectId("${hex}")`],
+  $psdbShortened: shortened,
   $regularExpression: ({pattern, options}) => ["regex", "id", `/${pattern}/${options}`],
   $symbol: (name) => ["symbol", "text", `BSONSymbol(${quote(name)})`],
   $timestamp: ({t, i}) => ["timestamp", "date", `Timestamp(${t}, ${i})`],

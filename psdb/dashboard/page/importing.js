@@ -1,13 +1,18 @@
 // The import dialog: it previews a file as the server reads it, and then imports it.
 
-import {session, uploadFile} from "./api.js";
+import {session, UPLOAD_BYTES_MAX, uploadFile} from "./api.js";
 import {openDialog, READ_ONLY, toast} from "./controls.js";
-import {checkbox, empty, errorText, h, input, replace} from "./dom.js";
+import {documentTable} from "./document_table.js";
+import {checkbox, choice, empty, errorText, h, input, replace} from "./dom.js";
 import {parseExtendedJson} from "./extended_json.js";
-import {bytes, plural} from "./format.js";
-import {documentTable} from "./values.js";
+import {bytes, full, plural} from "./format.js";
 
-const BYTES_MAX = 256 * 2 ** 20;
+const MODES = [["insert", "Insert"], ["merge", "Merge into matches"], ["upsert", "Replace matches (upsert)"]];
+const GRACES = [["stop", "Stop"], ["autoCast", "Keep it (autoCast)"], ["skipField", "Omit it (skipField)"], ["skipRow", "Omit the row (skipRow)"]];
+const TYPES = ["string", "int32", "int64", "double", "decimal", "boolean", "date", "date(02/01/2006)", "date(01/02/2006)", "date(02.01.2006)",
+  "objectId", "uuid", "json", "binary(base64)", "binary(hex)", "auto"];
+
+const notice = (text) => h("p", {class: "notice"}, text);
 
 /** Opens the file chooser, and then the import dialog. */
 export function chooseFile(target, done) {
@@ -15,51 +20,89 @@ export function chooseFile(target, done) {
   chooser.click();
 }
 
+// Each label names the flag of `psdb import`, because the warnings do.
+function optionInputs() {
+  const detected = (label, name) => input(`${label} (--${name})`, name, {placeholder: "detect"});
+  return [
+    h("div", {class: "fields"}, detected("Delimiter", "delimiter"), detected("Decimal mark", "decimal"), detected("Encoding", "encoding"),
+      detected("Sheet", "sheet"), detected("Title lines", "skipLines"), input("Column names (--fields)", "fields", {placeholder: "from the header"}),
+      choice("A cell of another type (--parseGrace)", "parseGrace", GRACES)),
+    checkbox("Omit empty cells (--ignoreBlanks)", "ignoreBlanks"), checkbox("Keep column names as written (--literalNames)", "literalNames"),
+    checkbox("Read a.0, a.1 as an array (--useArrayIndexFields)", "useArrayIndexFields"),
+    checkbox("Remove the apostrophe before formulas (--unescapeFormulas)", "unescapeFormulas"), checkbox("Accept mongosh notation (--legacy)", "legacy"),
+  ];
+}
+
 /** `target` is the default destination. `done(target)` is called after documents were written. */
 export function importFile(file, target, done) {
-  if (!session.mayEdit || file.size > BYTES_MAX) {
+  if (!session.mayEdit || file.size > UPLOAD_BYTES_MAX) {
     toast(session.mayEdit ? `${file.name} is larger than 256 MiB. Use psdb import.` : READ_ONLY, true);
     return;
   }
   const preview = h("div", {class: "preview"});
-  const options = h("details", {onchange: () => check()}, h("summary", {}, "Options"), h("div", {class: "fields"},
-    input("Delimiter (--delimiter)", "delimiter", {placeholder: "detect"}), input("Decimal mark (--decimal)", "decimal", {placeholder: "detect"}),
-    input("Encoding (--encoding)", "encoding", {placeholder: "detect"}), input("Sheet (--sheet)", "sheet", {placeholder: "detect"}),
-    input("Title lines (--skipLines)", "skipLines", {placeholder: "detect"}), checkbox("Omit empty cells", "ignoreBlanks")));
+  const typeInputs = h("div", {class: "fields"});
+  const types = h("details", {open: true, hidden: true, onchange: () => check()}, h("summary", {}, "Column types (--columnType)"), typeInputs,
+    h("datalist", {id: "column-types"}, TYPES.map((value) => h("option", {value}))));
+  const options = h("details", {class: "options", onchange: () => check()}, h("summary", {}, "Options"), optionInputs());
   const form = openDialog({
     title: `Import ${file.name} (${bytes(file.size)})`, action: "Import",
     content: [
       h("div", {class: "fields"}, input("Database", "db", {value: target.db || "test", required: true}),
         input("Collection", "collection", {value: target.collection || file.name.split(".")[0], required: true})),
-      options, preview,
+      h("div", {class: "fields", onchange: () => check()}, choice("Mode (--mode)", "mode", MODES), input("Match by (--upsertFields)", "upsertFields", {placeholder: "_id", disabled: true})),
+      options, types, preview,
     ],
     submit: async (values) => {
-      const result = await uploadFile(file, values);
-      const text = `Imported ${plural(result.written, "document")} into ${values.db}.${values.collection}.`;
-      if (result.failed) {
-        openDialog({title: `${plural(result.failed, "document")} could not be imported`, content: [h("p", {}, text), result.errors.map(errorText)]});
-      } else toast(text);
+      report(await uploadFile("import", file, values), `${values.db}.${values.collection}`);
       done({db: values.db, collection: values.collection});
     },
   });
   let checking;
 
+  /** Shows an input for each column. They are kept while the columns stay the same, and with them the focus. */
+  function showTypes(columns) {
+    const shown = [...typeInputs.querySelectorAll("input")];
+    if (JSON.stringify(shown.map(({name}) => name)) !== JSON.stringify(columns.map(([name]) => `columnType.${name}`))) {
+      replace(typeInputs, columns.map(([name]) => input(name, `columnType.${name}`, {list: "column-types", value: form.elements[`columnType.${name}`]?.value})));
+    }
+    typeInputs.querySelectorAll("input").forEach((node, at) => { node.placeholder = node.value ? "detect" : columns[at][1]; });
+    types.hidden = !columns.length;
+  }
+
   async function check() {
     checking?.abort();
     checking = new AbortController();
+    form.elements.upsertFields.disabled = form.elements.mode.value === "insert";
     form.elements.confirm.disabled = true;
-    replace(preview, empty("Checking the file…"));
+    preview.setAttribute("aria-busy", "true");
+    if (!preview.childNodes.length) replace(preview, empty("Checking the file…"));
     try {
-      const reply = await uploadFile(file, {...Object.fromEntries(new FormData(form)), preview: "yes"}, checking.signal);
-      replace(preview, h("p", {class: "detected"}, reply.summary), reply.warnings.map((text) => h("p", {class: "notice"}, text)),
-        reply.errors.map(errorText), reply.count > 0 && documentTable(reply.documents.map(parseExtendedJson)));
+      const values = Object.fromEntries(new FormData(form));
+      const reply = await uploadFile("import", file, {...values, db: values.db || "test", collection: values.collection || "new", preview: "yes"}, checking.signal);
+      showTypes(reply.columns);
+      replace(preview, h("p", {class: "detected"}, reply.summary), reply.warnings.map(notice), reply.errors.map(errorText),
+        values.mode !== "insert" && notice(`Up to ${plural(reply.count, "stored document")} will be ${values.mode === "merge" ? "changed" : "replaced"}.`
+          + `${reply.columns.length ? " Cells keep the types that the collection has, unless you declare one." : ""}`),
+        reply.count > 0 && documentTable(reply.documents.map(parseExtendedJson)));
       form.elements.confirm.disabled = !reply.count;
     } catch (error) {
       if (error.name === "AbortError") return;
       replace(preview, errorText(error.message));
       options.open = true;
     }
+    preview.removeAttribute("aria-busy");
   }
 
   check();
+}
+
+function report({written, unchanged, failed, errors, writeWarnings}, namespace) {
+  const text = `Imported ${plural(written, "document")} into ${namespace}.${unchanged ? ` ${full(unchanged)} did not change.` : ""}`;
+  if (!failed && !writeWarnings.length) toast(text);
+  else {
+    openDialog({
+      title: failed ? `${plural(failed, "document")} could not be imported` : "Imported with warnings",
+      content: [h("p", {}, text), errors.map(errorText), writeWarnings.map(notice)],
+    });
+  }
 }

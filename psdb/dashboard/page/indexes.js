@@ -1,5 +1,6 @@
 // The Indexes tab, and links that suggest an index.
 
+import {createSearchIndex, searchIndexes} from "./admin/search_indexes.js";
 import {callApi, session} from "./api.js";
 import {editButton, openDialog, READ_ONLY, toast} from "./controls.js";
 import {checkbox, empty, h, input, table} from "./dom.js";
@@ -14,7 +15,7 @@ export function indexSuggestions(target, patterns) {
 
 export async function indexesTab(view, signal) {
   if (view.isView) return empty("A view has no indexes of its own. It uses those of its source collection.");
-  const {indexes} = await callApi("indexes", view.target, signal);
+  const [{indexes}, search] = await Promise.all([callApi("indexes", view.target, signal), view.info.kind !== "timeseries" && searchIndexes(view, signal)]);
   const suggested = view.parameters.create;
   if (suggested && session.mayEdit) {
     view.forget("create");
@@ -25,11 +26,14 @@ export async function indexesTab(view, signal) {
     h("td", {}, index.properties.map((text) => h("span", {class: "badge"}, text))),
     h("td", {class: "n"}, bytes(index.bytes)),
     h("td", {class: "n", "data-label": "uses"}, full(index.uses), index.since !== null && h("small", {}, ` since ${moment(index.since)}`)),
-    h("td", {class: "pinned"}, index.name !== "_id_" && editButton("Drop", () => dropIndex(view, index)))));
+    h("td", {class: "pinned"}, index.name !== "_id_" && [
+      editButton(index.hidden ? "Unhide" : "Hide", () => hideIndex(view, index)), " ", editButton("Drop", () => dropIndex(view, index))])));
   return [
     suggested && !session.mayEdit && h("p", {class: "notice"}, "Suggested index: ", h("code", {}, suggested), `. ${READ_ONLY}`),
-    h("div", {class: "toolbar"}, editButton("Create index", () => createIndex(view, ""))),
+    h("div", {class: "toolbar"}, h("div", {class: "buttons"}, editButton("Create index", () => createIndex(view, "")),
+      search && editButton("Create search index", () => createSearchIndex(view)))),
     h("div", {class: "card indexes stacked"}, table(["Name", "Keys", "Properties", "Size", "Uses", ""], rows, "No indexes.")),
+    search,
   ];
 }
 
@@ -48,6 +52,16 @@ function createIndex(view, keys) {
       view.refresh();
     },
   });
+}
+
+async function hideIndex(view, {name, hidden}) {
+  try {
+    await callApi("hideIndex", {...view.target, name, hidden: !hidden});
+    toast(hidden ? `Queries can use ${name} again.` : `Queries no longer use ${name}, but it is kept up to date.`);
+    view.refresh();
+  } catch (error) {
+    toast(error.message, true);
+  }
 }
 
 function dropIndex(view, {name, keys}) {

@@ -1,5 +1,6 @@
 // Entry point of the page: routing, polling of the cluster state, and the login form.
 
+import {AccountsView} from "./admin/accounts.js";
 import {callApi, LoginRequired, session, storeEditToken} from "./api.js";
 import {ClusterView} from "./cluster.js";
 import {DataView} from "./data.js";
@@ -52,6 +53,10 @@ function route() {
   if (view === "data") {
     if (!data.node.isConnected) main.replaceChildren(data.node);
     data.open(place);
+  } else if (view === "users") {
+    const accounts = new AccountsView(failed);
+    main.replaceChildren(accounts.node);
+    accounts.load();
   } else {
     main.replaceChildren(cluster.node);
     if (cluster.state) cluster.update({...cluster.state, points: []});

@@ -1,4 +1,4 @@
-// The page's URLs: `#/` and `#/data/DATABASE/COLLECTION/TAB?query=…`. A URL holds the whole query.
+// The page's URLs: `#/`, `#/users` and `#/data/DATABASE/COLLECTION/TAB?query=…`. A URL holds the whole query.
 
 function decode(text) {
   try {
@@ -17,7 +17,7 @@ export function currentRoute() {
 /** Returns the URL of a collection's tab. Empty parameters are omitted. */
 export function link({db, collection}, tab = "", parameters = {}) {
   const search = String(new URLSearchParams(Object.entries(parameters).filter(([, value]) => value)));
-  return `#/data/${[db, collection, tab].filter(Boolean).map(encodeURIComponent).join("/")}${search && `?${search}`}`;
+  return `#/${["data", db, collection, tab].filter(Boolean).map(encodeURIComponent).join("/")}${search && `?${search}`}`;
 }
 
 /** Splits a namespace at its first dot. */

@@ -18,7 +18,7 @@ from psdb.tools.transfer.exporting.output_file import open_output
 from psdb.tools.transfer.extended_json.writer import to_json
 from psdb.tools.transfer.importing.loader import LoadResult, load
 from psdb.tools.transfer.importing.reader import CheckedInput, read_input
-from psdb.tools.transfer.options import ExportOptions, ReadOptions, WriteOptions
+from psdb.tools.transfer.options import ExportOptions, ReadOptions, WriteOptions, split_names
 from psdb.tools.transfer.text_encoding import detect_encoding
 
 _PREVIEW_DOCUMENTS: Final = 5
@@ -47,13 +47,9 @@ def _read_file(name: str) -> str:
         raise TransferError(f"{name} is not UTF-8 text; save it as UTF-8") from error
 
 
-def _split_names(text: str | None) -> tuple[str, ...]:
-    return tuple(name.strip() for name in (text or "").split(",") if name.strip())
-
-
 def _fields(flags: argparse.Namespace) -> tuple[str, ...]:
     if flags.fieldFile is None:
-        return _split_names(flags.fields)
+        return split_names(flags.fields)
     if flags.fields:
         raise UsageError("incompatible options: --fields and --fieldFile; give only one")
     return tuple(filter(None, map(str.strip, _read_file(flags.fieldFile).splitlines())))
@@ -130,7 +126,7 @@ def _read_options(flags: argparse.Namespace, write_options: WriteOptions) -> Rea
 
 
 def _write_options(flags: argparse.Namespace) -> WriteOptions:
-    keys = _split_names(flags.upsertFields)
+    keys = split_names(flags.upsertFields)
     if keys and flags.mode == "insert":
         raise UsageError("cannot use --upsertFields with --mode=insert; omit one of them")
     return WriteOptions(

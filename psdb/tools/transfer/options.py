@@ -73,3 +73,8 @@ class ExportOptions:
     pretty: bool = False
     header_line: bool = True
     escape_formulas: bool = False
+
+
+def split_names(text: str | None) -> tuple[str, ...]:
+    """Split a comma-separated list of field names."""
+    return tuple(name.strip() for name in (text or "").split(",") if name.strip())

@@ -18,6 +18,7 @@ from python_calamine import CalamineWorkbook
 from xlsxwriter import Workbook
 
 from e2e.clients.test_export_import import psdb
+from e2e.cluster.up import Cluster
 from psdb.tools.transfer.cells.forms import format_cell, is_cell_of, worksheet_cell
 from psdb.tools.transfer.importing.loader import LoadResult, load
 from psdb.tools.transfer.importing.reader import read_input
@@ -230,10 +231,7 @@ def test_a_file_from_compass_is_merged(things) -> None:
 @pytest.mark.long
 def test_several_batches_on_two_shards(tmp_path) -> None:
     documents = [{"_id": str(n), "k": DatetimeMS(n), "n": Int64(n)} for n in range(2100)]
-    with (
-        Server.up(tmp_path / "data", "--shards", "2") as cluster,
-        MongoClient(cluster.uri) as client,
-    ):
+    with Cluster(tmp_path / "data", "--shards", "2") as cluster, MongoClient(cluster.uri) as client:
         client.admin.command("shardCollection", "merged.c", key={"k": "hashed"})
         store(client.merged.c, documents)
         result = merge(client.merged.c, edit(export(documents, format="csv"), "csv", 2050, "n", 7))

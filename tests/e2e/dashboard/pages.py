@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlencode
 
@@ -20,6 +21,12 @@ const dataTransfer = await page.evaluateHandle(([name, content]) => {
 await page.dispatchEvent('.data', 'dragover', {dataTransfer});
 await page.dispatchEvent('.data', 'drop', {dataTransfer});
 """
+_DOWNLOAD = """
+const started = page.waitForEvent('download');
+await page.click(value[0]);
+const download = await started;
+await download.saveAs(`${value[1]}/${download.suggestedFilename()}`);
+"""
 
 
 class Page:
@@ -31,6 +38,10 @@ class Page:
 
     def visit(self, url: str) -> None:
         self.browser.does("await page.goto(value)", url)
+
+    def go(self, path: str, selector: str) -> None:
+        self.visit(f"{self.dashboard.url}#/{path}")
+        self.wait(selector)
 
     def open(self, collection: str, tab: str = "documents", **parameters: str) -> None:
         """Open a tab of a collection in the database `work`, and wait until it has loaded."""
@@ -50,7 +61,22 @@ class Page:
         self.browser.does(code, name)
 
     def fill(self, name: str, text: str) -> None:
-        self.browser.does("await page.fill(`[name=${value[0]}]`, value[1])", [name, text])
+        self.browser.does(
+            "await page.locator(`[name=${value[0]}]`).last().fill(value[1])", [name, text]
+        )
+
+    def type(self, text: str) -> None:
+        self.browser.does("await page.keyboard.type(value)", text)
+
+    def keys(self, *names: str) -> None:
+        self.browser.does("for (const name of value) await page.keyboard.press(name)", names)
+
+    def resize(self, width: int) -> None:
+        self.browser.does("await page.setViewportSize({width: value, height: 800})", width)
+
+    def download(self, selector: str, directory: Path) -> None:
+        """Click an element, and save the file that it downloads."""
+        self.browser.does(_DOWNLOAD, [selector, str(directory)])
 
     def value(self, name: str) -> str:
         return str(self.browser.does("return page.inputValue(`[name=${value}]`)", name))
@@ -72,7 +98,34 @@ class Page:
             self.wait(f"dialog .error:has-text({error!r})")
         else:
             self.browser.does("await page.locator('dialog').waitFor({state: 'detached'})")
-            self.wait(_LOADED)
+            self.wait(f"{_LOADED}, .listing")
+
+    def declare(self, types: dict[str, str]) -> None:
+        """Enter column types in the import dialog, and wait for the preview of each."""
+        for name, type_name in types.items():
+            self.fill(f"'columnType.{name}'", type_name)
+            self.click("dialog h2")
+            self.wait(f".preview:not([aria-busy]) .detected:has-text('{type_name}: {name}')")
+
+    def upload(self, name: str, content: bytes, content_type: str = "text/plain") -> None:
+        """Open the dialog that uploads a file to GridFS, and choose the file."""
+        self.press("Upload file")
+        code = (
+            "await page.setInputFiles('dialog [type=file]', "
+            "{name: value[0], mimeType: value[2], buffer: Buffer.from(value[1], 'base64')})"
+        )
+        self.browser.does(code, [name, base64.b64encode(content).decode(), content_type])
+
+    def log_in(self, user: str) -> None:
+        self.visit(f"{self.dashboard.url}#/data")
+        self.fill("user", user)
+        self.fill("password", "secret")
+        self.press("Log in")
+        self.wait(".drop-hint")
+
+    def log_out(self) -> None:
+        self.press("Log out")
+        self.wait("#login")  # logging out reloads the page
 
     def drop(self, name: str, content: bytes) -> None:
         self.browser.does(_DROP, [name, base64.b64encode(content).decode()])

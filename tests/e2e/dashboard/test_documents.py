@@ -37,27 +37,20 @@ TYPED = {
     MARKUP: MARKUP,
     "nested": {"list": [1, "a"]},
 }
-_DOWNLOAD = """
-const started = page.waitForEvent('download');
-await page.click('dialog [name=confirm]');
-const download = await started;
-await download.saveAs(`${value}/${download.suggestedFilename()}`);
-"""
 
 
 def test_the_table_shows_types_and_keeps_the_field_order(page: Page, db: Database[Any]) -> None:
     db.typed.insert_many([TYPED, {"_id": 2, "text": 1}])
     page.open("typed", view="table")
-    assert page.texts(".documents .column") == list(TYPED)
+    assert page.texts(".documents .column") == [*list(TYPED)[:-1], "nested.list"]
     assert page.texts(".documents .type") == [
         "objectId, int", "string, int", "int", "double", "long", "decimal", "date", "null", "bool",
-        "string", "object",
+        "string", "array",
     ]  # fmt: skip
     assert page.rows(".documents") == [
         [
-            f'ObjectId("{OID}")', '"1"', "1", "1.0", f'Long("{2**60 + 1}")', 'Decimal128("1.50")',
-            'ISODate("2026-01-31T00:00:00Z")', "null", "true", f'"{MARKUP}"',
-            '{ list: [ 1, "a" ] }',
+            f'ObjectId("{OID}")', '"1"', "1", "1.0", str(2**60 + 1), "1.50", "2026-01-31", "null",
+            "true", f'"{MARKUP}"', '[ 1, "a" ]',
         ],
         ["2", "1", *[""] * 9],
     ]  # fmt: skip
@@ -216,7 +209,7 @@ def test_a_download_has_all_results(page: Page, db: Database[Any], tmp_path: Pat
     for kind in ("json", "canonical", "csv", "xlsx"):
         page.press("Download")
         page.click(f"[value={kind}]")
-        page.browser.does(_DOWNLOAD, str(tmp_path / kind))
+        page.download("dialog [name=confirm]", tmp_path / kind)
     assert json.loads((tmp_path / "json/work.sales.json").read_text()) == expected
     canonical = json_util.loads((tmp_path / "canonical/work.sales.json").read_text())
     assert list(map(bson.encode, canonical)) == list(map(bson.encode, expected))

@@ -12,12 +12,12 @@ from pymongo.database import Database
 
 from e2e.dashboard.dashboards import Dashboard
 from e2e.dashboard.pages import Page
-from psdb.dashboard.api import EDIT_CALLS
+from psdb.dashboard.api import DOWNLOADS, EDIT_CALLS, UPLOADS
 from psdb.dashboard.files import UPLOAD_BYTES_MAX
 from support.servers import Server
 
 WHERE = {"db": "work", "collection": "c"}
-ROUTES = [*EDIT_CALLS, "import?db=work&collection=c"]
+ROUTES = [*EDIT_CALLS, *(f"{name}?db=work&collection=c&bucket=fs&name=a" for name in UPLOADS)]
 BODY = json.dumps({**WHERE, "text": "{}", "keys": "{a: 1}"}).encode()
 
 
@@ -40,7 +40,7 @@ def test_the_token_does_not_replace_allow_writes(dashboard: Dashboard) -> None:
     assert "--allowWrites" in dashboard.edit("stop", server="", opid=1)
 
 
-@pytest.mark.parametrize("route", [*ROUTES, "download"])
+@pytest.mark.parametrize("route", [*ROUTES, *DOWNLOADS])
 def test_the_token_does_not_bypass_host_and_origin(dashboard: Dashboard, route: str) -> None:
     token = {"X-Edit-Token": dashboard.token}
     assert dashboard.send("POST", f"/api/{route}", BODY, Origin=None, **token)[0] == 403

@@ -1,0 +1,56 @@
+"""API calls that read and change a collection's validator or a view's definition."""
+
+from __future__ import annotations
+
+from psdb.dashboard.admin.namespaces import create
+from psdb.dashboard.collection_info import list_collections
+from psdb.dashboard.document_text import format_value
+from psdb.dashboard.errors import BadRequestError
+from psdb.dashboard.queries import collection_of, exact, parse_field, required_text
+from psdb.dashboard.sessions import Session
+from psdb_base.values import Document
+
+
+def definition(session: Session, request: Document) -> Document:
+    """Return the validator or the view's pipeline as editable text, with its settings."""
+    collection = collection_of(session, request)
+    entries = list_collections(collection.database, {"name": collection.name})
+    if entries and "options" not in entries[0]:
+        raise BadRequestError("not authorized to read the definition, which needs listCollections")
+    options = exact(entries[0]["options"]) if entries else {}
+    if "viewOn" in options:
+        return {"viewOn": options["viewOn"], "pipeline": format_value(options["pipeline"], "")}
+    return {
+        "validator": format_value(options["validator"], "") if options.get("validator") else "",
+        "level": options.get("validationLevel", "strict"),
+        "action": options.get("validationAction", "error"),
+    }
+
+
+def set_validator(session: Session, request: Document) -> Document:
+    """Replace the validator. A blank one removes it."""
+    changes = {"validator": parse_field(request, "validator", dict, {})}
+    for option, name in (("validationLevel", "level"), ("validationAction", "action")):
+        if request.get(name):
+            changes[option] = str(request[name])
+    return _modify(session, request, changes)
+
+
+def create_view(session: Session, request: Document) -> Document:
+    create(session, request, _view(request))
+    return {}
+
+
+def set_view(session: Session, request: Document) -> Document:
+    return _modify(session, request, _view(request))
+
+
+def _view(request: Document) -> Document:
+    pipeline = parse_field(request, "pipeline", list, [])
+    return {"viewOn": required_text(request, "viewOn"), "pipeline": pipeline}
+
+
+def _modify(session: Session, request: Document, changes: Document) -> Document:
+    collection = collection_of(session, request)
+    collection.database.command({"collMod": collection.name, **changes})
+    return {}

@@ -1,0 +1,87 @@
+// The dialogs that update or delete all documents that match the filter.
+
+import {callApi} from "../api.js";
+import {codeField, pipelineKinds} from "../code_input.js";
+import {confirmDestruction, openDialog, toast} from "../controls.js";
+import {documentTable} from "../document_table.js";
+import {empty, h, replace} from "../dom.js";
+import {parseExtendedJson} from "../extended_json.js";
+import {plural} from "../format.js";
+import {inline} from "../values.js";
+
+const PREVIEW_DOCUMENTS = 3;
+
+const selection = (view) => ({...view.target, filter: view.query().filter.trim() || "{}"});
+const filterText = ({filter}) => h("p", {}, "Filter: ", h("code", {}, filter));
+
+/** Returns `[path, before, after]` for each value that differs. */
+function differences(before, after, path = []) {
+  const areAlike = (before instanceof Map && after instanceof Map) || (Array.isArray(before) && Array.isArray(after) && before.length === after.length);
+  if (!areAlike) return before && after && inline(before) === inline(after) ? [] : [[path.join("."), before, after]];
+  const [old, current] = [before, after].map((value) => new Map(value.entries()));
+  return [...new Set([...old.keys(), ...current.keys()])].flatMap((name) => differences(old.get(name), current.get(name), [...path, name]));
+}
+
+function change([before, after]) {
+  const rows = differences(before, after).map(([path, old, current]) => h("div", {class: "row"}, h("span", {class: "field"}, path),
+    old && h("del", {class: "v"}, inline(old)), " ", current && h("ins", {class: "v"}, inline(current))));
+  return h("article", {class: "document change"}, before.has("_id") && h("small", {}, inline(before.get("_id"))), rows.length ? rows : empty("No change."));
+}
+
+/** The button first shows a preview, and updates only while the text is the one that was previewed. */
+export function updateMany(view) {
+  const selected = selection(view);
+  const preview = h("div", {class: "preview"});
+  let previewed = false;
+  const form = openDialog({
+    title: `Update documents of ${view.namespace}`, action: "Preview",
+    content: [
+      filterText(selected),
+      codeField("Update operators or a pipeline", "update", "", {
+        names: view.names, kinds: (text) => (text.trim().startsWith("[") ? pipelineKinds() : ["update"]), rows: 4, required: true, placeholder: '{ $set: { status: "done" } }',
+      }),
+      h("details", {}, h("summary", {}, "Options"), codeField("Array filters", "arrayFilters", "", {names: view.names, kinds: ["query"], placeholder: '[{ "item.qty": { $gt: 1 } }]'})),
+      preview,
+    ],
+    submit: async (values) => {
+      if (!previewed) return showPreview(values);
+      try {
+        const {matched, modified} = await callApi("updateMany", {...selected, ...values});
+        toast(`Changed ${modified === matched ? "" : `${modified} of `}${plural(matched, "document")}.`);
+      } finally {
+        view.refresh(); // a failed update may be partly applied
+      }
+      return undefined;
+    },
+  });
+  form.addEventListener("input", () => {
+    previewed = false;
+    form.elements.confirm.textContent = "Preview";
+    replace(preview);
+  });
+
+  async function showPreview(values) {
+    const {count, changes} = await callApi("previewUpdate", {...selected, ...values});
+    if (Object.entries(values).some(([name, text]) => form.elements[name].value !== text)) return false;
+    previewed = true;
+    form.elements.confirm.textContent = `Update ${plural(count, "document")}`;
+    replace(preview, h("p", {class: "detected"}, `The filter matches ${plural(count, "document")}.`, count > changes.length && ` These are the first ${changes.length}.`),
+      changes.map((pair) => change(pair.map(parseExtendedJson))));
+    return false;
+  }
+}
+
+export function deleteMany(view) {
+  const selected = selection(view);
+  confirmDestruction({
+    title: `Delete documents of ${view.namespace}?`, action: "Delete documents",
+    describe: async () => {
+      const [{count}, {documents}] = await Promise.all([callApi("count", selected), callApi("documents", {...selected, limit: PREVIEW_DOCUMENTS})]);
+      return [`This deletes ${plural(count, "document")}.`, filterText(selected), count > 0 && documentTable(documents.map(parseExtendedJson))];
+    },
+    submit: async () => {
+      toast(`Deleted ${plural((await callApi("deleteMany", selected)).deleted, "document")}.`);
+      view.refresh();
+    },
+  });
+}

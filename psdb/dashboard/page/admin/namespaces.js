@@ -1,0 +1,108 @@
+// The pages of all databases and of one, and the dialogs that create, rename and drop.
+
+import {callApi, session} from "../api.js";
+import {codeField} from "../code_input.js";
+import {confirmDestruction, editButton, openDialog, toast} from "../controls.js";
+import {h, input, table} from "../dom.js";
+import {bytes, full, plural} from "../format.js";
+import {link} from "../routes.js";
+import {bucketOf, uploadButton} from "./files.js";
+
+export const SYSTEM_DATABASES = new Set(["admin", "config", "local"]);
+export const KINDS = {capped: "capped collection", timeseries: "time series"};
+
+const sum = (rows, name) => rows.reduce((total, row) => total + (row[name] || 0), 0);
+const number = (label, text) => h("td", {class: "n", "data-label": label}, text);
+
+export function databasesPage(databases) {
+  const rows = databases.map(({name, collections, bytes: size}) => h("tr", {},
+    h("td", {class: "path"}, h("a", {href: link({db: name})}, name)), number("collections", full(collections.length)), number("on disk", bytes(size))));
+  return [
+    h("div", {class: "title"}, h("h1", {}, "Databases"), session.mayEdit && editButton("Create database", () => createCollection(""))),
+    h("div", {class: "card listing stacked"}, table(["Name", "Collections", "On disk"], rows, "No databases.")),
+  ];
+}
+
+export async function databasePage(db) {
+  const {collections} = await callApi("database", {db});
+  const names = collections.map(({name}) => name);
+  const rows = collections.map(({name, kind, count, size, nindexes, totalIndexSize}) => h("tr", {},
+    h("td", {class: "path"}, h("a", {href: link({db, collection: name}, bucketOf(name, names) ? "files" : "")}, name)),
+    h("td", {}, bucketOf(name, names) ? "GridFS files" : KINDS[kind] || kind),
+    kind === "view" ? [1, 2, 3, 4].map(() => h("td", {class: "n"})) : [number("documents", full(count)), number("data", bytes(size)),
+      number("indexes", full(nindexes)), number("index size", bytes(totalIndexSize))]));
+  const facts = [plural(collections.length, "collection"), plural(sum(collections, "count"), "document"), `${bytes(sum(collections, "size"))} of data`];
+  return [
+    h("div", {class: "title"}, h("h1", {}, db), session.mayEdit && h("div", {class: "buttons"},
+      editButton("Create collection", () => createCollection(db)),
+      uploadButton(db, "fs", (bucket) => { location.hash = link({db, collection: `${bucket}.files`}, "files"); }),
+      !SYSTEM_DATABASES.has(db) && editButton("Drop database", () => dropDatabase(db), {class: "danger"}))),
+    h("div", {class: "summary"}, h("p", {}, facts.map((text) => h("span", {}, text)))),
+    h("div", {class: "card listing stacked"}, table(["Name", "Kind", "Documents", "Data", "Indexes", "Index size"], rows, "No collections. Create one, or drop a file here to import it.")),
+  ];
+}
+
+function createCollection(db) {
+  openDialog({
+    title: db ? `Create a collection in ${db}` : "Create a database", action: "Create",
+    content: [
+      !db && input("Database", "db", {required: true}), input(db ? "Collection" : "Its first collection", "collection", {required: true}),
+      codeField("Options (optional)", "options", "", {rows: 2, placeholder: '{ capped: true, size: 1e6 }  or  { timeseries: { timeField: "at" } }'}),
+    ],
+    submit: async (values) => {
+      const target = {db, ...values};
+      await callApi("createCollection", target);
+      toast(`Created ${target.db}.${target.collection}.`);
+      location.hash = link(target);
+    },
+  });
+}
+
+function dropDatabase(db) {
+  confirmDestruction({
+    title: `Drop the database ${db}?`, action: "Drop database", typed: db,
+    describe: async () => {
+      const {collections} = await callApi("database", {db});
+      const isKnown = collections.every(({kind, count}) => kind === "view" || count !== undefined);
+      return `This deletes ${plural(collections.length, "collection")} with ${isKnown ? "" : "at least "}${plural(sum(collections, "count"), "document")}.`;
+    },
+    submit: async () => {
+      await callApi("dropDatabase", {db});
+      toast(`Dropped the database ${db}.`);
+      location.hash = link({});
+    },
+  });
+}
+
+/** Renders the buttons beside a collection's name. */
+export function collectionActions(view) {
+  if (!session.mayEdit || !view.info.kind) return null;
+  return [
+    !view.isView && editButton("Rename", () => renameCollection(view)),
+    editButton(view.isView ? "Drop view" : "Drop collection", () => dropCollection(view), {class: "danger"}),
+  ];
+}
+
+function renameCollection({target, namespace}) {
+  openDialog({
+    title: `Rename ${namespace}`, action: "Rename", content: input("New name", "name", {value: target.collection, required: true}),
+    submit: async ({name}) => {
+      await callApi("renameCollection", {...target, name});
+      toast(`Renamed ${target.collection} to ${name}.`);
+      location.hash = link({db: target.db, collection: name});
+    },
+  });
+}
+
+function dropCollection({target, namespace, isView}) {
+  confirmDestruction({
+    title: `Drop ${namespace}?`, action: isView ? "Drop view" : "Drop collection",
+    describe: async () => (isView ? "This deletes the view, but none of the documents that it shows."
+      : `This deletes ${plural((await callApi("count", target)).count, "document")} and all indexes.`),
+    submit: async () => {
+      await callApi("dropCollection", target);
+      toast(`Dropped ${namespace}.`);
+      location.hash = link({db: target.db});
+    },
+  });
+}
