@@ -113,35 +113,6 @@ DEFAULT_ENABLED: Final = ("snappy", "zstd", "zlib")
 """The default of `--networkMessageCompressors`."""
 
 
-NEVER_COMPRESSED: Final = frozenset(
-    {
-        b"authenticate",
-        b"copydb",
-        b"copydbgetnonce",
-        b"copydbsaslstart",
-        b"createuser",
-        b"getnonce",
-        b"hello",
-        b"ismaster",
-        b"saslcontinue",
-        b"saslstart",
-        b"updateuser",
-    }
-)
-"""Lowercase names of the commands that the specification forbids compressing.
-
-Negotiation must not depend on a compressor, and secrets must not leak through one.
-"""
-
-
-def check_compressible(body: bytes) -> None:
-    """Raise ProtocolError (17) if the command in a compressed message must not be compressed."""
-    end = body.find(b"\0", 5)
-    name = body[5:end].lower() if end > 0 else b""
-    if name in NEVER_COMPRESSED:
-        raise _protocol_error(f"the command {name.decode()} must not be compressed")
-
-
 def negotiate(client_list: Iterable[Any], enabled: Collection[str]) -> list[str]:
     """Return the compressors that both sides support, in the client's order of preference."""
     chosen: list[str] = []

@@ -84,9 +84,7 @@ async def sasl_continue(request: Request) -> Reply:
         raise MongoError(Code.PROTOCOL_ERROR, "No SASL session state found")
     payload = bytes(request.args["payload"])
     if login.proven:
-        connection.login = None
-        if payload:
-            raise scram.failed()
+        connection.login = None  # the payload is ignored: older Java drivers echo the signature
         return _reply(request, b"", done=True)
     try:
         signature = login.conversation.finish(payload)

@@ -1,11 +1,12 @@
 """The legacy OP_QUERY opcode, which drivers still use for their first `hello` or `isMaster`.
 
-As in MongoDB, any other command sent this way fails with UnsupportedOpQueryCommand (352).
+Older drivers also authenticate with it. As in MongoDB, any other command sent this way fails
+with UnsupportedOpQueryCommand (352).
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
@@ -19,15 +20,28 @@ from psdb_wire.frames import BODY_AT, Message, build_op_reply
 if TYPE_CHECKING:
     from psdb_server.node import Node
 
+_COMMANDS: Final = frozenset(
+    {
+        "authenticate",
+        "buildInfo",
+        "buildinfo",
+        "hello",
+        "isMaster",
+        "ismaster",
+        "saslContinue",
+        "saslStart",
+    }
+)
+
 
 async def handle(node: Node, connection: Connection, message: Message) -> bytes:
-    """Run a handshake sent as OP_QUERY, and return its reply as OP_REPLY."""
+    """Run a command sent as OP_QUERY, and return its reply as OP_REPLY."""
     try:
         body = bson_codec.decode(message.body)
         if type(body.get("$query")) is dict:
             body = body["$query"]
         name = next(iter(body), "")
-        if name.lower() not in ("ismaster", "hello"):
+        if name not in _COMMANDS:
             raise MongoError(
                 Code.UNSUPPORTED_OP_QUERY_COMMAND,
                 f"Unsupported OP_QUERY command: {name}. The client driver may require an "
@@ -43,7 +57,7 @@ async def handle(node: Node, connection: Connection, message: Message) -> bytes:
         key: value
         for key, value in body.items()
         if key not in ("$db", "maxAwaitTimeMS", "topologyVersion")
-    } | {"$db": "admin"}
+    } | {"$db": message.collection.partition(".")[0]}
     # OP_QUERY flags do not mean what OP_MSG flags do. The reply includes the cluster time, because
     # drivers start gossiping it from this handshake.
     reply = await fail_command.answer_if_active(node, connection, replace(message, flags=0), body)
