@@ -10,12 +10,14 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from psdb.launch.local_router import LOCAL_ROUTER_COMMANDS, LocalRouter
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_configsvr.server import ConfigServer
 from psdb_router.commands.table import ROUTER_COMMANDS
 from psdb_router.server import Router
 from psdb_router.servers.shards import CONFIG_IN_PROCESS, LocalShard, Shard
+from psdb_server.parameters import PARAMETERS
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.search.registry import DELAY as SEARCH_DELAY
@@ -62,9 +64,16 @@ class LocalCluster:
         world = replace(world, log=world.log.bind(service="R"))
         config = self._connect(CONFIG_IN_PROCESS)
         # With a shared clock, in-process messages need not gossip the cluster time.
-        router = Router(world, ROUTER_COMMANDS, options, config, self._connect, self.config.clock)
-        # Clients cannot reach the members to set it there.
-        router.parameters.followers[SEARCH_DELAY] = [member.parameters for member in self.members]
+        arguments = (options, config, self._connect, self.config.clock)
+        router: Router
+        if len(self.shards) > 1:
+            router, followed = Router(world, ROUTER_COMMANDS, *arguments), [SEARCH_DELAY]
+        else:
+            router = LocalRouter(world, LOCAL_ROUTER_COMMANDS, *arguments)
+            followed = list(PARAMETERS)
+            router.attach(self.config, self.shard, SHARD_NAME)
+        for name in followed:  # clients cannot reach the members to set it there
+            router.parameters.followers[name] = [member.parameters for member in self.members]
         return router
 
     def _connection_id(self) -> int:

@@ -66,6 +66,7 @@ class Router(Node):
     """
 
     role = "mongos"
+    routing_table = RoutingTable
 
     def __init__(
         self,
@@ -80,7 +81,7 @@ class Router(Node):
         self.clock = clock = clock or self.clock
         self.operations.cancels_on_kill = True
         self._foreign_writes: dict[bytes, int] = {}
-        self.routing = routing = RoutingTable(config, connect, self._foreign_database)
+        self.routing = routing = self.routing_table(config, connect, self._foreign_database)
         self.accounts = RoutedAccounts(config, world.clock, self.parameters)
         self.contexts = QueryContexts(
             world.random,
