@@ -34,7 +34,7 @@ async def all_servers(request: Request[Router]) -> list[tuple[str, Shard]]:
 async def lock_cluster(request: Request[Router]) -> Reply:
     """Lock the config server and every shard, or none."""
     command: Document = {
-        "fsync": 1,
+        "fsync": request.target,  # the value "log" of a backup locks without a checkpoint
         "lock": True,
         "fsyncLockAcquisitionTimeoutMillis": lock_timeout_ms(request),
     }
