@@ -1,22 +1,19 @@
-"""NumPy, loaded with one BLAS thread. Import this module on first use: it takes about 0.1 s.
+"""NumPy. Import this module on first use: it takes about 0.1 s.
 
-A server is one event loop that forks, so a thread pool would only cost memory, and its summation
-order would make results depend on the number of cores.
+If NumPy cannot run, the import raises SearchNotEnabled (31082). Search is the only feature that has
+no other implementation; all other code checks `numpy_support.has_numpy` first.
 """
 
-import os
+from psdb_base.errors import Code, MongoError
+from psdb_base.numpy_support import numpy_problem
 
-# The BLAS libraries read these variables once, when NumPy loads them.
-_THREAD_LIMITS = ("OPENBLAS_NUM_THREADS", "VECLIB_MAXIMUM_THREADS", "MKL_NUM_THREADS")
-_saved = {name: os.environ.get(name) for name in _THREAD_LIMITS}
-os.environ.update(dict.fromkeys(_THREAD_LIMITS, "1"))
-try:
-    import numpy as np
-finally:
-    for _name, _value in _saved.items():
-        if _value is None:
-            del os.environ[_name]
-        else:
-            os.environ[_name] = _value
+if _problem := numpy_problem():
+    raise MongoError(
+        Code.SEARCH_NOT_ENABLED,
+        f"Search needs NumPy, which cannot run on this machine: {_problem}. "
+        "Run pip install 'numpy<2.4', and restart the server",
+    )
+
+import numpy as np
 
 __all__ = ["np"]

@@ -18,6 +18,7 @@ PRAGMA = re.compile(r"  # (type: ignore|noqa).*")
 
 # The banned calls, and the modules that may use them.
 REAL_WORLD = {
+    "lib/psdb_world/platforms/loopback.py",
     "lib/psdb_world/application_clock.py",
     "lib/psdb_world/descriptors.py",
     "lib/psdb_world/faults.py",
@@ -125,7 +126,7 @@ BANNED_IMPORTS = {
     | SYNC
     | TESTS
     | EMBEDDED
-    | {"lib/psdb_base/numpy_import.py", "psdb/launch/imports.py"}
+    | {"lib/psdb_base/numpy_support.py", "psdb/launch/imports.py"}
     | {"psdb/launch/first_user.py", "psdb/cli/options.py", "psdb/cli/argument_types.py"},
     "pickle": set(),
     "random": {"lib/psdb_world/ports.py"},

@@ -76,10 +76,12 @@ class Server:
         dbpath: The data directory. The log file is next to it.
         tree: The checkout to run. Another checkout uses its own `.venv`.
         program: The interpreter's arguments before those of `psdb`.
+        wrapper: A command that runs the interpreter, such as an emulator.
         open_files_max: The limit on open files, or None to inherit it.
     """
 
     program: tuple[str, ...] = PSDB
+    wrapper: tuple[str, ...] = ()
     open_files_max: int | None = None
 
     def __init__(
@@ -105,7 +107,7 @@ class Server:
         """Start the process and wait until it listens."""
         self.dbpath.parent.mkdir(parents=True, exist_ok=True)
         offset = self.log_path.stat().st_size if self.log_path.exists() else 0
-        wrapper: tuple[str, ...] = ()
+        wrapper = self.wrapper
         if self.open_files_max is not None:
             wrapper = ("sh", "-c", f'ulimit -n {self.open_files_max} && exec "$@"', "sh")
         self.process = start_psdb(

@@ -1,10 +1,13 @@
 """NumPy loads without starting threads or changing the environment."""
 
 import os
+import platform
 import subprocess
 import sys
 
 import pytest
+
+from support.downloads import require
 
 PROGRAM = """
 import os
@@ -20,3 +23,14 @@ def test_numpy_uses_one_thread_whatever_the_environment_says():
     environment = {**os.environ, "OPENBLAS_NUM_THREADS": "4"}
     output = subprocess.check_output([sys.executable, "-c", PROGRAM], env=environment, text=True)
     assert output.split() == ["1", "4"]
+
+
+@pytest.mark.external
+@pytest.mark.skipif(platform.machine() != "x86_64", reason="emulates this machine's interpreter")
+@pytest.mark.parametrize(
+    ("cpu", "is_old"), [("kvm64", True), ("core2duo", True), ("Nehalem", False)]
+)
+def test_only_an_old_cpu_needs_a_trial_import(cpu, is_old):
+    program = "from psdb_base.numpy_support import _may_be_old_cpu; print(_may_be_old_cpu())"
+    command = [require("qemu-x86_64"), "-cpu", cpu, sys.executable, "-c", program]
+    assert subprocess.check_output(command, text=True).strip() == str(is_old)

@@ -1,0 +1,42 @@
+"""Packages that `external` tests install into `.cache`. A test is skipped if that fails."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from support.sources import ROOT
+
+CACHE = ROOT / ".cache" / "packages"
+
+
+def require(program):
+    """Return the path of a program, or skip the test."""
+    return shutil.which(program) or pytest.skip(f"needs {program}")
+
+
+def installed(name, command_for):
+    """Return the directory `name`, which the command `command_for(directory)` fills once."""
+    target = CACHE / name
+    if not target.exists():
+        CACHE.mkdir(parents=True, exist_ok=True)
+        directory = Path(tempfile.mkdtemp(dir=CACHE))
+        result = subprocess.run(
+            command_for(directory), cwd=directory, capture_output=True, text=True
+        )
+        if result.returncode:
+            shutil.rmtree(directory)
+            pytest.skip(f"cannot install {name}: {(result.stdout + result.stderr)[-500:]}")
+        directory.rename(target)
+    return target
+
+
+def python_packages(requirement):
+    """Return a directory for PYTHONPATH."""
+    pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-compile", requirement]
+    return installed(requirement, lambda directory: [*pip, "--target", directory])
