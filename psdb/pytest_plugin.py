@@ -19,6 +19,7 @@ import itertools
 import re
 from collections.abc import AsyncIterator, Generator, Iterator
 from typing import TYPE_CHECKING, Any, Final, TypeVar
+from weakref import WeakKeyDictionary
 
 import pytest
 
@@ -51,21 +52,15 @@ _NUMBERS: Final = {
     "psdb_shards": 2,
 }
 _FIXTURES: Final = frozenset(
-    {
-        "async_mongo_db",
-        "mongo_db",
-        "psdb_clock",
-        "psdb_cluster",
-        "psdb_faults",
-        "psdb_replica_set",
-        "psdb_standalone",
-    }
+    {"_psdb_breakable", "_psdb_server", "psdb_cluster", "psdb_replica_set", "psdb_standalone"}
 )
+"""The fixtures behind all others. A project may well have its own fixture named `mongo_db`."""
 _NAME_CHARACTERS_MAX: Final = 30
 _numbers = itertools.count(1)
-_OWN_DEPLOYMENTS: Final[pytest.StashKey[list[Deployment]]] = pytest.StashKey()
+# pytest's own `Config.stash` is missing before version 7, where this module must load too.
+_OWN_DEPLOYMENTS: Final[WeakKeyDictionary[pytest.Config, list[Deployment]]] = WeakKeyDictionary()
 """The running deployments that this process does not share with other workers."""
-_SCANS: Final[pytest.StashKey[ScanReport]] = pytest.StashKey()
+_SCANS: Final[WeakKeyDictionary[pytest.Config, ScanReport]] = WeakKeyDictionary()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -102,7 +97,6 @@ def pytest_configure(config: pytest.Config) -> None:
     for name in _NUMBERS:
         _number(config, name)
     config.addinivalue_line("markers", "psdb_allow_scans: exempt a test from --psdb-forbid-scans")
-    config.stash[_OWN_DEPLOYMENTS] = []
     if _is_on(config, "psdb_forbid_scans"):
         _watch_scans(config)
 
@@ -159,14 +153,14 @@ def _watch_scans(config: pytest.Config) -> None:
         raise pytest.UsageError("--psdb-forbid-scans needs PSDB's own servers, not --psdb-uri")
     from psdb.testing.scans import ScanReport
 
-    report = config.stash[_SCANS] = ScanReport.activate()
+    report = _SCANS[config] = ScanReport.activate()
     config.add_cleanup(report.close)
 
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
     """Fail a test whose own queries, as opposed to those of its fixtures, scanned a collection."""
-    report = item.config.stash.get(_SCANS, None)
+    report = _SCANS.get(item.config)
     if report is None or item.get_closest_marker("psdb_allow_scans"):
         yield
         return
@@ -223,7 +217,7 @@ def _run(config: pytest.Config, deployment: D, shared: tuple[str, str] | None) -
         pytest.fail(str(error), pytrace=False)
     config.add_cleanup(deployment.stop)
     if shared is None:
-        config.stash[_OWN_DEPLOYMENTS].append(deployment)
+        _OWN_DEPLOYMENTS.setdefault(config, []).append(deployment)
     return deployment
 
 
@@ -231,7 +225,7 @@ def _run(config: pytest.Config, deployment: D, shared: tuple[str, str] | None) -
 def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, Any, None]:
     """Reset the clocks after each test, however the test has reached them."""
     yield
-    for deployment in item.config.stash[_OWN_DEPLOYMENTS]:
+    for deployment in _OWN_DEPLOYMENTS.get(item.config, ()):
         from psdb.testing import DeploymentError
 
         with contextlib.suppress(DeploymentError):  # the test has stopped it
@@ -404,7 +398,9 @@ _psdb_asyncio_db = _async_fixture(for_asyncio=True)
 
 
 @pytest.fixture
-def async_mongo_db(request: pytest.FixtureRequest) -> AsyncDatabase[dict[str, Any]]:
+def async_mongo_db(
+    request: pytest.FixtureRequest, _psdb_server: _Server
+) -> AsyncDatabase[dict[str, Any]]:
     """Like `mongo_db`, but an `AsyncDatabase`. Requires pytest-asyncio or anyio."""
     library = "anyio" if "anyio_backend" in request.fixturenames else "asyncio"
     found: Any = request.getfixturevalue(f"_psdb_{library}_db")

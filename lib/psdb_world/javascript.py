@@ -11,6 +11,7 @@ import asyncio
 import subprocess
 import sys
 from collections.abc import Awaitable, Callable
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -79,11 +80,14 @@ class Slot:
         self._worker.stop(timeout_seconds)
 
     def _start(self, heap_bytes: int) -> subprocess.Popen[bytes]:
+        # The worker is isolated from the environment, so it cannot find QuickJS in PYTHONPATH.
+        engine = find_spec("quickjs")
+        packages = Path(engine.origin).parents[1].absolute() if engine and engine.origin else ""
         self._process = process = subprocess.Popen(  # noqa: S603 -- our own program
-            [sys.executable, "-I", _PROGRAM, str(heap_bytes)],
+            [sys.executable, "-I", _PROGRAM, str(heap_bytes), packages],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
-            stderr=subprocess.DEVNULL,
+            stderr=subprocess.PIPE,
             cwd="/",
             env=system.minimal_environment(),
             **system.DETACHED,
@@ -91,13 +95,14 @@ class Slot:
         system.bind_to_this_process(process.pid)
         self._heap_bytes = heap_bytes
         assert process.stdout is not None
-        if (
-            not system.is_pipe_readable(process.stdout.fileno(), START_SECONDS)
-            or process.stdout.read(1) != b"+"
-        ):
+        assert process.stderr is not None
+        with process.stderr as errors:
+            is_readable = system.is_pipe_readable(process.stdout.fileno(), START_SECONDS)
+            if is_readable and process.stdout.read(1) == b"+":
+                return process
             self.kill()
-            raise ScriptError("the script's process did not start")
-        return process
+            reason = errors.read().decode(errors="replace").strip().rpartition("\n")[2]
+        raise ScriptError(f"the script's process did not start: {reason or 'no reply'}")
 
     @staticmethod
     def _read(process: subprocess.Popen[bytes], size: int) -> bytes:

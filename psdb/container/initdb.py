@@ -45,7 +45,7 @@ def initialize(
     # An uninitiated member accepts no writes, so the user is created on a standalone server.
     # Without a user, MongoDB's image keeps the --replSet flag, and scripts call `rs.initiate()`.
     replica_set = None if root else flag_value(arguments, "--replSet")
-    command = [sys.executable, "-m", "psdb", *_temporary_server(options, replica_set)]
+    command = [sys.executable, "-P", "-m", "psdb", *_temporary_server(options, replica_set)]
     environment = first_user.without_variables(os.environ)
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment) as server:  # noqa: S603
         uris: SimpleQueue[str] = SimpleQueue()

@@ -16,7 +16,7 @@ async def serve_until(stopped: asyncio.Event, options: argparse.Namespace, uri: 
     if getattr(options, "dashboard", None) is None:
         await stopped.wait()
         return
-    arguments = ["-m", "psdb", "dashboard", uri, "--supervised"]
+    arguments = ["-P", "-m", "psdb", "dashboard", uri, "--supervised"]
     if options.dashboard:
         arguments += ["--port", str(options.dashboard)]
     if options.dashboardWrites:

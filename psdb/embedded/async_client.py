@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import weakref
 from collections.abc import Coroutine, Generator
 from typing import TYPE_CHECKING, Any
 
 from pymongo import AsyncMongoClient, timeout
 
+from psdb.embedded import holding
 from psdb.embedded.client import CLOSE_SECONDS
 from psdb.embedded.lease import Lease, acquire
 
@@ -21,7 +21,7 @@ class AsyncEmbeddedClient(AsyncMongoClient[dict[str, Any]]):
 
     def __init__(self, lease: Lease, options: dict[str, Any]) -> None:
         self.psdb_uri, self.psdb_path = lease.uri, lease.directory
-        self._release = weakref.finalize(self, lease.release)
+        self._release = holding.LEASES.hold(lease, self)
         try:
             super().__init__(lease.uri, **options)
         except BaseException:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import weakref
 from typing import Any, Final
 
 from pymongo import MongoClient, timeout
 
+from psdb.embedded import holding
 from psdb.embedded.lease import Lease
 
 CLOSE_SECONDS: Final = 1.0
@@ -23,7 +23,7 @@ class EmbeddedClient(MongoClient[dict[str, Any]]):
 
     def __init__(self, lease: Lease, options: dict[str, Any]) -> None:
         self.psdb_uri, self.psdb_path = lease.uri, lease.directory
-        self._release = weakref.finalize(self, lease.release)
+        self._release = holding.LEASES.hold(lease, self)
         try:
             super().__init__(lease.uri, **options)
         except BaseException:

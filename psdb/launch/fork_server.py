@@ -229,7 +229,8 @@ class ForkLoop:
         try:
             self.set_up_child(request)
             if EXECS:
-                os.execv(sys.executable, [sys.executable, "-m", "psdb", *request["arguments"]])  # noqa: S606
+                command = [sys.executable, "-P", "-m", "psdb", *request["arguments"]]
+                os.execv(sys.executable, command)  # noqa: S606
             code = self._main(request["arguments"])
         except SystemExit as stop:
             code = stop.code if isinstance(stop.code, int) else 1

@@ -69,6 +69,11 @@ class _TestServer:
     def close(self) -> None:
         """Stop the test server and its deployments. Does nothing in a fork of the owner."""
         if self.owner == os.getpid():
+            if hasattr(os, "fork"):
+                # Its stdin stays open while a forked worker has a copy, so a signal is needed too.
+                with contextlib.suppress(DeploymentError):
+                    self.path()  # by then, the signal has a handler
+                self._process.terminate()
             for file in (self._process.stdin, self._process.stdout, self._errors):
                 if file is not None:
                     file.close()

@@ -4,15 +4,12 @@ from __future__ import annotations
 
 import os
 import sys
-from pathlib import Path
-from typing import Final
 
 from bson.int64 import Int64
 
 from psdb_base.values import Document
+from psdb_server.diagnostics import control_groups
 from psdb_world.platforms import system
-
-CPU_QUOTA: Final = Path("/sys/fs/cgroup/cpu.max")
 
 
 def process_id() -> int:
@@ -50,21 +47,12 @@ def resources() -> Document:
 
 
 def memory_total_bytes() -> int:
-    """Return the physical memory, or the container's memory limit if that is lower."""
-    total = system.physical_memory_bytes()
-    for name in ("/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"):
-        limit = Path(name)
-        if limit.exists() and (text := limit.read_text(encoding="ascii").strip()).isdigit():
-            return min(total, int(text))
-    return total
+    """Return the physical memory, or the control group's limit if that is lower."""
+    return min([system.physical_memory_bytes(), *control_groups.memory_limits()])
 
 
 def cores_available() -> int:
-    """Return the number of cores that CPU affinity and the container's quota allow, at least 1."""
+    """Return the number of cores that CPU affinity and the control group allow, at least 1."""
     affinity = getattr(os, "sched_getaffinity", None)
     cores = len(affinity(0)) if affinity is not None else os.cpu_count() or 1
-    if CPU_QUOTA.exists():
-        quota, period = CPU_QUOTA.read_text(encoding="ascii").split()
-        if quota.isdigit():
-            return max(1, min(cores, int(quota) // int(period)))
-    return cores
+    return max(1, min([cores, *control_groups.core_limits()]))

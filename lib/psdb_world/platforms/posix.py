@@ -141,6 +141,10 @@ async def wait_for_data(sock: socket.socket) -> None:
         loop.remove_reader(sock)
 
 
+_SOCKET_PATH_BYTES_MAX: Final = 103
+"""The limit of macOS. That of Linux is 107."""
+
+
 async def listen_privately(
     handler: Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]], path: str
 ) -> str:
@@ -150,11 +154,19 @@ async def listen_privately(
     """
     import asyncio
 
+    if len(os.fsencode(path)) > _SOCKET_PATH_BYTES_MAX:
+        from psdb_world.platforms import loopback
+
+        return await loopback.listen(handler, path)
     await asyncio.start_unix_server(handler, path)
     return path
 
 
 def connect_privately(address: str) -> socket.socket:
+    if not address.startswith("/"):
+        from psdb_world.platforms import loopback
+
+        return loopback.connect(address)
     connection = socket.socket(socket.AF_UNIX)
     try:
         connection.connect(address)

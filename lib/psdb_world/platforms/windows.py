@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import ctypes
 import errno
 import functools
 import mmap
 import os
-import secrets
 import select
 import signal
 import socket
@@ -18,7 +16,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from ctypes.wintypes import DWORD
 from typing import Any, Final
 
@@ -26,6 +24,7 @@ assert sys.platform == "win32"
 
 import msvcrt  # noqa: E402 -- the assertion makes type checkers on other platforms skip the rest
 
+from psdb_world.platforms import loopback  # noqa: E402
 from psdb_world.platforms import win32_api as api  # noqa: E402
 
 # Flags of `open_file` that the C runtime does not define, in bits that it does not use.
@@ -200,27 +199,8 @@ async def wait_for_data(sock: socket.socket) -> None:
     await asyncio.get_running_loop().sock_recv(sock, 0)
 
 
-async def listen_privately(
-    handler: Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]], _path: str
-) -> str:
-    """Listen on a loopback port. The address contains a secret that each client sends first."""
-    secret = secrets.token_hex(16)
-
-    async def authenticate(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        with contextlib.closing(writer), contextlib.suppress(EOFError, ConnectionError):
-            if secrets.compare_digest(await reader.readexactly(len(secret)), secret.encode()):
-                await handler(reader, writer)
-
-    server = await asyncio.start_server(authenticate, "127.0.0.1", 0)
-    return f"{server.sockets[0].getsockname()[1]}:{secret}"
-
-
-def connect_privately(address: str) -> socket.socket:
-    port, _, secret = address.partition(":")
-    connection = socket.create_connection(("127.0.0.1", int(port)))
-    connection.settimeout(None)
-    connection.sendall(secret.encode())
-    return connection
+listen_privately = loopback.listen
+connect_privately = loopback.connect
 
 
 # -- signals and processes -------------------------------------------------------------------------

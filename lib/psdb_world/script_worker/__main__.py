@@ -18,6 +18,8 @@ import time
 from pathlib import Path
 from typing import Any, BinaryIO, Final
 
+sys.path.append(sys.argv[2])  # the directory in which the server found QuickJS
+
 import quickjs
 
 STACK_BYTES: Final = 2 * 1024 * 1024
@@ -71,6 +73,7 @@ def _serve(heap_bytes: int) -> None:
     prelude = (Path(__file__).parent / "prelude.js").read_text(encoding="utf-8")
     source, sink = sys.stdin.buffer, sys.stdout.buffer
     session, dispatch = b"", None
+    os.dup2(os.open(os.devnull, os.O_WRONLY), 2)  # the server reads only the errors of startup
     sink.write(b"+")
     sink.flush()
     while True:

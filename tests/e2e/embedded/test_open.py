@@ -267,3 +267,26 @@ def test_open_and_close_cycles_leak_nothing() -> None:
         assert tracemalloc.get_traced_memory()[0] < 200_000
     finally:
         tracemalloc.stop()
+
+
+EXIT_HANDLERS = """
+import atexit, logging.handlers, sys, psdb
+
+class Store(logging.Handler):
+    def emit(self, record):
+        client.app.events.insert_one({"_id": record.msg})
+
+atexit.register(lambda: client.app.events.insert_one({"_id": "saved"}))
+client = psdb.open(sys.argv[1], serverSelectionTimeoutMS=5000)
+logging.root.addHandler(logging.handlers.MemoryHandler(100, target=Store()))
+logging.warning("logged")
+"""
+
+
+def test_the_server_outlives_exit_handlers_but_not_the_process(tmp_path: Path) -> None:
+    command = [sys.executable, "-c", EXIT_HANDLERS, tmp_path]
+    result = subprocess.run(command, capture_output=True, text=True, timeout=60)
+    assert (result.returncode, result.stderr) == (0, "")
+    assert Endpoint.read(tmp_path) is None
+    with psdb.open(tmp_path) as client:
+        assert client.app.events.distinct("_id") == ["logged", "saved"]

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from psdb.testing import Standalone
+from support.downloads import python_packages
 from support.slices import long
 
 TESTS = """
@@ -176,3 +177,50 @@ def test_a_client_that_is_left_open_does_not_delay_the_exit(tmp_path: Path) -> N
     output = run(tmp_path, "-o", "psdb_members=1", tests=LEFT_OPEN)
     assert "1 passed in" in output
     assert output.count("closed: None") == 2
+
+
+FORKED_WORKER = """
+from multiprocessing import get_context
+pools = []
+
+def test_it(mongo_db):
+    pools.append(get_context("fork").Pool(1))
+"""
+OWN_FIXTURE = """
+import sys
+import pytest
+
+@pytest.fixture
+def mongo_db():
+    return "the project's own"
+
+def test_it(mongo_db):
+    assert "psdb.testing" not in sys.modules
+"""
+
+
+@pytest.mark.parametrize("tests", [FORKED_WORKER, OWN_FIXTURE], ids=["worker", "own fixture"])
+def test_pytest_exits_and_other_projects_are_unaffected(tmp_path: Path, tests: str) -> None:
+    assert "1 passed" in run(tmp_path, "--psdb-deployment=standalone", tests=tests)
+
+
+def test_a_long_temporary_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    directory = tmp_path / ("x" * 120)
+    directory.mkdir()
+    monkeypatch.setenv("TMPDIR", str(directory))
+    tests = "def test_it(mongo_db): mongo_db.c.insert_one({})"
+    assert "1 passed" in run(tmp_path, "--psdb-deployment=standalone", tests=tests)
+    assert not list(directory.glob("psdb-*"))
+
+
+@pytest.mark.external
+def test_pytest_6(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PYTHONPATH", str(python_packages("pytest==6.2.5")))
+    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")  # the other plugins need pytest 7
+    tests = (
+        "import pytest\n"
+        "def test_other(): assert pytest.__version__ == '6.2.5'\n"
+        "def test_it(mongo_db): mongo_db.c.insert_one({})"
+    )
+    flags = ("-p", "psdb.pytest_plugin", "--psdb-deployment=standalone")
+    assert "2 passed" in run(tmp_path, *flags, tests=tests)

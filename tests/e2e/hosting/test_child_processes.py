@@ -1,0 +1,71 @@
+"""Child processes ignore the working directory, and find the packages that their parent found."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import sysconfig
+from contextlib import contextmanager
+from urllib.request import urlopen
+
+import pytest
+from pymongo import MongoClient
+
+from psdb_world import javascript
+from support.replication_kit import free_ports
+from support.sources import ROOT
+
+
+@contextmanager
+def running(*command, until, **options):
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, **options) as process:
+        try:
+            assert any(until in line for line in process.stdout)
+            yield
+        finally:
+            process.terminate()
+            process.communicate()
+
+
+@pytest.mark.parametrize("cold_start", ["", pytest.param("1", marks=pytest.mark.long)])
+def test_a_module_in_the_working_directory_is_not_imported(tmp_path, cold_start):
+    (tmp_path / "secrets.py").write_text("open('imported', 'w')")
+    port, dashboard = free_ports(2)
+    command = [
+        sys.executable,
+        "-P",
+        "-m",
+        "psdb",
+        "up",
+        f"--port={port}",
+        f"--dashboard={dashboard}",
+    ]
+    command += ["--replset=rs"] * bool(cold_start)
+    environment = os.environ | {"PSDB_COLD_START": cold_start}
+    with running(*command, until=f":{dashboard}", cwd=tmp_path, env=environment):
+        assert urlopen(f"http://127.0.0.1:{dashboard}/").status == 200
+    assert not (tmp_path / "imported").exists()
+
+
+def test_scripts_run_when_the_packages_are_in_pythonpath(tmp_path):
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", tmp_path / "bare"], check=True)
+    sources = [ROOT / name for name in (".", "router", "shardsvr", "configsvr", "lib")]
+    path = os.pathsep.join(map(str, [*sources, sysconfig.get_path("purelib")]))
+    (port,) = free_ports(1)
+    command = [tmp_path / "bare/bin/python", "-m", "psdb", "up", f"--port={port}"]
+    with (
+        running(*command, until="PSDB is ready", cwd=tmp_path, env={"PYTHONPATH": path}),
+        MongoClient("127.0.0.1", port) as client,
+    ):
+        client.app.c.insert_many([{"a": 1}, {"a": 2}])
+        assert [row["a"] for row in client.app.c.find({"$where": "this.a == 1"})] == [1]
+
+
+def test_a_script_worker_that_cannot_start_gives_its_reason(tmp_path, monkeypatch):
+    (tmp_path / "worker.py").write_text("import a_missing_engine")
+    monkeypatch.setattr(javascript, "_PROGRAM", str(tmp_path / "worker.py"))
+    slot = javascript.Slot(0)
+    with pytest.raises(javascript.ScriptError, match="No module named 'a_missing_engine'"):
+        slot.call(1, "", 10, 2**26)
+    slot.stop(1)
