@@ -21,6 +21,6 @@ EXPOSE 27017 27018 27019
 STOPSIGNAL SIGTERM
 # /dev/shm is writable even if the root file system is read-only.
 ENV PSDB_HEALTHCHECK_FILE=/dev/shm/psdb-healthcheck.json
-HEALTHCHECK CMD ["python", "-m", "psdb.container.health"]
-ENTRYPOINT ["python", "-m", "psdb.container"]
+HEALTHCHECK CMD ["python", "-P", "-m", "psdb.container.health"]
+ENTRYPOINT ["python", "-P", "-m", "psdb.container"]
 CMD ["psdb", "up", "--bind_ip_all", "--dbpath", "/data/db"]

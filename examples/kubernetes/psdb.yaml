@@ -79,9 +79,14 @@ spec:
             exec: {command: ["psdb", "ping", "--ready", "127.0.0.1:27019"]}
             periodSeconds: 5
             timeoutSeconds: 5
+          # A member listens only after it has read its data, which may take up to a day.
+          startupProbe:
+            exec: {command: ["psdb", "ping", "127.0.0.1:27019"]}
+            periodSeconds: 10
+            timeoutSeconds: 10
+            failureThreshold: 8640
           livenessProbe:
             exec: {command: ["psdb", "ping", "127.0.0.1:27019"]}
-            initialDelaySeconds: 60
             periodSeconds: 20
             timeoutSeconds: 10
             failureThreshold: 6
@@ -113,9 +118,14 @@ spec:
             exec: {command: ["psdb", "ping", "--ready", "127.0.0.1:27018"]}
             periodSeconds: 5
             timeoutSeconds: 5
+          # A member listens only after it has read its data, which may take up to a day.
+          startupProbe:
+            exec: {command: ["psdb", "ping", "127.0.0.1:27018"]}
+            periodSeconds: 10
+            timeoutSeconds: 10
+            failureThreshold: 8640
           livenessProbe:
             exec: {command: ["psdb", "ping", "127.0.0.1:27018"]}
-            initialDelaySeconds: 60
             periodSeconds: 20
             timeoutSeconds: 10
             failureThreshold: 6
@@ -147,9 +157,14 @@ spec:
             exec: {command: ["psdb", "ping", "--ready", "127.0.0.1:27018"]}
             periodSeconds: 5
             timeoutSeconds: 5
+          # A member listens only after it has read its data, which may take up to a day.
+          startupProbe:
+            exec: {command: ["psdb", "ping", "127.0.0.1:27018"]}
+            periodSeconds: 10
+            timeoutSeconds: 10
+            failureThreshold: 8640
           livenessProbe:
             exec: {command: ["psdb", "ping", "127.0.0.1:27018"]}
-            initialDelaySeconds: 60
             periodSeconds: 20
             timeoutSeconds: 10
             failureThreshold: 6

@@ -12,6 +12,7 @@ import select
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
 from psdb_world.log import Logger, make_logger
@@ -38,6 +39,9 @@ class Output:
     Attributes:
         on_lost: Called with the number of dropped lines once writing works again.
     """
+
+    renames = True
+    """Whether `rotate` renames the file. With `--logRotate reopen`, another program does."""
 
     def __init__(self, descriptor: int, path: str = "") -> None:
         self.on_lost: Callable[[int], None] = _ignore
@@ -85,14 +89,18 @@ class Output:
         """Rename the file with a timestamp suffix and start a new one. Does nothing for a pipe."""
         if not self._path:
             return
-        target = f"{self._path}.{when}"
+        if self.renames:
+            with suppress(FileNotFoundError):  # another program has moved it
+                self._rename(f"{self._path}.{when}")
+        descriptor = _open(self._path)
+        os.dup2(descriptor, self._descriptor, inheritable=False)
+        os.close(descriptor)
+
+    def _rename(self, target: str) -> None:
         number = 1
         while os.path.exists(target if number == 1 else f"{target}-{number}"):  # noqa: PTH110
             number += 1  # it was already rotated within this second
         os.replace(self._path, target if number == 1 else f"{target}-{number}")  # noqa: PTH105
-        descriptor = _open(self._path)
-        os.dup2(descriptor, self._descriptor, inheritable=False)
-        os.close(descriptor)
 
     # -- writer thread ------------------------------------------------------------------------
 

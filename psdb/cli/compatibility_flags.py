@@ -12,7 +12,11 @@ from typing import Any, Final
 from psdb.cli import argument_types as types
 from psdb.cli.messages import print_error
 
+_NO_SOCKET: Final = "PSDB listens on no Unix domain socket"
 WITHOUT_EFFECT: Final[dict[str, tuple[str | None, str]]] = {
+    "net.listenBacklog": ("--listenBacklog=", "PSDB chooses the backlog itself"),
+    "net.unixDomainSocket.filePermissions": ("--filePermissions=", _NO_SOCKET),
+    "net.unixDomainSocket.pathPrefix": ("--unixSocketPrefix=", _NO_SOCKET),
     "processManagement.timeZoneInfo": ("--timeZoneInfo=", "PSDB bundles a time zone database"),
     "storage.directoryPerDB": ("--directoryperdb", "PSDB always uses one directory per database"),
     "storage.engine": (None, "PSDB has one storage engine"),
@@ -50,8 +54,15 @@ WITHOUT_EFFECT: Final[dict[str, tuple[str | None, str]]] = {
         "--wiredTigerIndexPrefixCompression=",
         "indexes are kept in memory",
     ),
+    "systemLog.traceAllExceptions": ("--traceExceptions", "internal errors always log their stack"),
 }
 """For each configuration file option: its flag (with `=` if it takes a value), and the reason."""
+
+PARAMETERS_WITHOUT_EFFECT: Final = {
+    "honorSystemUmask": "only the owner can read PSDB's files",
+    "wiredTigerConcurrentReadTransactions": "PSDB does not use WiredTiger",
+    "wiredTigerConcurrentWriteTransactions": "PSDB does not use WiredTiger",
+}
 
 _ALWAYS: Final = {
     "--enableMajorityReadConcern": "true",
@@ -68,7 +79,6 @@ _UNSUPPORTED: Final = (
     "--clusterIpSourceAllowlist",
     "--configsvrMode",
     "--cpu",
-    "--filePermissions",
     "--fork",
     "--install",
     "--ipv6",
@@ -86,7 +96,6 @@ _UNSUPPORTED: Final = (
     "--tlsClusterCertificateSelector",
     "--tlsFIPSMode",
     "--tlsLogVersions",
-    "--unixSocketPrefix",
     "--upgrade",
 )
 
@@ -97,6 +106,12 @@ class _Notice(argparse.Action):
     def __call__(self, _parser: Any, _options: Any, value: Any, flag: str | None = None) -> None:
         if value != "wiredTiger":  # the default, which launchers pass without being asked to
             print_error(f"'{flag}' has no effect: {self.const}")
+
+
+def drop_idle_parameters(parameters: dict[str, str]) -> None:
+    for name, reason in PARAMETERS_WITHOUT_EFFECT.items():
+        if parameters.pop(name, None) is not None:
+            print_error(f"'{name}' has no effect: {reason}")
 
 
 def add_flags(parser: argparse.ArgumentParser) -> None:

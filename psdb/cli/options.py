@@ -10,7 +10,7 @@ import os
 from functools import cache
 from typing import NoReturn
 
-from psdb.cli import tls_options
+from psdb.cli import compatibility_flags, tls_options
 from psdb.cli.exit_codes import EXIT_BAD_OPTIONS
 from psdb.cli.passwords import without_passwords
 from psdb.cli.server_options import DEFAULT_PORTS, add_servers, add_up
@@ -64,6 +64,7 @@ def parse(argv: list[str], parser: argparse.ArgumentParser | None = None) -> arg
             options.first_user = first_user.from_environment(os.environ)
             options.auth = options.auth or options.first_user is not None
         if options.command in DEFAULT_PORTS:
+            compatibility_flags.drop_idle_parameters(options.parameters or {})
             options.tls = tls_options.tls_options(options)
             if getattr(options, "notablescan", False):
                 options.parameters = {"notablescan": "true", **(options.parameters or {})}

@@ -12,6 +12,10 @@ from psdb.container.user import become
 
 if __name__ == "__main__":
     hide_passwords(sys.argv[1:])
+    if sys.argv[1:] in (["--version"], ["mongod", "--version"], ["mongos", "--version"]):
+        from psdb.mongod.program import main as launcher
+
+        sys.exit(launcher("mongos" if "mongos" in sys.argv else "mongod", ["--version"]))
     try:
         arguments = as_psdb(sys.argv[1:])
         if arguments[0] == "psdb":

@@ -16,6 +16,7 @@ from psdb.cli.config_reader import boolean
 from psdb.cli.messages import print_error
 from psdb.cli.server_options import DEFAULT_PORTS
 from psdb.launch import data_directory
+from psdb.mongod.command_line import with_two_dashes
 
 DATA: Final = Path("/data/db")
 CONFIG_DATA: Final = Path("/data/configdb")
@@ -30,7 +31,7 @@ def as_psdb(arguments: list[str]) -> list[str]:
     program = arguments[0] if arguments else "mongod"
     if not program.startswith("-") and program not in ("mongod", "mongos"):
         return arguments
-    flags = arguments if program.startswith("-") else arguments[1:]
+    flags = with_two_dashes(arguments if program.startswith("-") else arguments[1:])
     names = {flag.partition("=")[0] for flag in flags}
     settings = settings_in(flags)
     defaults = []

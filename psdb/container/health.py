@@ -6,22 +6,27 @@ therefore records the matching `psdb ping` arguments in the file named by `PSDB_
 
 from __future__ import annotations
 
-import argparse
 import json
 import os
+import socket
+import struct
 import sys
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from psdb.cli import main as psdb
-from psdb.cli.exit_codes import EXIT_FAILED
-from psdb.cli.messages import print_error
+if TYPE_CHECKING:
+    import argparse
 
 _VARIABLE: Final = "PSDB_HEALTHCHECK_FILE"
+_PING: Final = b"\x10ping\0\1\0\0\0\2$db\0\6\0\0\0admin\0\0"
+_OK: Final = b"\1ok\0" + struct.pack("<d", 1)
+_TIMEOUT_SECONDS: Final = 5
 
 
 def record(options: argparse.Namespace | None) -> None:
     """Record how to reach the server. None makes the check fail during initialization."""
+    from psdb.cli.messages import print_error
+
     if not os.environ.get(_VARIABLE):
         return
     path = Path(os.environ[_VARIABLE])
@@ -61,9 +66,25 @@ def check() -> int:
     except ValueError:  # the entry point is writing the file
         arguments = None
     if arguments is None:
-        print_error("the data directory is being initialized")
-        return EXIT_FAILED
+        sys.stderr.write("psdb: the data directory is being initialized\n")
+        return 1
+    if len(arguments) == 1 and _answers(arguments[0]):
+        return 0
+    from psdb.cli import main as psdb
+
     return psdb(["ping", *arguments])
+
+
+def _answers(address: str) -> bool:
+    """Ping without TLS. Importing `psdb ping` would take most of the check's CPU time."""
+    host, _, port = address.rpartition(":")
+    request = struct.pack("<iiiiIBi", 25 + len(_PING), 1, 0, 2013, 0, 0, 4 + len(_PING)) + _PING
+    try:
+        with socket.create_connection((host.strip("[]"), int(port)), _TIMEOUT_SECONDS) as server:
+            server.sendall(request)
+            return _OK in server.recv(4096)
+    except OSError:
+        return False
 
 
 if __name__ == "__main__":

@@ -17,12 +17,20 @@ from psdb.cli.options import Parser, parse
 from psdb.cli.server_options import DEFAULT_PORTS
 
 _MONGOD_PORT: Final = 27017
+_FACILITIES: Final = ("auth", "daemon", "user", *(f"local{number}" for number in range(8)))
 _CONFIG_OPTIONS: Final = config_file.OPTIONS | {
     "net.ipv6": config_file.switch("--ipv6", True),
     "processManagement.fork": config_file.switch("--fork", True),
     "processManagement.pidFilePath": config_file.flag("--pidfilepath"),
     "sharding.clusterRole": lambda role, _command: [f"--{role}"],
+    "systemLog.destination": lambda value, command: (
+        ["--syslog"]
+        if value == "syslog"
+        else config_file.OPTIONS["systemLog.destination"](value, command)
+    ),
     "systemLog.logAppend": config_file.switch("--logappend", True),
+    "systemLog.logRotate": config_file.flag("--logRotate"),
+    "systemLog.syslogFacility": config_file.flag("--syslogFacility"),
 }
 
 
@@ -37,11 +45,20 @@ def _parser(program: str) -> Parser:
     parser.add_argument("--version", action="store_true", help="show the version and exit")
     parser.add_argument("-f", "--config", metavar="FILE", help="read options from a YAML file")
     parser.add_argument(
-        "--fork", action="store_true", help="run in the background; requires --logpath"
+        "--fork", action="store_true", help="run in the background; requires --logpath or --syslog"
     )
     parser.add_argument("--pidfilepath", metavar="FILE", help="write the process id to FILE")
     parser.add_argument(
         "--logappend", action="store_true", help="append to --logpath instead of renaming it"
+    )
+    parser.add_argument(
+        "--logRotate",
+        choices=("rename", "reopen"),
+        help="reopen: another program renames the log (default: rename)",
+    )
+    parser.add_argument("--syslog", action="store_true", help="write the log to syslog")
+    parser.add_argument(
+        "--syslogFacility", choices=_FACILITIES, default="user", help="default: %(default)s"
     )
     parser.add_argument("--ipv6", action="store_true", help="also listen on IPv6")
     parser.set_defaults(shutdown=False)
@@ -55,15 +72,27 @@ def _parser(program: str) -> Parser:
 def parse_process_flags(program: str, arguments: list[str]) -> tuple[argparse.Namespace, list[str]]:
     """Return the launcher's own options, and the remaining flags, including those of `--config`."""
     parser = _parser(program)
+    arguments = with_two_dashes(arguments)
     path = flag_value(arguments, "--config", "-f")
     try:
         from_file = [] if path is None else config_file.flags_of(path, program, _CONFIG_OPTIONS)
     except ConfigError as error:
         parser.error(str(error))
     process, flags = parser.parse_known_args([*from_file, *arguments])
-    if process.fork and not process.shutdown and not flag_value(flags, "--logpath"):
-        parser.error("--fork has to be used with --logpath")
+    has_file = bool(flag_value(flags, "--logpath"))
+    if process.syslog and has_file:
+        parser.error("--syslog cannot be used with --logpath")
+    if process.fork and not (process.shutdown or has_file or process.syslog):
+        parser.error("--fork has to be used with --logpath or --syslog")
     return process, [_long_verbosity(flag) for flag in flags]
+
+
+def with_two_dashes(arguments: list[str]) -> list[str]:
+    """Convert `-port` to `--port`: MongoDB accepts long options with one dash."""
+    return [
+        f"-{argument}" if re.fullmatch(r"-(?!v+$)[A-Za-z]\w+(=.*)?", argument) else argument
+        for argument in arguments
+    ]
 
 
 def _long_verbosity(flag: str) -> str:

@@ -7,6 +7,7 @@ import json
 import os
 import sys
 from collections.abc import Callable
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -81,10 +82,18 @@ def _run(process: argparse.Namespace, options: argparse.Namespace, document: Doc
         Path(process.pidfilepath).write_text(f"{os.getpid()}\n", encoding="ascii")
     with importing_server():
         from psdb.launch.serve import serve
+        from psdb_world.log_writer import Output
 
     has_log = options.logpath and Path(options.logpath).is_file()
     options.rotates_log = has_log and not process.logappend
-    return serve(options, document, report_ready and partial(_host, report_ready))
+    Output.renames = process.logRotate != "reopen" and not process.syslog
+    with ExitStack() as stack:
+        if process.syslog:
+            from psdb.mongod.system_log import forwarding
+
+            program = document["argv"][0]
+            options.logpath = stack.enter_context(forwarding(program, process.syslogFacility))
+        return serve(options, document, report_ready and partial(_host, report_ready))
 
 
 async def _host(

@@ -49,6 +49,7 @@ PROCESS = {
     "psdb/container/user.py",
     "psdb/mongod/daemon.py",
     "psdb/mongod/program.py",
+    "psdb/mongod/system_log.py",
     "psdb/tools/ping.py",
     "psdb/launch/serve.py",
     "psdb/launch/spawner.py",
@@ -146,7 +147,13 @@ BANNED_IMPORTS = {
         for name in ("exporting/output_file", "spool", "workbooks/writer")
     },
     "threading": (
-        REAL_WORLD | SCRIPTS | TESTS | EMBEDDED | DASHBOARD | SYNC | {"psdb/container/initdb.py"}
+        REAL_WORLD
+        | SCRIPTS
+        | TESTS
+        | EMBEDDED
+        | DASHBOARD
+        | SYNC
+        | {"psdb/container/initdb.py", "psdb/mongod/system_log.py"}
     ),
     "time": REAL_WORLD | NOTATION | CLIENTS | SCRIPTS,
     "uuid": set(),

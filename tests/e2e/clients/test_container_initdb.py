@@ -196,5 +196,15 @@ def test_the_health_check_follows_port_and_tls(
         assert health_check() == 1
 
 
+def test_the_health_check_imports_no_server_code(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PSDB_HEALTHCHECK_FILE", str(tmp_path / "health.json"))
+    program = "import sys, psdb.container.health as h; print(h.check(), 'psdb.cli' in sys.modules)"
+    with container(tmp_path / "data"):
+        assert subprocess.check_output([sys.executable, "-c", program], text=True) == "0 False\n"
+    assert health_check() == 1
+
+
 def health_check() -> int:
     return subprocess.run([sys.executable, "-m", "psdb.container.health"], check=False).returncode

@@ -86,3 +86,13 @@ def test_a_router_is_ready_only_with_a_working_cluster(network: Network) -> None
         assert client.shop.orders.count_documents({}) == 100
         shards = {row["shard"] for row in client.config.chunks.find()}
     assert shards == {"a", "b"}
+
+
+def test_a_member_is_not_restarted_while_it_reads_its_data() -> None:
+    sets = [one for one in yaml.safe_load_all(MANIFEST.read_text()) if one["kind"] == "StatefulSet"]
+    assert sets
+    for one in sets:
+        (container,) = one["spec"]["template"]["spec"]["containers"]
+        probe = container["startupProbe"]
+        assert probe["exec"] == container["livenessProbe"]["exec"]
+        assert probe["periodSeconds"] * probe["failureThreshold"] >= 24 * 3600

@@ -136,7 +136,8 @@ def test_storage_engine_tuning_is_accepted_with_a_notice(
         "--fork",
         "--noauth --auth",
         "--storageEngine mmapv1",
-        "--syslog",
+        "--syslog --logpath x",
+        "--clusterIpSourceAllowlist 10.0.0.0/8",
         "--nojournal",
         "--shardsvr",
         "--x",
@@ -227,4 +228,49 @@ def test_fork_and_shutdown(mongod: Path, tmp_path: Path) -> None:
 def test_testserver_provides_the_launcher() -> None:
     script = '"$MONGOMS_SYSTEM_BINARY" --version'
     done = run(sys.executable, "-m", "psdb", "testserver", "--standalone", "--", "sh", "-c", script)
+    assert done.stdout.startswith(f"db version v{MONGODB_VERSION}\n")
+
+
+def test_long_options_with_one_dash() -> None:
+    process, _ = parse_process_flags("mongod", ["-pidfilepath", "/run/pid", "-vv"])
+    options = options_of("mongod", "-port=5", "-vv", "-auth", "-setParameter", "honorSystemUmask=1")
+    assert process.pidfilepath == "/run/pid"
+    assert (options.port, options.verbose, options.auth, options.parameters) == (5, 2, True, {})
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("mode", ["rename", "reopen"])
+def test_log_rotation_after_the_log_was_moved(mongod: Path, tmp_path: Path, mode: str) -> None:
+    log = tmp_path / "mongod.log"
+    flags = ["--dbpath", tmp_path, "--unixSocketPrefix", tmp_path, "--logRotate", mode]
+    assert (
+        run(mongod, *flags, "--logappend", "--logpath", log, "--port=0", "--fork").returncode == 0
+    )
+    try:
+        port = wait_until(lambda: re.search(r'"port":(\d+)', log.read_text()))[1]
+        with MongoClient[Any]("127.0.0.1", int(port)) as client:
+            log.rename(tmp_path / "moved")
+            client.admin.command("logRotate")
+            client.admin.command("logRotate")
+    finally:
+        run(mongod, "--shutdown", "--dbpath", tmp_path)
+    wait_until(lambda: "Shutting down" in log.read_text())
+    assert len(list(tmp_path.glob("mongod.log.*"))) == (mode == "rename")
+
+
+@pytest.mark.slow
+def test_syslog(tmp_path: Path) -> None:
+    program = (
+        "import sys, syslog; from psdb.mongod.program import main;"
+        "syslog.syslog = lambda priority, line: print(line, flush=True);"
+        "sys.exit(main('mongod', sys.argv[1:]))"
+    )
+    flags = ("--syslog", "--port=0", "--dbpath", tmp_path)
+    with started(sys.executable, "-c", program, *flags) as (client, _):
+        assert client.admin.command("logRotate")["ok"] == 1
+
+
+@pytest.mark.slow
+def test_the_image_reports_the_version() -> None:
+    done = run(sys.executable, "-m", "psdb.container", "mongod", "--version")
     assert done.stdout.startswith(f"db version v{MONGODB_VERSION}\n")
