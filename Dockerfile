@@ -1,18 +1,28 @@
 # The PSDB image. compose.yaml uses it for every server role.
 FROM python:3.13-slim-bookworm AS build
 WORKDIR /src
-COPY pyproject.toml requirements.lock README.md LICENSE ./
+COPY requirements-image.lock ./
+RUN pip wheel --no-cache-dir --require-hashes --wheel-dir /wheels -r requirements-image.lock
+COPY pyproject.toml README.md LICENSE ./
 COPY lib lib
 COPY psdb_wire psdb_wire
 COPY shardsvr shardsvr
 COPY configsvr configsvr
 COPY router router
 COPY psdb psdb
-RUN pip wheel --no-cache-dir --wheel-dir /wheels .
+RUN pip wheel --no-cache-dir --no-deps --wheel-dir /wheels .
+
+FROM node:22-bookworm-slim AS shell
+RUN npm install --no-audit --no-fund --ignore-scripts --prefix /opt/mongosh mongosh@2.12.0
 
 FROM python:3.13-slim-bookworm
+COPY --from=shell /usr/local/bin/node /usr/local/bin/node
+COPY --from=shell /opt/mongosh /opt/mongosh
+COPY psdb/container/mongosh /usr/local/bin/mongosh
 RUN --mount=type=bind,from=build,source=/wheels,target=/wheels \
     pip install --no-cache-dir --no-index --find-links /wheels psdb-server \
+ && ln -s mongosh /usr/local/bin/mongo \
+ && printf 'mongosh:\n  forceDisableTelemetry: true\n' > /etc/mongosh.conf \
  && useradd --system --uid 10001 --user-group --home-dir /data --no-create-home psdb \
  && mkdir -p /data/db /data/configdb && chown -R psdb:psdb /data
 # The entry point starts as root, makes psdb the owner of the data directory, and switches to psdb.

@@ -35,7 +35,7 @@ help:
 	@echo "make docs         regenerate the reference pages and build the manual in site/"
 	@echo "make bench        compare with MongoDB, or with another checkout (AGAINST=PATH)"
 	@echo "make bench-scale  benchmark sharded clusters and write docs/reference/scale.md"
-	@echo "make lock         regenerate requirements.lock"
+	@echo "make lock         regenerate requirements.lock and requirements-image.lock"
 	@echo "make clean        remove .venv, caches and build output, but not psdb-data"
 	@echo "The test targets pass ARGS to pytest, e.g. make test ARGS=--random-order"
 
@@ -123,6 +123,8 @@ docs: install
 lock:
 	$(BIN)/pip-compile --quiet --generate-hashes --allow-unsafe --extra dev --strip-extras \
 	  --no-emit-find-links --no-emit-index-url --output-file requirements.lock pyproject.toml
+	$(BIN)/pip-compile --quiet --generate-hashes --strip-extras --no-emit-find-links --no-emit-index-url \
+	  --constraint requirements-image.in --output-file requirements-image.lock pyproject.toml
 
 clean:
 	rm -rf $(VENV) build *.egg-info .mypy_cache .pytest_cache .ruff_cache .hypothesis node_modules site

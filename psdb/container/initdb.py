@@ -17,6 +17,7 @@ from pathlib import Path
 from queue import SimpleQueue
 from threading import Thread
 from typing import Final
+from urllib.parse import quote, urlsplit
 
 from psdb.cli import tls_options
 from psdb.cli.config_file import flag_value
@@ -24,7 +25,6 @@ from psdb.cli.exit_codes import EXIT_FAILED
 from psdb.cli.messages import error_summary, print_error, print_line
 from psdb.cli.server_options import DEFAULT_PORTS, STORAGE_FLAGS
 from psdb.container.command_lines import MONGOD_PORT
-from psdb.container.shell import ScriptFailedError, run_script
 from psdb.launch import first_user
 from psdb.launch.child_arguments import tuning_flags, value_flags
 from psdb_store.files import seed_marker
@@ -56,7 +56,7 @@ def initialize(
             if not uri:
                 return server.wait() or EXIT_FAILED
             _populate(uri, root, scripts, environment)
-        except (OSError, PyMongoError, ScriptFailedError, subprocess.CalledProcessError) as error:
+        except (OSError, PyMongoError, subprocess.CalledProcessError) as error:
             print_error(
                 f"{error_summary(error)}\nInitialization is incomplete: "
                 f"delete the contents of {options.dbpath} before the next start"
@@ -114,8 +114,12 @@ def _populate(
     for script in scripts:
         print_line(f"{'running' if script.suffix in ('.js', '.sh') else 'ignoring'} {script}")
         if script.suffix == ".js":
-            run_script(script, uri, db, environment)
+            address = urlsplit(uri)._replace(path=f"/{quote(db, safe='')}").geturl()
+            command = ["mongosh", "--quiet", "--norc", address, "--file", str(script)]
         elif script.suffix == ".sh":
             command = [str(script)] if os.access(script, os.X_OK) else ["bash", str(script)]
-            subprocess.run(command, check=True, env=environment)  # noqa: S603 -- the operator's script
+        else:
+            continue
+        sys.stdout.flush()
+        subprocess.run(command, check=True, env=environment)  # noqa: S603 -- the operator's script
     sys.stdout.flush()

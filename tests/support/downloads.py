@@ -40,3 +40,10 @@ def python_packages(requirement):
     """Return a directory for PYTHONPATH."""
     pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-compile", requirement]
     return installed(requirement, lambda directory: [*pip, "--target", directory])
+
+
+def use_mongosh(monkeypatch):
+    """Put the `mongosh` of `make tools` on PATH, or skip the test."""
+    monkeypatch.setenv("PATH", str(ROOT / "node_modules" / ".bin"), prepend=":")
+    monkeypatch.setenv("MONGOSH_FORCE_DISABLE_TELEMETRY_FOR_TESTING", "1")
+    require("mongosh")

@@ -15,6 +15,7 @@ from pymongo import MongoClient
 from psdb.cli.options import parse
 from psdb.container.command_lines import as_psdb
 from psdb.container.entrypoint import main
+from support.downloads import use_mongosh
 from support.replication_kit import free_ports
 from support.servers import Server
 
@@ -28,10 +29,21 @@ const other = db.getSiblingDB("other");
 other.getCollection("a b").insertOne({found: db.things.find({name: "lamp"}).toArray().length});
 db.things.updateOne({name: "lamp"}, {$set: {seen: new Date(0)}});
 try { db.things.insertOne({name: "lamp"}); } catch (error) { print("refused: " + error.message); }
+use("exact");
+db.c.insertOne({_id: 1, long: NumberLong("9007199254740993"), infinite: Infinity});
+db.c.insertOne({...db.c.findOne(), _id: 2, int: NumberInt(2.7)});
+use("shop");
 print(db.things.countDocuments(), db.things.findOne({name: "lamp"}).name);
 """
 
 
+@pytest.fixture
+def mongosh(monkeypatch: pytest.MonkeyPatch) -> None:
+    use_mongosh(monkeypatch)
+
+
+@pytest.mark.external
+@pytest.mark.usefixtures("mongosh")
 def test_the_first_start_runs_the_scripts(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -63,8 +75,12 @@ def test_the_first_start_runs_the_scripts(
             assert app.shop.things.find_one({"name": "lamp"})["n"] == 7
         with MongoClient(server.uri, username="root", password="top") as root:
             assert root.other["a b"].find_one()["found"] == 1
+            exact = {"_id": 2, "long": 2**53 + 1, "infinite": float("inf"), "int": 2}
+            assert root.exact.c.find_one(2) == exact
 
 
+@pytest.mark.external
+@pytest.mark.usefixtures("mongosh")
 def test_a_script_that_fails_ends_the_start(
     tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -73,7 +89,7 @@ def test_a_script_that_fails_ends_the_start(
     (directory / "1.js").write_text("db.createCollection(nothing)", encoding="utf-8")
     given = ["psdb", "up", "--dbpath", str(tmp_path / "data"), "--port", str(free_ports(1)[0])]
     assert main(given, directory, lambda *_: pytest.fail("it started")) == 1
-    assert "nothing is not defined" in capfd.readouterr().err
+    assert "nothing is not defined" in "".join(capfd.readouterr())
 
 
 def test_bare_flags_go_to_psdb_and_other_programs_run_unchanged() -> None:

@@ -18,6 +18,7 @@ from psdb.container.command_lines import as_psdb, dbpath_of
 from psdb.container.entrypoint import main
 from psdb.launch.key_file import write_key
 from support.certificates import Authority
+from support.downloads import use_mongosh
 from support.replication_kit import free_ports
 from support.servers import Server
 from support.slices import sample
@@ -36,6 +37,11 @@ def key(tmp_path: Path) -> str:
 def root_user(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("MONGO_INITDB_ROOT_USERNAME", ROOT["username"])
     monkeypatch.setenv("MONGO_INITDB_ROOT_PASSWORD", ROOT["password"])
+
+
+@pytest.fixture
+def mongosh(monkeypatch: pytest.MonkeyPatch) -> None:
+    use_mongosh(monkeypatch)
 
 
 def container(dbpath: Path, *flags: str, script: str = "") -> Server:
@@ -71,6 +77,8 @@ def assert_protected(server: Server) -> None:
             assert denied.value.code == 13
 
 
+@pytest.mark.external
+@pytest.mark.usefixtures("mongosh")
 @pytest.mark.usefixtures("root_user")
 @pytest.mark.parametrize("role", sample(["", "--shardsvr", "--configsvr"]))
 def test_members_with_the_same_initialization_form_a_set(
@@ -118,6 +126,8 @@ def test_data_written_after_initialization_is_never_discarded(tmp_path: Path, ke
             client.admin.command("replSetInitiate", {"_id": "rs0", "members": members})
 
 
+@pytest.mark.external
+@pytest.mark.usefixtures("mongosh")
 def test_a_script_initiates_the_set_when_there_is_no_root_user(tmp_path: Path) -> None:
     server = container(tmp_path / "data", "--replSet", "rs0", script="rs.initiate({})")
     with server, connect(server) as client:
@@ -181,6 +191,8 @@ def test_volumes_of_earlier_releases_still_open(
     assert as_psdb(["-f", str(tmp_path / "conf")])[1] == "up"
 
 
+@pytest.mark.external
+@pytest.mark.usefixtures("mongosh")
 def test_the_health_check_follows_port_and_tls(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

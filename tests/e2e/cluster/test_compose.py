@@ -57,7 +57,7 @@ def test_the_image_has_every_package_and_can_drop_root() -> None:
     copied = re.findall(r"^COPY (\w+) \1$", text, re.MULTILINE)
     assert sorted(copied) == sorted(directories)
     assert "--user-group" in text  # the user that the entry point switches to
-    assert 'ENTRYPOINT ["python", "-m", "psdb.container"]' in text
+    assert 'ENTRYPOINT ["python", "-P", "-m", "psdb.container"]' in text
 
 
 @pytest.fixture(scope="module")
