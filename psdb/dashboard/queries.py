@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -92,7 +92,7 @@ class Query:
             return self.pipeline
         return [{"$match": self.filter}] if self.filter else []
 
-    def aggregate(self, *stages: Document) -> list[Document]:
+    def aggregate(self, *stages: Mapping[str, Any]) -> list[Document]:
         """Run further stages on the query's documents."""
         pipeline = [*self.source_stages(), *stages]
         with raw_collection(self.collection).aggregate(pipeline, maxTimeMS=QUERY_MS) as cursor:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any, Final
 
-from bson.datetime_ms import DatetimeMS
 from bson.timestamp import Timestamp
 from pymongo.errors import WriteError
 
@@ -13,10 +13,14 @@ from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.queries import Query, collection_of, exact, parse_field
 from psdb.dashboard.sessions import Session
 from psdb.tools.transfer.importing.rejections import describe_rejection
-from psdb_base import bson_codec
+from psdb.tools.transfer.raw_documents import encode_document
+from psdb_base import bson_codec, order
 from psdb_base.values import Document
 
 _PREVIEW_DOCUMENTS: Final = 3
+_UPDATE_STAGES: Final = frozenset(
+    {"$addFields", "$project", "$replaceRoot", "$replaceWith", "$set", "$unset"}
+)
 
 
 def _selection(session: Session, request: Document) -> Query:
@@ -32,32 +36,56 @@ def _update(request: Document) -> tuple[Any, list[Document] | None]:
     update = parse_field(request, "update", list if is_pipeline else dict, None)
     if not update or not (is_pipeline or all(name.startswith("$") for name in update)):
         raise BadRequestError("update: expected operators, as in { $set: { a: 1 } }, or a pipeline")
-    return update, parse_field(request, "arrayFilters", list, None)
+    array_filters = parse_field(request, "arrayFilters", list, None)
+    if is_pipeline and array_filters:
+        raise BadRequestError("arrayFilters: a pipeline cannot use them")
+    return update, array_filters
 
 
 def preview_update(session: Session, request: Document) -> Document:
-    """Return the number of matches, and the first ones before and after the update.
+    """Return the number of matches, and the changed fields of the first ones before and after."""
+    query = _selection(session, request)
+    update, array_filters = _update(request)
+    if type(update) is list:
+        apply = partial(_apply_pipeline, query, update)
+    else:
+        apply = partial(_apply_operators, query, update, array_filters)
+    changes = []
+    for before in map(bson_codec.decode, query.results(limit=_PREVIEW_DOCUMENTS)):
+        after = apply(before)
+        same = {n for n in before.keys() & after.keys() if order.identical(before[n], after[n])}
+        changes.append([display_text(_without(one, same - {"_id"})) for one in (before, after)])
+    return {"count": query.count(), "changes": changes}
 
-    The update is applied here, by the server's own code, because a standalone server has no
-    transaction to roll back.
-    """
+
+def _without(document: Document, names: set[str]) -> Document:
+    return {name: value for name, value in document.items() if name not in names}
+
+
+def _apply_pipeline(query: Query, stages: list[Any], document: Document) -> Document:
+    if not all(type(stage) is dict and stage.keys() <= _UPDATE_STAGES for stage in stages):
+        raise BadRequestError(f"update: the stages can be {', '.join(sorted(_UPDATE_STAGES))}")
+    key = {"_id": document.get("_id")}
+    match = encode_document({"$match": {"_id": {"$eq": key["_id"]}}})
+    results = query.aggregate(match, {"$limit": 1}, *stages)
+    return key | results[0] if results else document
+
+
+def _apply_operators(
+    query: Query, update: Document, array_filters: list[Document] | None, document: Document
+) -> Document:
+    """Use the server's own code, because a standalone server has no transaction to roll back."""
     from psdb_query.context import CompileContext, make_env
     from psdb_query.filters import compile_filter
     from psdb_query.updates import compile_update
 
-    query = _selection(session, request)
-    update, array_filters = exact(list(_update(request)))
-    now = DatetimeMS(query.collection.database.command("hello")["localTime"])
-    env = make_env(now, Timestamp(int(now) // 1000, 1))
-    context = CompileContext(clock=lambda: now)
-    compiled = compile_update(update, context, array_filters)
-    matcher = compile_filter(exact(query.filter), context) if compiled.needs_position else None
-    changes = []
-    for before in map(bson_codec.decode, query.results(limit=_PREVIEW_DOCUMENTS)):
-        position = None if matcher is None else matcher.match_position(before, env)
-        after = compiled.apply(before, env, position=position)
-        changes.append([display_text(before), display_text(after)])
-    return {"count": query.count(), "changes": changes}
+    now = query.collection.database.command("hello")["localTime"]
+    context, env = CompileContext(clock=lambda: now), make_env(now, Timestamp(int(now) // 1000, 1))
+    compiled = compile_update(exact(update), context, exact(array_filters))
+    position = None
+    if compiled.needs_position:
+        position = compile_filter(exact(query.filter), context).match_position(document, env)
+    return compiled.apply(document, env, position=position)
 
 
 def update_many(session: Session, request: Document) -> Document:

@@ -41,7 +41,11 @@ export class CollectionView {
     this.form = this.queryForm();
     this.result = h("div", {class: "result", "aria-live": "polite"});
     const title = h("h1", {}, h("a", {href: link({db: target.db})}, `${target.db}.`), h("wbr"), target.collection);
-    this.node = h("div", {}, h("div", {class: "title"}, title, this.actions), this.summary, this.tabs, this.form, this.result);
+    this.node = h("div", {}, h("div", {class: "heading"}, title, this.actions), this.summary, this.tabs, this.form, this.result);
+  }
+
+  get isBucket() {
+    return this.target.collection.endsWith(".files");
   }
 
   get isView() {
@@ -81,7 +85,7 @@ export class CollectionView {
   }
 
   show(tab, parameters, trigger = {}) {
-    const next = Object.hasOwn(TABS, tab) ? tab : "documents";
+    const next = Object.hasOwn(TABS, tab) && (tab !== "files" || this.isBucket) ? tab : "documents";
     if (next !== this.tab) replace(this.result);
     this.tab = next;
     this.parameters = parameters;
@@ -92,7 +96,7 @@ export class CollectionView {
   }
 
   drawTabs() {
-    const applies = {files: this.target.collection.endsWith(".files"), stages: Boolean(this.query().pipeline)};
+    const applies = {files: this.isBucket, stages: Boolean(this.query().pipeline)};
     replace(this.tabs, Object.entries(TABS).map(([name, {title}]) => (name === this.tab || (applies[name] ?? true)) && h("a",
       {href: link(this.target, name, {...this.parameters, create: ""}), "aria-current": name === this.tab && "page"},
       name === "definition" && this.isView ? "Definition" : title)));
@@ -152,7 +156,7 @@ function summary(info, target) {
     info.storageSize > 0 && `${bytes(info.storageSize)} on disk`,
     info.nindexes !== undefined && `${plural(info.nindexes, "index", "indexes")} (${bytes(info.totalIndexSize)})`,
   ];
-  const options = [...(info.shardKey ? [["shard key", info.shardKey]] : []), ...info.options];
+  const options = [...(info.shardKey ? [["shard key", info.shardKey]] : []), ...info.options.filter(([name]) => !name.startsWith("validation"))];
   const option = (name, text) => (["pipeline", "validator"].includes(name) && text.length > OPTION_CHARACTERS
     ? h("a", {class: "link", href: link(target, "definition")}, "show") : h("code", {}, text));
   return [

@@ -83,6 +83,7 @@ export async function editValue(view, key, path, node) {
   node.replaceWith(form);
   form.elements.value.select();
   form.elements.value.focus();
+  form.scrollIntoView({block: "nearest", inline: "center"});
 }
 
 export async function cloneDocument(view, key) {

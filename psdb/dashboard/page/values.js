@@ -4,10 +4,11 @@ import {h} from "./dom.js";
 import {REST_FIELD, Scalar} from "./extended_json.js";
 
 const OPEN_FIELDS = 12;
+const LONG_CHARACTERS = 600;
 
 const sizeOf = (value) => value.size ?? value.length;
 const brackets = (value) => (Array.isArray(value) ? "[]" : "{}");
-const scalar = (value, text) => h("span", {class: `v ${value.style}`, title: value.type}, text);
+const scalar = (value, text) => h("span", {class: `v ${value.style}${text.length > LONG_CHARACTERS ? " long" : ""}`, title: value.type}, text);
 
 export const fieldName = (name) => (/^[$A-Za-z_][\w$]*$/.test(name) ? name : JSON.stringify(name));
 

@@ -15,6 +15,9 @@ def is_rounded(text: str) -> bool:
 
     It does not if the text is a double that was printed with more digits than it needs.
     """
-    number, exact = float(text), Decimal(text)
+    number = float(text)
+    if repr(number) == text:  # the usual case, and much faster
+        return False
+    exact = Decimal(text)
     printed = f"{number:.{len(exact.as_tuple().digits)}g}"
     return exact != Decimal(repr(number)) and exact != Decimal(printed)

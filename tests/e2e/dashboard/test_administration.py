@@ -68,7 +68,7 @@ def test_all_matches_are_updated_or_deleted_after_a_preview(page: Page, db: Data
     page.fill("update", "{$inc: {'a.$.k': 1}}")
     page.press("Preview")
     page.wait("[name=confirm]:text-is('Update 30 documents')")
-    assert page.texts(".change .row") == ["a.1.k10 11", "a.1.k11 12", "a.1.k12 13"]
+    assert page.texts(".change .row") == ["a.1.k10 → 11", "a.1.k11 → 12", "a.1.k12 → 13"]
     page.fill("update", f"[{{$set: {{b: {json.dumps(MARKUP)}}}}}]")
     page.press("Preview")
     page.wait(".change ins")
@@ -89,6 +89,9 @@ def test_a_bulk_change_needs_a_filter_and_operators(
     assert "{} matches all" in dashboard.edit("deleteMany", **WHERE, filter="{}", pipeline="[]")
     assert "expected operators" in dashboard.edit(
         "updateMany", **WHERE, filter="{}", update="{a: 1}"
+    )
+    assert "stages can be" in dashboard.edit(
+        "previewUpdate", **WHERE, filter="{}", update="[{$out: 'b'}]"
     )
     request = {"filter": "{}", "update": "{$set: {'a.$[x]': 0}}", "arrayFilters": "[{x: 2}]"}
     ((_, after),) = dashboard.edit("previewUpdate", **WHERE, **request)["changes"]
@@ -124,7 +127,7 @@ def test_a_validator_is_edited_and_lists_its_violations(page: Page, db: Database
     page.open("c", "definition")
     page.press("Add validator")
     page.fill("validator", json.dumps(AGES))
-    page.choose("level", "moderate: not invalid documents")
+    page.choose("level", "moderate")
     page.press("Check documents")
     page.wait("dialog .violations:has-text('7 documents are not valid')")
     page.confirm()
@@ -201,6 +204,10 @@ def test_a_gridfs_file_is_downloaded_and_never_rendered(
     page.confirm()
     assert (db.fs.files.count_documents({}), db.fs.chunks.count_documents({})) == (2, 1)
     assert page.dashboard.ask("downloadFile", **where, key=key) == "the file no longer exists"
+    page.press("Drop bucket")
+    page.wait(".consequences:has-text('2 files')")
+    page.confirm()
+    assert db.list_collection_names() == []
 
 
 def test_search_indexes_and_hidden_indexes(page: Page, db: Database[Any]) -> None:

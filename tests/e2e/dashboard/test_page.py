@@ -151,7 +151,13 @@ def test_it_fits_every_screen(browser: Browser, dashboard: Dashboard, data: str)
     colours = set()
     for place, part in (
         ("", ".set"),
-        (f"data/{data}/things", "table"),
+        ("data", ".listing"),
+        (f"data/{data}", "h1:text-is('page')"),
+        ("users", ".users"),
+        (f"data/{data}/things", ".documents"),
+        (f"data/{data}/things/stages?query=[{{$skip: 1}}]", ".stage"),
+        (f"data/{data}/things/definition", "text=no validator"),
+        (f"data/{data}/fs.files/files", ".files"),
         (f"data/{data}/things/chart", ".bars"),
         (f"data/{data}/things/chart?by=n", ".standing"),
         (f"data/{data}/things/schema", ".schema"),

@@ -35,9 +35,9 @@ export class AccountsView {
     const users = this.users.map((user) => h("tr", {}, start(user), buttons(() => this.editUser(user), () => this.dropUser(user))));
     const roles = this.roles.map((role) => h("tr", {}, start(role), h("td", {class: "sample"}, h("code", {}, role.privileges)), buttons(() => this.editRole(role), () => this.dropRole(role))));
     replace(this.node,
-      h("div", {class: "title"}, h("h1", {}, "Users"), editButton("Add user", () => this.editUser())),
+      h("div", {class: "heading"}, h("h1", {}, "Users"), editButton("Add user", () => this.editUser())),
       problem || h("div", {class: "card listing users stacked"}, table(["Name", "Database", "Roles", ""], users, "No users.")),
-      !problem && [h("div", {class: "title"}, h("h1", {}, "Custom roles"), editButton("Add role", () => this.editRole())),
+      !problem && [h("div", {class: "heading"}, h("h1", {}, "Custom roles"), editButton("Add role", () => this.editRole())),
         h("div", {class: "card listing roles stacked"}, table(["Name", "Database", "Inherits", "Privileges", ""], roles, "No custom roles."))]);
   }
 

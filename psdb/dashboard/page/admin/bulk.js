@@ -24,8 +24,9 @@ function differences(before, after, path = []) {
 
 function change([before, after]) {
   const rows = differences(before, after).map(([path, old, current]) => h("div", {class: "row"}, h("span", {class: "field"}, path),
-    old && h("del", {class: "v"}, inline(old)), " ", current && h("ins", {class: "v"}, inline(current))));
-  return h("article", {class: "document change"}, before.has("_id") && h("small", {}, inline(before.get("_id"))), rows.length ? rows : empty("No change."));
+    old && h("del", {class: "v"}, inline(old)), old && current && " → ", current && h("ins", {class: "v"}, inline(current))));
+  return h("article", {class: "document change"}, before.has("_id") && h("small", {}, inline(before.get("_id"))),
+    rows.length ? rows : empty(after.size > 1 ? "A value changes beyond the part that is displayed." : "No change."));
 }
 
 /** The button first shows a preview, and updates only while the text is the one that was previewed. */

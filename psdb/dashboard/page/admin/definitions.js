@@ -9,8 +9,8 @@ import {parseExtendedJson} from "../extended_json.js";
 import {plural} from "../format.js";
 import {link} from "../routes.js";
 
-const LEVELS = [["strict", "strict: all writes"], ["moderate", "moderate: not invalid documents"], ["off", "off"]];
-const ACTIONS = [["error", "error: reject the write"], ["warn", "warn: only log it"]];
+const LEVELS = ["strict", "moderate", "off"].map((name) => [name, name]);
+const ACTIONS = ["error", "warn", "errorAndLog"].map((name) => [name, name]);
 const EXAMPLE = '{ $jsonSchema: { required: ["name"], properties: { age: { minimum: 0 } } } }';
 const VIOLATIONS_SHOWN = 5;
 
@@ -23,11 +23,11 @@ export async function definitionTab(view, signal) {
   }
   const toolbar = h("div", {class: "toolbar"}, h("span", {}, stored.validator ? `Level ${stored.level}, action ${stored.action}` : "The collection has no validator."),
     editButton(stored.validator ? "Edit validator" : "Add validator", () => editValidator(view, stored)));
-  return [toolbar, stored.validator && [codeText(stored.validator), await violations(view, stored.validator, signal)]];
+  return [toolbar, stored.validator && [codeText(stored.validator), await violations(view, stored.validator, {signal})]];
 }
 
-/** Renders the number of documents that break a validator, the first of them, and a link to all. */
-async function violations(view, validator, signal) {
+/** Renders the number of documents that break a validator, the first of them, and a link to all. `target` is that of the link. */
+async function violations(view, validator, {signal, target}) {
   const filter = `{ $nor: [${validator}\n] }`;
   try {
     const {documents, count: known} = await callApi("documents", {...view.target, filter, limit: VIOLATIONS_SHOWN}, signal);
@@ -36,7 +36,7 @@ async function violations(view, validator, signal) {
     const query = filter.replace(/\n\s*/g, validator.includes("//") ? "\n" : " ");
     return [
       h("p", {class: "violations notice"}, `${plural(count, "document is", "documents are")} not valid. `,
-        h("a", {class: "link", href: link(view.target, "documents", {query}), target: signal ? null : "_blank"}, "Show all")),
+        h("a", {class: "link", href: link(view.target, "documents", {query}), target}, "Show all")),
       documentTable(documents.map(parseExtendedJson))];
   } catch (error) {
     return errorText(error.message);
@@ -45,7 +45,7 @@ async function violations(view, validator, signal) {
 
 function editValidator(view, {validator, level, action}) {
   const result = h("div", {class: "preview"});
-  const check = async () => replace(result, await violations(view, form.elements.validator.value.trim() || "{}"));
+  const check = async () => replace(result, await violations(view, form.elements.validator.value.trim() || "{}", {target: "_blank"}));
   const form = openDialog({
     title: `Validator of ${view.namespace}`, action: "Save",
     content: [

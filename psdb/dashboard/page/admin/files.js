@@ -3,7 +3,8 @@
 import {callApi, fetchFile, session, UPLOAD_BYTES_MAX, uploadFile} from "../api.js";
 import {confirmDestruction, editButton, openDialog, saveFile, toast} from "../controls.js";
 import {h, input, table} from "../dom.js";
-import {bytes, full, moment} from "../format.js";
+import {bytes, full, moment, plural} from "../format.js";
+import {link} from "../routes.js";
 
 /** Returns the bucket's name if a collection holds the files of one, given its database's collections. */
 export function bucketOf(collection, names) {
@@ -11,8 +12,10 @@ export function bucketOf(collection, names) {
   return bucket && names.includes(`${bucket}.chunks`) ? bucket : null;
 }
 
+const bucketPlace = ({db, collection}) => ({db, bucket: collection.replace(/\.files$/, "")});
+
 export async function filesTab(view, signal) {
-  const where = {db: view.target.db, bucket: view.target.collection.replace(/\.files$/, "")};
+  const where = bucketPlace(view.target);
   const {search, skip: start} = view.parameters;
   const {files, count, skip, size} = await callApi("files", {...where, search, skip: start}, signal);
   const rows = files.map((file) => h("tr", {},
@@ -66,6 +69,19 @@ function remove(view, where, file) {
       await callApi("deleteFile", {...where, key: file.key});
       toast(`Deleted ${file.name}.`);
       view.refresh();
+    },
+  });
+}
+
+export function dropBucket({target}) {
+  const {db, bucket} = bucketPlace(target);
+  confirmDestruction({
+    title: `Drop the bucket ${db}.${bucket}?`, action: "Drop bucket",
+    describe: async () => `This deletes ${plural((await callApi("files", {db, bucket})).count, "file")}.`,
+    submit: async () => {
+      for (const part of ["files", "chunks"]) await callApi("dropCollection", {db, collection: `${bucket}.${part}`});
+      toast(`Dropped the bucket ${bucket}.`);
+      location.hash = link({db});
     },
   });
 }

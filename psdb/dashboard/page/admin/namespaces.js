@@ -6,7 +6,7 @@ import {confirmDestruction, editButton, openDialog, toast} from "../controls.js"
 import {h, input, table} from "../dom.js";
 import {bytes, full, plural} from "../format.js";
 import {link} from "../routes.js";
-import {bucketOf, uploadButton} from "./files.js";
+import {bucketOf, dropBucket, uploadButton} from "./files.js";
 
 export const SYSTEM_DATABASES = new Set(["admin", "config", "local"]);
 export const KINDS = {capped: "capped collection", timeseries: "time series"};
@@ -15,10 +15,11 @@ const sum = (rows, name) => rows.reduce((total, row) => total + (row[name] || 0)
 const number = (label, text) => h("td", {class: "n", "data-label": label}, text);
 
 export function databasesPage(databases) {
+  // Until the first checkpoint the data is only in the journal, and the size on disk is 0.
   const rows = databases.map(({name, collections, bytes: size}) => h("tr", {},
-    h("td", {class: "path"}, h("a", {href: link({db: name})}, name)), number("collections", full(collections.length)), number("on disk", bytes(size))));
+    h("td", {class: "path"}, h("a", {href: link({db: name})}, name)), number("collections", full(collections.length)), number("on disk", bytes(size || null))));
   return [
-    h("div", {class: "title"}, h("h1", {}, "Databases"), session.mayEdit && editButton("Create database", () => createCollection(""))),
+    h("div", {class: "heading"}, h("h1", {}, "Databases"), session.mayEdit && editButton("Create database", () => createCollection(""))),
     h("div", {class: "card listing stacked"}, table(["Name", "Collections", "On disk"], rows, "No databases.")),
   ];
 }
@@ -33,7 +34,7 @@ export async function databasePage(db) {
       number("indexes", full(nindexes)), number("index size", bytes(totalIndexSize))]));
   const facts = [plural(collections.length, "collection"), plural(sum(collections, "count"), "document"), `${bytes(sum(collections, "size"))} of data`];
   return [
-    h("div", {class: "title"}, h("h1", {}, db), session.mayEdit && h("div", {class: "buttons"},
+    h("div", {class: "heading"}, h("h1", {}, db), session.mayEdit && h("div", {class: "buttons"},
       editButton("Create collection", () => createCollection(db)),
       uploadButton(db, "fs", (bucket) => { location.hash = link({db, collection: `${bucket}.files`}, "files"); }),
       !SYSTEM_DATABASES.has(db) && editButton("Drop database", () => dropDatabase(db), {class: "danger"}))),
@@ -77,6 +78,7 @@ function dropDatabase(db) {
 /** Renders the buttons beside a collection's name. */
 export function collectionActions(view) {
   if (!session.mayEdit || !view.info.kind) return null;
+  if (view.tab === "files") return editButton("Drop bucket", () => dropBucket(view), {class: "danger"});
   return [
     !view.isView && editButton("Rename", () => renameCollection(view)),
     editButton(view.isView ? "Drop view" : "Drop collection", () => dropCollection(view), {class: "danger"}),
