@@ -79,7 +79,7 @@ def _apply_operators(
     from psdb_query.filters import compile_filter
     from psdb_query.updates import compile_update
 
-    now = query.collection.database.command("hello")["localTime"]
+    now = exact(query.collection.database.command("hello")["localTime"])
     context, env = CompileContext(clock=lambda: now), make_env(now, Timestamp(int(now) // 1000, 1))
     compiled = compile_update(exact(update), context, exact(array_filters))
     position = None
