@@ -16,7 +16,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import nullcontext
-from typing import Any, Final
+from typing import Any
 
 from bson.timestamp import Timestamp
 from msgspec.structs import replace
@@ -27,10 +27,11 @@ from psdb_base.values import Document
 from psdb_store import catalog_changes, statistics
 from psdb_store.catalog_changes import Change
 from psdb_store.columns.budget import COLUMN_BUDGET
-from psdb_store.errors import disk_failure
+from psdb_store.errors import disk_failure, in_use, is_disk_full
 from psdb_store.files.checkpoint import Checkpointer
 from psdb_store.files.checkpoint_schedule import CheckpointSchedule
 from psdb_store.files.durable import make_durable_dirs
+from psdb_store.files.inventory import LOCK_NAME
 from psdb_store.files.loading import warm_up
 from psdb_store.indexes.builds import Progress
 from psdb_store.indexes.index import Index
@@ -49,9 +50,7 @@ from psdb_world import collector
 from psdb_world.hybrid_clock import HybridClock, timestamp_to_int
 from psdb_world.ports import World
 
-__all__ = ["Engine", "LogEntry", "ReadView", "StoreOptions", "WriteUnit"]
-
-LOCK_NAME: Final = "psdb.lock"
+__all__ = ["LOCK_NAME", "Engine", "LogEntry", "ReadView", "StoreOptions", "WriteUnit"]
 
 
 class Engine:
@@ -66,6 +65,7 @@ class Engine:
         schedule: Triggers background checkpoints.
         catalog_lock: Held by the catalog change in progress.
         transactions: The open transactions.
+        release_lock: Unlocks the directory.
     """
 
     def __init__(
@@ -102,14 +102,14 @@ class Engine:
         )
         self.log_reader = LogReader(journal, versions)
         self.checkpointer = Checkpointer(
-            self, recovered.saved, recovered.next_file, recovered.session_file
+            self, recovered.saved, recovered.next_file, recovered.session_file, recovered.unproven
         )
         journal.on_failure = self.writer.fail
         journal.commit = lambda: versions.commit_index
         self._changes = catalog_changes.CatalogChanges(self)
         self.catalog_lock = self._changes.lock
         self.transactions = OpenTransactions(self)
-        self._release_lock = release_lock
+        self.release_lock = release_lock
         self._warm_up_task: asyncio.Task[None] | None = None
 
     # -- lifecycle -------------------------------------------------------------------------------
@@ -152,9 +152,8 @@ class Engine:
         options = self.options
         if options.gc_freeze:
             collector.gc_freeze()
-        if options.alone:  # the only voter wins the election at once
-            await self.member.advance(self.member.term + 1)
-            await self.committed(self.raft_log.begin_term(self.member.term))
+        if options.alone:
+            await self._elect_itself()
         if options.background:
             self.schedule.begin(
                 self._checkpoint_in_background, self.state.prepared.large_ones_settled
@@ -162,12 +161,26 @@ class Engine:
             warming = warm_up(self.world, self.record_cache, self.catalog, options.slice_documents)
             self._warm_up_task = asyncio.get_running_loop().create_task(warming)
 
+    async def _elect_itself(self) -> None:
+        """Begin a term as the only voter. On a full disk, serve reads and reject writes."""
+        try:
+            await self.member.advance(self.member.term + 1)
+            await self.committed(self.raft_log.begin_term(self.member.term))
+        except OSError as error:
+            if not is_disk_full(error):
+                raise
+            self.fail_disk(error, "the member's file")
+        except MongoError as error:
+            if error.code != Code.OUT_OF_DISK_SPACE:
+                raise
+            self.raft_log.step_down(error, error)  # so that no read waits for the no-op
+
     @property
     def is_closed(self) -> bool:
         """Whether the engine is closed or closing."""
         return self.writer.is_closed
 
-    async def close(self, *, save: bool = True) -> None:
+    async def close(self, *, save: bool = True, keep_lock: bool = False) -> None:
         """Run a final checkpoint if `save` is set, close the log and unlock the directory."""
         if self.is_closed:
             return
@@ -184,7 +197,8 @@ class Engine:
         finally:
             await self.journal.close()
             self.record_cache.close()
-            self._release_lock()
+            if not keep_lock:
+                self.release_lock()
 
     # -- catalog -------------------------------------------------------------------------------
 
@@ -412,8 +426,4 @@ def _lock(world: World, dbpath: str) -> Callable[[], None]:
     try:
         return world.disk.lock(f"{dbpath}/{LOCK_NAME}")
     except BlockingIOError as error:
-        raise MongoError(
-            Code.DB_PATH_IN_USE,
-            f"Unable to lock the lock file: {dbpath}/{LOCK_NAME} ({error.strerror}). "
-            f"Another instance is already running on the {dbpath} directory",
-        ) from error
+        raise in_use(dbpath) from error

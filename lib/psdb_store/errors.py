@@ -38,9 +38,22 @@ def unknown_kind(index: int, kind: str) -> MongoError:
     )
 
 
+def in_use(dbpath: str) -> MongoError:
+    """Return the error for a directory that another process has locked."""
+    return MongoError(
+        Code.DB_PATH_IN_USE,
+        f"Unable to lock the lock file: {dbpath}/psdb.lock (Resource temporarily unavailable). "
+        f"Another instance is already running on the {dbpath} directory",
+    )
+
+
+def is_disk_full(error: BaseException) -> bool:
+    return isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT)
+
+
 def disk_failure(error: BaseException, subject: str) -> MongoError:
     """Return the fatal error that all writes get after `subject` could not be written."""
-    if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
+    if is_disk_full(error):
         return MongoError(
             Code.OUT_OF_DISK_SPACE,
             f"{subject} could not be written, no space left on device; "

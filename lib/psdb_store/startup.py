@@ -4,24 +4,19 @@ from __future__ import annotations
 
 from typing import Any
 
-from bson.timestamp import Timestamp
 from msgspec import Struct
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.session_id import SessionId
-from psdb_store.files.file_writer import remove_orphans
+from psdb_store.files import relocation
+from psdb_store.files.file_writer import remove_leftovers
+from psdb_store.files.inventory import JOURNAL, data_paths, file_number, take_inventory
 from psdb_store.files.loading import load_collections
-from psdb_store.files.manifest import (
-    entry_format_of,
-    files_of,
-    membership_of,
-    position_of,
-    read_manifest,
-)
+from psdb_store.files.manifest import entry_format_of, membership_of, time_of
 from psdb_store.files.session_file import SessionFile, load_sessions, session_record
 from psdb_store.log.hard_state import HardState
 from psdb_store.log.journal import Journal
-from psdb_store.log.recovery import RecoveredJournal, open_journal, recovered_terms, report
+from psdb_store.log.recovery import open_journal, recovered_terms, refresh_journal, report
 from psdb_store.log.segments import Position
 from psdb_store.options import StoreOptions
 from psdb_store.records.record_cache import RecordCache
@@ -40,6 +35,7 @@ class Recovered(Struct):
         saved: Log position of the checkpoint.
         saved_format: Format of the last checkpointed entry.
         next_file: Number of the next data file.
+        unproven: Data files that the first checkpoint will make obsolete.
         log_bytes: Size of the log after the checkpoint.
         terms: The (index, term) before the log, and the (first index, term) of each term in it,
             oldest first.
@@ -52,6 +48,7 @@ class Recovered(Struct):
     saved: Position
     saved_format: int
     next_file: int
+    unproven: list[str]
     session_file: SessionFile
     log_bytes: int
     terms: tuple[tuple[int, int], list[tuple[int, int]]]
@@ -60,32 +57,55 @@ class Recovered(Struct):
 async def recover(
     world: World, dbpath: str, clock: HybridClock, options: StoreOptions
 ) -> Recovered:
-    """Recover a locked data directory. Raises StorageDamagedError if durable data is corrupt."""
-    member = await HardState.open(world, dbpath)
-    started = world.clock.monotonic()
-    manifest = read_manifest(world.disk, dbpath)
-    saved = position_of(manifest)
-    stamp = manifest["time"]["$timestamp"]
-    state = StateMachine(clock, options, saved, Timestamp(stamp["t"], stamp["i"]))
-    record_cache = RecordCache(world.disk, dbpath, options.cache_bytes)
+    """Recover a locked data directory.
+
+    Raises StorageDamagedError, before changing any file, if durable data is corrupt or missing.
+    """
+    disk, directory, started = world.disk, f"{dbpath}/{JOURNAL}", world.clock.monotonic()
+    relocation.finish(disk, dbpath)
+    await refresh_journal(disk, directory)
+    inventory = await take_inventory(disk, dbpath)
+    manifest, log = inventory.manifest, inventory.journal
+    state = StateMachine(clock, options, log.base, time_of(manifest))
+    record_cache = RecordCache(disk, dbpath, options.cache_bytes)
     session_file = await _load(world, record_cache, manifest, state, options)
-    state.prepared.load(manifest["prepared"], saved.index, state.last_wall)
-    opened = await open_journal(world, f"{dbpath}/journal", options, saved)
-    await _replay(opened, state, member, options)
-    remove_orphans(world.disk, dbpath, files_of(manifest))
-    report(world, opened, state.catalog, started)
-    known_terms = [(first, term) for first, term in manifest.get("terms", ())]
+    state.prepared.load(manifest["prepared"], log.base.index, state.last_wall)
+    for line in log.lines:
+        state.enqueue(line)
+    if options.leaves_set:
+        state.memberships.clear()
+    if options.alone and state.memberships:
+        # A standalone member would commit entries that the replica set may never commit.
+        raise MongoError(
+            Code.INVALID_REPLICA_SET_CONFIG,
+            "this dbpath belongs to the replica set "
+            f"{state.memberships[-1][1]['_id']}: start it with --replSet",
+        )
+    await state.replay(log.end.index if options.alone else log.commit, options.slice_documents)
+
+    if inventory.member is None:
+        member = await HardState.create(world, dbpath)
+    else:
+        member = HardState(disk, dbpath, inventory.member)
+    journal = await open_journal(world, directory, options, log, member)
+    if log.end.term > member.term:
+        await member.advance(log.end.term)
+    remove_leftovers(disk, inventory)
+    report(world, log, state.catalog, started)
+    # Without a manifest no data file is proven obsolete, so none may be overwritten.
+    unproven = [] if inventory.has_manifest else data_paths(disk, dbpath)
     return Recovered(
         member,
         state,
-        opened.journal,
+        journal,
         record_cache,
-        saved,
+        log.base,
         entry_format_of(manifest),
-        manifest["nextFile"],
+        max([manifest["nextFile"], *(file_number(path) + 1 for path in unproven)]),
+        unproven,
         session_file,
-        sum(map(len, opened.lines)),
-        recovered_terms(opened, known_terms),
+        sum(map(len, log.lines)),
+        recovered_terms(log, [(first, term) for first, term in manifest.get("terms", ())]),
     )
 
 
@@ -112,23 +132,3 @@ async def _load(
     if membership is not None:
         state.memberships.append(membership)
     return session_file
-
-
-async def _replay(
-    opened: RecoveredJournal, state: StateMachine, member: HardState, options: StoreOptions
-) -> None:
-    """Replay the log after the checkpoint, using the same code as a follower."""
-    for line in opened.lines:
-        state.enqueue(line)
-    if options.alone and state.memberships:
-        # Check before applying or writing anything: a standalone member would commit entries that
-        # the replica set may never commit.
-        raise MongoError(
-            Code.INVALID_REPLICA_SET_CONFIG,
-            "this dbpath belongs to the replica set "
-            f"{state.memberships[-1][1]['_id']}: start it with --replSet",
-        )
-    end = opened.journal.end
-    await state.replay(end.index if options.alone else opened.commit, options.slice_documents)
-    if end.term > member.term:
-        await member.advance(end.term)

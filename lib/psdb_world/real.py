@@ -2,6 +2,10 @@
 
 Files are created with mode 0600 and directories with 0700. Each named disk thread runs its work in
 submission order, and batches the wakeups of the event loop.
+
+A directory can be removed or replaced while a server uses it. An open file then outlives its name,
+and a path leads into the other directory. A sync therefore fails if its file has lost its name, and
+an operation on a path fails if a lock file above that path has.
 """
 
 # The ports take paths as strings, and this module is the one that calls `os` directly:
@@ -16,9 +20,9 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from psdb_world import keepalive
+from psdb_world import keepalive, ownership
 from psdb_world.descriptors import Reserve
-from psdb_world.file_lock import lock_file
+from psdb_world.file_lock import FileIdentity, lock_file
 from psdb_world.liveness import RealLiveness
 from psdb_world.log import Logger
 from psdb_world.log_writer import RealLog
@@ -55,12 +59,15 @@ class RealClock:
 class RealFile:
     """An open, append-only file. After a failed sync it rejects all writes."""
 
-    __slots__ = ("_descriptor", "_failed", "path")
+    __slots__ = ("_descriptor", "_failed", "_identity", "path")
 
-    def __init__(self, path: str) -> None:
+    def __init__(self, path: str, flags: int = _OPEN_FLAGS) -> None:
         self.path = path
         self._failed = False
-        self._descriptor = FILES.open(path, _OPEN_FLAGS, FILE_MODE)
+        self._descriptor = FILES.open(path, flags, FILE_MODE)
+        self._identity = FileIdentity(path)
+        if flags & os.O_CREAT:
+            ownership.hand_over(path)
 
     def _sync_failure(self) -> OSError:
         return OSError(f"{self.path}: an earlier sync failed; what was written may be lost")
@@ -83,6 +90,7 @@ class RealFile:
             raise self._sync_failure()
         try:
             system.sync_data(self._descriptor)
+            self._identity.check()
         except OSError:
             self._failed = True
             raise
@@ -117,7 +125,7 @@ class UnsyncedFile(RealFile):
     __slots__ = ()
 
     def fdatasync(self) -> None:
-        """Do nothing."""
+        self._identity.check()
 
 
 class RealDisk:
@@ -125,15 +133,27 @@ class RealDisk:
 
     Args:
         durable: Whether to perform syncs. If false, they do nothing.
+
+    Attributes:
+        submitted: The number of jobs given to `submit`. It stops growing while the disk hangs.
     """
 
     def __init__(self, *, durable: bool = True) -> None:
         self.durable = durable
         self._fast_streak_min = FAST_STREAK_MIN if durable else 1
         self._workers: dict[str, Worker] = {}
+        self._locks: dict[str, FileIdentity] = {}  # by the path prefix of their directory
+        self.submitted = 0
+
+    def _check_locks(self, path: str) -> None:
+        """Raise OSError if `path` is below a locked directory that has been replaced."""
+        for prefix, identity in tuple(self._locks.items()):
+            if path.startswith(prefix):
+                identity.check()
 
     def open(self, path: str) -> DiskFile:
         """Open a file for reading and appending. Symbolic links are rejected."""
+        self._check_locks(path)
         return RealFile(path) if self.durable else UnsyncedFile(path)
 
     def open_temporary(self) -> DiskFile:
@@ -144,6 +164,7 @@ class RealDisk:
         return file
 
     def read(self, path: str) -> bytes:
+        self._check_locks(path)
         descriptor = FILES.open(path, os.O_RDONLY)
         try:
             with open(descriptor, "rb", closefd=False) as file:
@@ -162,6 +183,7 @@ class RealDisk:
 
     def make_dirs(self, path: str) -> None:
         """Create a directory and its parents with mode 0700. Existing ones keep their mode."""
+        self._check_locks(path)
         missing: list[str] = []
         current = os.path.abspath(path)
         while not os.path.isdir(current):
@@ -170,17 +192,21 @@ class RealDisk:
         for directory in reversed(missing):
             try:
                 os.mkdir(directory, DIRECTORY_MODE)
+                ownership.hand_over(directory)
             except FileExistsError:
                 if not os.path.isdir(directory):
                     raise
 
     def remove(self, path: str) -> None:
+        self._check_locks(path)
         os.unlink(path)
 
     def remove_dir(self, path: str) -> None:
+        self._check_locks(path)
         os.rmdir(path)
 
     def rename(self, source: str, target: str) -> None:
+        self._check_locks(target)
         system.replace(source, target)
 
     def fsync_dir(self, path: str) -> None:
@@ -211,12 +237,23 @@ class RealDisk:
         return usage.used, usage.total
 
     def lock(self, path: str) -> Callable[[], None]:
-        return lock_file(path)
+        self._check_locks(path)
+        unlock, prefix = lock_file(path), f"{os.path.dirname(path)}/"
+        identity = self._locks[prefix] = FileIdentity(path)
+
+        def release() -> None:
+            # A lock that was lost keeps guarding its path: the directory there is another's.
+            if self._locks.get(prefix) is identity and identity.is_current:
+                del self._locks[prefix]
+                unlock()
+
+        return release
 
     def submit(self, thread: str, work: Callable[[], T]) -> Awaitable[T]:
         worker = self._workers.get(thread)
         if worker is None:
             worker = self._workers[thread] = Worker(f"disk-{thread}")
+        self.submitted += 1
         return worker.submit(work)
 
     def is_fast(self, thread: str) -> bool:

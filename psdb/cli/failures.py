@@ -49,6 +49,8 @@ def describe(error: BaseException, command: str = "") -> str:
     from bson.errors import BSONError
     from pymongo.errors import PyMongoError
 
+    from psdb.launch.data_directory import DirectoryError
+
     if isinstance(error, PyMongoError):
         text = _describe_driver_error(error, command)
     elif isinstance(error, MongoError):
@@ -57,7 +59,7 @@ def describe(error: BaseException, command: str = "") -> str:
         text = _describe_system_error(error)
     elif isinstance(error, KeyboardInterrupt):
         text = "interrupted"
-    elif isinstance(error, BSONError | OverflowError | ValueError):
+    elif isinstance(error, BSONError | DirectoryError | OverflowError | ValueError):
         text = str(error)
     else:
         text = f"unexpected {type(error).__name__}: {error}; add --verbose for the traceback"

@@ -50,7 +50,9 @@ def _dispatch_tool(options: argparse.Namespace) -> int:
     from psdb.tools.connecting import set_client_options
 
     set_client_options(options)
-    if options.command in ("backup", "export", "import", "restore", "sync"):
+    if options.command in ("backup", "journal", "repair", "restore"):
+        return _run_recovery_tool(options)
+    if options.command in ("export", "import", "sync"):
         return _run_data_tool(options)
     return _run_admin_tool(options)
 
@@ -115,15 +117,25 @@ def _run_admin_tool(options: argparse.Namespace) -> int:
     return run_test_server(options, main)
 
 
-def _run_data_tool(options: argparse.Namespace) -> int:
+def _run_recovery_tool(options: argparse.Namespace) -> int:
     if options.command == "backup":
-        from psdb.tools.backup import backup
+        from psdb.recovery.backup import backup
 
         return backup(options.directory, options.uri, options.dbpath)
     if options.command == "restore":
-        from psdb.tools.backup import restore
+        from psdb.recovery.restore import restore
 
-        return restore(options.directory, options.dbpath)
+        return restore(options.directory, options.dbpath, options.replayFrom, options.until)
+    if options.command == "journal":
+        from psdb.recovery.journal_listing import list_operations
+
+        return list_operations(options.dbpath or options.directory)
+    from psdb.recovery.repair import repair
+
+    return repair(Path(options.dbpath or options.directory), dry_run=options.dry_run)
+
+
+def _run_data_tool(options: argparse.Namespace) -> int:
     if options.command in ("export", "import"):
         from psdb.tools.transfer.commands import run as run_transfer
 

@@ -13,7 +13,11 @@ REDRAW_SECONDS: Final = 0.2
 _LOG_SECONDS: Final = 10.0
 _DELAY_SECONDS: Final = 0.5
 """Work that finishes within this time shows no bar."""
-_CLEAR_LINE: Final = "\r\x1b[K"
+CLEAR_LINE: Final = "\r\x1b[K"
+
+
+def is_terminal() -> bool:
+    return sys.stderr is not None and sys.stderr.isatty()
 
 
 class Progress:
@@ -83,7 +87,7 @@ class Progress:
             unit_scale=in_bytes,
             bar_format=layout,
         )
-        self._out.write(f"{_CLEAR_LINE}{text}" if self._is_terminal else f"{self._label}: {text}\n")
+        self._out.write(f"{CLEAR_LINE}{text}" if self._is_terminal else f"{self._label}: {text}\n")
         self._out.flush()
         self._drawn = self._is_terminal
 
@@ -96,5 +100,5 @@ class Progress:
     def _clear(self) -> None:
         if self._drawn:
             self._drawn = False
-            self._out.write(_CLEAR_LINE)
+            self._out.write(CLEAR_LINE)
             self._out.flush()

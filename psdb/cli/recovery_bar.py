@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import sys
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -11,25 +10,22 @@ from typing import Final
 
 import orjson
 
-from psdb.cli.progress import REDRAW_SECONDS, Progress
+from psdb.cli.progress import REDRAW_SECONDS, Progress, is_terminal
+from psdb.launch import activity
 
 _LOADING: Final = 7100006
 """The id of the log message that reports loading progress."""
 _TAIL_BYTES: Final = 4096
 
 
-def _is_terminal() -> bool:
-    return sys.stderr is not None and sys.stderr.isatty()
-
-
 def of_this_process() -> Callable[[int, int], None] | None:
     """Return the storage engine's progress callback, or None if stderr is not a terminal."""
-    return Progress("psdb", 0, "documents").update if _is_terminal() else None
+    return Progress("psdb", 0, "documents").update if is_terminal() else None
 
 
 async def of_children(logs: list[Path]) -> None:
     """Show the combined progress of child processes, read from their logs, until canceled."""
-    if not _is_terminal():
+    if not is_terminal():
         return
     counts: dict[Path, tuple[int, int]] = {}
     with Progress("psdb", 0, "documents") as bar:
@@ -45,7 +41,8 @@ def _loading(log: Path) -> tuple[int, int] | None:
     """Return the loaded and total document counts if the log's last line reports them."""
     with suppress(OSError, LookupError, TypeError, ValueError), log.open("rb") as file:
         file.seek(max(0, log.stat().st_size - _TAIL_BYTES))
-        line = orjson.loads(file.read().splitlines()[-1])
+        lines = map(orjson.loads, reversed(file.read().splitlines()))
+        line = next((line for line in lines if line["id"] != activity.LINE_ID), {})
         if line["id"] == _LOADING:
             return line["attr"]["documents"], line["attr"]["of"]
     return None

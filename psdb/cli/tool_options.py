@@ -9,6 +9,7 @@ from psdb.cli import argument_types as types
 from psdb.cli.server_options import add_set_parameter
 from psdb.cli.tls_options import add_tool_flags
 from psdb.cli.transfer_options import add_export_flags, add_import_flags
+from psdb.recovery.times import parse_limit
 
 DEFAULT_URI: Final = "mongodb://127.0.0.1:27017/"
 
@@ -24,6 +25,7 @@ def add_tools(commands: Any) -> None:
     _add_seeds(_add_tool(commands, "shell", "query and modify data interactively"), "the server")
     _add_dashboard(commands)
     _add_backup_and_restore(commands)
+    _add_repair_and_journal(commands)
     verbose = "print all warnings, and a traceback for an error"
     add_export_flags(
         _add_tool(commands, "export", "export a collection as JSON, CSV, TSV or Excel", verbose)
@@ -230,6 +232,36 @@ def _add_backup_and_restore(commands: Any) -> None:
         required=True,
         help="data directory to create; must be empty or not exist",
     )
+    restore.add_argument(
+        "--replayFrom",
+        metavar="DIR",
+        help="roll the backup forward with the journal of this data directory, which is only read",
+    )
+    restore.add_argument(
+        "--until",
+        metavar="TIME",
+        type=parse_limit,
+        help="stop just before this time: a cluster time from psdb journal, or an ISO 8601 date "
+        "and time, in UTC unless it has an offset (default: the end of the journal)",
+    )
+
+
+def _add_repair_and_journal(commands: Any) -> None:
+    repair = _add_tool(commands, "repair", "keep what is intact in a damaged data directory")
+    _add_directory(repair, "data directory of a stopped server, or with --dry-run a backup")
+    repair.add_argument(
+        "--dry-run",
+        action="store_true",
+        help="report the damage and what a repair would lose, and change nothing",
+    )
+    summary = "list the journal's drops, renames, deletes and bulk updates with their times"
+    _add_directory(_add_tool(commands, "journal", summary), "data directory, which is only read")
+
+
+def _add_directory(parser: argparse.ArgumentParser, text: str) -> None:
+    group = parser.add_mutually_exclusive_group(required=True)
+    group.add_argument("directory", nargs="?", metavar="DIR", help="the same as --dbpath DIR")
+    group.add_argument("--dbpath", metavar="DIR", help=text)
 
 
 def _add_sync(commands: Any) -> None:

@@ -7,26 +7,37 @@ import shutil
 import sys
 from pathlib import Path
 
-from psdb.embedded.directory import ENDPOINT, EXIT_ALREADY_SERVED, LOCK
+from psdb.cli.exit_codes import EXIT_FAILED
+from psdb.embedded.directory import ALREADY_SERVED, ENDPOINT, LOCK
 from psdb.launch.imports import importing_server
-from psdb_world.file_lock import lock_file
+from psdb_world import ownership
+from psdb_world.file_lock import FileIdentity, lock_file
 
 
 def main(directory: Path, *, temporary: bool) -> int:
     """Serve a directory unless it already has an embedded server, and return the exit code."""
+    lock = directory / LOCK
+    is_first = not lock.exists()
+    ownership.preserve(str(directory))
     try:
-        unlock = lock_file(str(directory / LOCK))
+        unlock = lock_file(str(lock))
     except BlockingIOError:
-        return EXIT_ALREADY_SERVED
+        os.write(1, ALREADY_SERVED)
+        return EXIT_FAILED
+    identity = FileIdentity(str(lock))
     try:
         (directory / ENDPOINT).unlink(missing_ok=True)  # left by a server that was killed
         with importing_server():
-            from psdb.embedded.server import run
+            from psdb.embedded.server import is_usable, run
 
-        return run(directory, temporary=temporary)
+        if is_usable(directory):
+            return run(directory, identity, temporary=temporary)
+        if is_first:
+            lock.unlink()  # a refusal leaves the directory as it was
+        return EXIT_FAILED
     finally:
         unlock()
-        if temporary:
+        if temporary and identity.is_current:
             shutil.rmtree(directory, ignore_errors=True)
 
 

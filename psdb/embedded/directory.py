@@ -17,8 +17,8 @@ HOST: Final = "127.0.0.1"
 USER: Final = "__psdb_owner"
 USER_DATABASE: Final = "admin"
 
-EXIT_ALREADY_SERVED: Final = 75
-"""The exit code of a server that lost the race for `LOCK`."""
+ALREADY_SERVED: Final = b"already served\n"
+"""The output of a server that lost the race for `LOCK`. A parent may not see its exit code."""
 READY: Final = b"ready\n"
 """The last output of a server that has started. Any other output is an error message."""
 RELEASE: Final = b"r"

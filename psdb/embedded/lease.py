@@ -10,30 +10,33 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from psdb import OpenError
+from psdb.cli.progress import is_terminal
 from psdb.embedded.directory import (
-    EXIT_ALREADY_SERVED,
+    ALREADY_SERVED,
     HOST,
     LOCK,
+    LOG,
     READY,
     RELEASE,
     STOPPING,
     Endpoint,
 )
+from psdb.launch.activity import INTERVAL_SECONDS, Patience
 from psdb.launch.environment import server_environment
 from psdb_world.detached import start_detached
-from psdb_world.file_lock import lock_file
+from psdb_world.file_lock import is_locked
 
 if TYPE_CHECKING:
     from _typeshed import StrPath
 
 _WAIT_SECONDS: Final = 300.0
-"""The time that a server of another process may take to recover its data, or to stop."""
+"""The time for which a server that is starting or stopping may make no progress."""
 _HANDSHAKE_SECONDS: Final = 5.0
 _POLL_SECONDS: Final = 0.01
 
@@ -62,19 +65,35 @@ class Lease:
             if self._holder != os.getpid():
                 return  # a forked process must not end the lease of its parent
             with suppress(OSError):  # the server has been killed
-                connection.settimeout(_WAIT_SECONDS)
+                patience = _patience(self.directory, "stopping")
+                connection.settimeout(INTERVAL_SECONDS)
                 connection.sendall(RELEASE)
-                if connection.recv(1) != STOPPING:
+                if _receive(connection, patience) != STOPPING:
                     return
-                connection.recv(1)
+                _receive(connection, patience)
             self._wait_for_exit()
 
     def _wait_for_exit(self) -> None:
-        if child := _children.get(self._server_pid):
+        # At exit the reaper no longer runs, and may hold the lock that `wait` needs.
+        if not sys.is_finalizing() and (child := _children.get(self._server_pid)):
             with suppress(subprocess.TimeoutExpired):
                 child.wait(_HANDSHAKE_SECONDS)
         if self._temporary:
             shutil.rmtree(self.directory, ignore_errors=True)
+
+
+def _patience(directory: Path, phase: str) -> Patience:
+    return Patience([directory / LOG], _WAIT_SECONDS, phase if is_terminal() else "")
+
+
+def _receive(connection: socket.socket, patience: Patience) -> bytes:
+    """Receive one byte. Raises TimeoutError once the server has stopped making progress."""
+    while True:
+        try:
+            return connection.recv(1)
+        except TimeoutError:
+            if patience.has_run_out():
+                raise
 
 
 def acquire(path: StrPath | None, meanwhile: Callable[[], object] = lambda: None) -> Lease:
@@ -98,29 +117,20 @@ def acquire(path: StrPath | None, meanwhile: Callable[[], object] = lambda: None
 
 
 def _acquire(directory: Path, meanwhile: Callable[[], object], *, temporary: bool) -> Lease:
-    deadline = time.monotonic() + _WAIT_SECONDS
+    patience = _patience(directory, "starting")
     while True:
-        if _has_server(directory):
+        if is_locked(str(directory / LOCK)):  # a server is starting, running or stopping
             lease = _connect(directory, temporary=temporary)
         else:
             lease = _start(directory, meanwhile, temporary=temporary)
         if lease is not None:
             return lease
-        if time.monotonic() > deadline:
+        if patience.has_run_out():
             raise OpenError(
                 f"cannot open {directory}: its server does not respond; "
                 f"{directory / LOCK} contains the process id"
             )
         time.sleep(_POLL_SECONDS)
-
-
-def _has_server(directory: Path) -> bool:
-    """Return whether a server is starting, running or stopping."""
-    try:
-        lock_file(str(directory / LOCK))()
-    except BlockingIOError:
-        return True
-    return False
 
 
 def _connect(directory: Path, *, temporary: bool) -> Lease | None:
@@ -149,7 +159,7 @@ def _start(directory: Path, meanwhile: Callable[[], object], *, temporary: bool)
     _children[child.pid] = child
     threading.Thread(target=_reap, args=(child,), name="psdb-reaper", daemon=True).start()
     # The server treats its stdin as a first lease, so it stops if this process fails here.
-    with child.stdin, child.stdout:
+    with child.stdin, child.stdout, _showing_progress(directory):
         meanwhile()
         lines = []
         for line in child.stdout:
@@ -158,11 +168,30 @@ def _start(directory: Path, meanwhile: Callable[[], object], *, temporary: bool)
                 with suppress(OSError):
                     child.stdin.write(RELEASE)  # a forked process may keep the pipe open
                 return lease
+            if line.endswith(ALREADY_SERVED):
+                return None
             lines.append(line.decode(errors="replace").strip())
-    if child.wait() == EXIT_ALREADY_SERVED:
-        return None
+    child.wait()
     reason = "\n".join(lines).removeprefix("psdb: ").removeprefix("Error: ")
     raise OpenError(f"cannot open {directory}: {reason or f'exit code {child.returncode}'}")
+
+
+@contextmanager
+def _showing_progress(directory: Path) -> Iterator[None]:
+    """Show the progress of a starting server on the terminal, if there is one."""
+    done = threading.Event()
+
+    def show() -> None:
+        patience = _patience(directory, "starting")
+        while not done.wait(INTERVAL_SECONDS):
+            patience.has_run_out()
+
+    if is_terminal():
+        threading.Thread(target=show, name="psdb-progress", daemon=True).start()
+    try:
+        yield
+    finally:
+        done.set()
 
 
 def _reap(child: subprocess.Popen[bytes]) -> None:

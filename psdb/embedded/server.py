@@ -9,33 +9,51 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from psdb.cli.messages import print_error
 from psdb.cli.options import as_document, build_up_parser, parse
 from psdb.embedded import directory as files
 from psdb.embedded.leases import Leases
+from psdb.launch import data_directory
 from psdb.launch.serve import serve
+from psdb_base.errors import MongoError
 from psdb_server.auth.accounts import Name
 from psdb_server.auth.ephemeral import WithEphemeralUser
 from psdb_server.node import Node
 from psdb_store.files.durable import replace_file
+from psdb_world.file_lock import FileIdentity
 from psdb_world.real import RealDisk
 
 _SECRET_BYTES: Final = 32
 
 
-def run(directory: Path, *, temporary: bool) -> int:
+def is_usable(directory: Path) -> bool:
+    """Return whether the directory is empty or whole, or else print the reason."""
+    try:
+        data_directory.require_whole(directory, "one process")
+    except (data_directory.DirectoryError, MongoError, OSError, ValueError) as error:
+        print_error(str(error))
+        return False
+    return True
+
+
+def run(directory: Path, lock: FileIdentity, *, temporary: bool) -> int:
     """Serve a directory whose lock this process holds, and return the exit code."""
     with suppress(OSError):
         (directory / files.LOG).replace(directory / files.PREVIOUS_LOG)
+    RealDisk().open(str(directory / files.LOG)).close()  # with the directory's owner
     arguments = ["up", f"--dbpath={directory}", f"--logpath={directory / files.LOG}"]
     arguments += ["--port=0", f"--bind_ip={files.HOST}", "--quiet", "--auth"]
     arguments += ["--setParameter", "enableLocalhostAuthBypass=false"]
     if temporary:  # the data does not outlive the process
         arguments += ["--durability", "none"]
     options = parse(arguments, build_up_parser())
-    return serve(options, as_document(options, arguments), partial(_serve_leases, directory))
+    host = partial(_serve_leases, directory, lock)
+    return serve(options, as_document(options, arguments), host, is_checked=True)
 
 
-async def _serve_leases(directory: Path, router: Node, port: int, stopped: asyncio.Event) -> None:
+async def _serve_leases(
+    directory: Path, lock: FileIdentity, router: Node, port: int, stopped: asyncio.Event
+) -> None:
     """Admit the directory's owner, and return when the server should stop."""
     secrets = router.world.secrets
     password, request, reply = (secrets(_SECRET_BYTES).hex() for _ in range(3))
@@ -49,6 +67,7 @@ async def _serve_leases(directory: Path, router: Node, port: int, stopped: async
     _report_ready(directory / files.LOG)
     await stopped.wait()
     with suppress(OSError):
+        lock.check()  # otherwise the file is that of another server
         published.unlink()
     granting.cancel()
 

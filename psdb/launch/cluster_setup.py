@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Final, TypeAlias, TypeVar
 
@@ -41,29 +42,38 @@ class SetupSteps:
         run: Sends a command to a server.
         deadline: Returns the event loop time by which a step that starts now must succeed.
         poll_seconds: The delay between attempts.
+        is_progressing: Returns whether a server is still starting, which postpones the deadline.
     """
 
-    def __init__(self, run: RunCommand, deadline: Callable[[], float], poll_seconds: float) -> None:
+    def __init__(
+        self,
+        run: RunCommand,
+        deadline: Callable[[], float],
+        poll_seconds: float,
+        is_progressing: Callable[[], bool] = lambda: False,
+    ) -> None:
         self._run = run
+        self._is_progressing = is_progressing
         self._deadline = deadline
         self._poll_seconds = poll_seconds
 
     async def retry(self, goal: str, attempt: Callable[[], Awaitable[T | None]]) -> T:
         """Repeat an attempt until it neither fails nor returns None, and return its result."""
         reason = "no response"
-        try:
-            async with asyncio.timeout_at(self._deadline()):
-                while True:
-                    try:
-                        result = await attempt()
-                    except MongoError as error:
-                        reason = str(error)
-                    else:
-                        if result is not None:
-                            return result
-                    await asyncio.sleep(self._poll_seconds)
-        except TimeoutError:
-            raise BootstrapTimeoutError(f"timed out waiting for {goal}: {reason}") from None
+        while True:
+            with suppress(TimeoutError):
+                async with asyncio.timeout_at(self._deadline()):
+                    while True:
+                        try:
+                            result = await attempt()
+                        except MongoError as error:
+                            reason = str(error)
+                        else:
+                            if result is not None:
+                                return result
+                        await asyncio.sleep(self._poll_seconds)
+            if not self._is_progressing():
+                raise BootstrapTimeoutError(f"timed out waiting for {goal}: {reason}")
 
     async def wait_for_server(self, host: str) -> Document:
         """Return the server's `hello` response."""
@@ -128,6 +138,7 @@ class ClusterBootstrap:
         poll_seconds: The delay between attempts.
         greeting: The connection handshake. With `--auth` it must authenticate as a cluster member.
         user: The name and password of the first administrator.
+        is_progressing: See `SetupSteps`.
     """
 
     def __init__(
@@ -140,6 +151,7 @@ class ClusterBootstrap:
         poll_seconds: float = POLL_SECONDS,
         greeting: Handshake = AS_CLIENT,
         user: tuple[str, str] | None = None,
+        is_progressing: Callable[[], bool] = lambda: False,
     ) -> None:
         self._greeting = greeting
         self._first_user = user
@@ -148,7 +160,10 @@ class ClusterBootstrap:
         self._seconds = seconds
         self._start_routers = start_routers
         self._steps = SetupSteps(
-            self._command, lambda: asyncio.get_running_loop().time() + seconds, poll_seconds
+            self._command,
+            lambda: asyncio.get_running_loop().time() + seconds,
+            poll_seconds,
+            is_progressing,
         )
 
     async def form(self) -> None:

@@ -6,43 +6,19 @@ across restarts. A restart may add shards, routers or members, but cannot remove
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Final
 
 from msgspec import Struct
-from msgspec.structs import asdict
 
-from psdb.launch import data_directory
+from psdb.launch import cluster_file, data_directory, roster
+from psdb.launch.cluster_file import FILE, HOST, KEY_FILE, Process
 from psdb.launch.key_file import write_key
 from psdb.launch.shape import Shape
-from psdb_store.files.durable import make_durable_dirs, replace_file
-from psdb_world.real import real_world
+from psdb_store.files.durable import make_durable_dirs
+from psdb_world.real import RealDisk
 
-FILE: Final = data_directory.CLUSTER_FILE
-KEY_FILE: Final = "cluster.key"
-FORMAT: Final = 1
-HOST: Final = "127.0.0.1"
-
-
-class Process(Struct, frozen=True):
-    """One server process of the cluster.
-
-    Attributes:
-        name: The base name of its data directory and log file.
-        role: Its subcommand: `shardsvr`, `configsvr` or `router`.
-        replica_set: The name of its replica set; empty for a router.
-    """
-
-    name: str
-    role: str
-    replica_set: str
-    port: int
-
-    @property
-    def address(self) -> str:
-        return f"{HOST}:{self.port}"
+__all__ = ["HOST", "Layout", "Process"]
 
 
 class Layout(Struct, frozen=True):
@@ -58,7 +34,7 @@ class Layout(Struct, frozen=True):
         New processes get consecutive ports from `port` on, or ports from `free_port` if it is 0.
         Raises ValueError if the directory contains another kind of deployment or more processes.
         """
-        known = _read(dbpath)
+        known = cluster_file.read(dbpath)
         wanted = shape.processes()
         names = [name for name, _, _ in wanted]
         missing = [name for name in known if name not in names]
@@ -86,12 +62,20 @@ class Layout(Struct, frozen=True):
 
     def write(self, secrets: Callable[[int], bytes]) -> None:
         """Store the layout durably. A new cluster first gets a key generated from `secrets`."""
-        disk, dbpath = real_world().disk, self.dbpath.absolute()
+        disk, dbpath = RealDisk(), self.dbpath.absolute()
         make_durable_dirs(disk, str(dbpath))
-        if not (self.dbpath / FILE).exists():
+        if not (dbpath / FILE).exists():
             write_key(self.key_file, secrets)
-        document = {"format": FORMAT, "processes": [asdict(process) for process in self.processes]}
-        replace_file(disk, str(dbpath / FILE), f"{json.dumps(document, indent=1)}\n".encode())
+        if not (dbpath / roster.FILE).exists():
+            # Without a roster, a listed member that has never started would count as lost.
+            roster.record(disk, dbpath, self.member_names)
+        if list(cluster_file.read(dbpath).values()) != list(self.processes) or not self.processes:
+            cluster_file.write(dbpath, self.processes)
+
+    @property
+    def member_names(self) -> list[str]:
+        """The names of the processes that have data."""
+        return [process.name for process in self.processes if process.role != "router"]
 
     def of_role(self, role: str) -> list[Process]:
         return [process for process in self.processes if process.role == role]
@@ -146,15 +130,3 @@ def _next_port(port: int, taken: list[int]) -> int:
     while port in taken:
         port += 1
     return port
-
-
-def _read(dbpath: Path) -> dict[str, Process]:
-    try:
-        text = (dbpath / FILE).read_text(encoding="utf-8")
-    except FileNotFoundError:
-        return {}
-    document: dict[str, Any] = json.loads(text)
-    if document.get("format") != FORMAT:
-        raise ValueError(f"{dbpath / FILE} has format {document.get('format')}, not {FORMAT}")
-    rows = [Process(**row) for row in document["processes"]]
-    return {process.name: process for process in rows}

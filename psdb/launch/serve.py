@@ -7,10 +7,10 @@ import asyncio
 import os
 import sys
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias, cast
 
 from msgspec.structs import replace
 
@@ -19,7 +19,7 @@ from psdb.cli.exit_codes import EXIT_BAD_OPTIONS, EXIT_CANNOT_LISTEN, EXIT_CANNO
 from psdb.cli.failures import describe_listen_error
 from psdb.cli.messages import print_error
 from psdb.dashboard import child as dashboard
-from psdb.launch import access_warning, data_directory, first_user
+from psdb.launch import access_warning, activity, data_directory, first_user, roster
 from psdb.launch.build_info import build_info
 from psdb.launch.key_file import KeyFileError, read_keys
 from psdb_base.errors import MongoError
@@ -28,18 +28,19 @@ from psdb_base.values import Document
 from psdb_server.diagnostics.process_info import memory_total_bytes
 from psdb_server.diagnostics.stall_log import logging_stalls
 from psdb_server.node import Node
+from psdb_store.errors import StorageDamagedError
 from psdb_store.files import seed_marker
 from psdb_store.options import StoreOptions
 from psdb_wire.channel import LocalChannel
 from psdb_wire.rate_limit import RateLimiter
 from psdb_wire.server import Server
-from psdb_world import collector, descriptors, lifeline
+from psdb_world import collector, descriptors, lifeline, ownership
 from psdb_world.liveness import RealLiveness
 from psdb_world.log import Logger
 from psdb_world.log_writer import Output, RealLog
 from psdb_world.platforms import system
-from psdb_world.ports import World
-from psdb_world.real import FILES, RealClock, has_glibc, real_world
+from psdb_world.ports import Disk, World
+from psdb_world.real import FILES, RealClock, RealDisk, has_glibc, real_world
 from psdb_world.stalls import RealStallMonitor
 from psdb_world.tls import Tls, TlsError
 
@@ -64,13 +65,21 @@ class _Servers(NamedTuple):
             node.host = f"localhost:{port}"
 
 
-def serve(options: argparse.Namespace, document: Document, host: Host | None = None) -> int:
+def serve(
+    options: argparse.Namespace,
+    document: Document,
+    host: Host | None = None,
+    *,
+    is_checked: bool = False,
+) -> int:
     """Run a server until it receives a stop signal or `shutdown`, and return the exit code.
 
-    A `host` takes the place of the ready message and the dashboard.
+    A `host` takes the place of the ready message and the dashboard. `is_checked` means that the
+    caller has found the data directory to be whole.
     """
     if getattr(options, "dbpath", None):
         options.dbpath = str(Path(options.dbpath).absolute())
+        ownership.preserve(options.dbpath)
     if has_glibc():
         from psdb_world import heaps
 
@@ -84,6 +93,8 @@ def serve(options: argparse.Namespace, document: Document, host: Host | None = N
         sys.stderr.write(f"Error: cannot write the log {options.logpath}: {error.strerror}\n")
         return EXIT_FAILED
     try:
+        if options.command != "router" and (code := _check_directory(options, log, is_checked)):
+            return code
         keys = read_keys(options.keyFile) if options.keyFile else ()
         durable = getattr(options, "durability", None) != "none"
         tls = None if options.tls is None else Tls(options.tls)
@@ -112,6 +123,45 @@ def serve(options: argparse.Namespace, document: Document, host: Host | None = N
         log.flush()
         if stdout is not None:
             stdout.flush()
+
+
+def _check_directory(options: argparse.Namespace, output: RealLog, is_checked: bool) -> int:
+    """Return 0 if the server may start on its data directory, or else an exit code."""
+    dbpath = Path(options.dbpath)
+    kind: data_directory.Kind = "one process" if options.command == "up" else "server"
+    log = output.logger.bind(component="CONTROL", ctx="initandlisten")
+    try:
+        if is_checked or options.supervised:  # a supervisor checks all of its members at once
+            data_directory.check(dbpath, kind)
+        else:
+            with _reporting(options, log, "starting", data_directory.DISK):
+                data_directory.require_whole(dbpath, kind)
+    except ValueError as error:
+        sys.stderr.write(f"Error: {error}\n")
+        return EXIT_BAD_OPTIONS
+    except (data_directory.DirectoryError, MongoError, OSError) as error:
+        return _cannot_start(options, output, error)
+    return 0
+
+
+def _cannot_start(options: argparse.Namespace, output: RealLog, error: Exception) -> int:
+    message = str(error)
+    if isinstance(error, OSError):
+        message = f"cannot open the dbpath {options.dbpath}: {error}"
+    elif isinstance(error, StorageDamagedError):
+        message = f"{error}. {data_directory.remedy(Path(options.dbpath))}"
+    log = output.logger.bind(component="STORAGE", ctx="initandlisten")
+    log.fatal(28595, "Cannot start", error=message)
+    output.flush()
+    print_error(message)
+    return EXIT_CANNOT_OPEN
+
+
+def _reporting(
+    options: argparse.Namespace, log: Logger, phase: str, disk: Disk
+) -> AbstractContextManager[None]:
+    real = cast("RealDisk", disk)
+    return activity.reporting(log, phase, lambda: real.submitted, to_terminal=bool(options.logpath))
 
 
 class _TestFileError(Exception):
@@ -154,8 +204,6 @@ async def _serve(
     world = replace(world, connections_max=descriptors.server_limit(limit))
     log = world.log.bind(component="CONTROL", ctx="initandlisten")
     try:
-        if options.command != "router":
-            _prepare_directory(options)
         with collector.permanent():
             servers = _create_servers(world, options, document)
     except (MongoError, ValueError) as error:
@@ -171,13 +219,10 @@ async def _serve(
     LargeDocuments.building = collector.freezing
     Pause.submit = partial(world.disk.submit, "long calls")
     try:
-        await _start(servers, options)
+        with _reporting(options, log, "starting", world.disk):
+            await _start(servers, options)
     except (MongoError, OSError) as error:
-        log.bind(component="STORAGE").fatal(28595, "Cannot start", error=str(error))
-        output.flush()
-        context = f"cannot open the dbpath {options.dbpath}: " if isinstance(error, OSError) else ""
-        print_error(f"{context}{error}")
-        return EXIT_CANNOT_OPEN
+        return _cannot_start(options, output, error)
     collector.gc_freeze()
     descriptors.reserve_for_imports(FILES)
     front.server = server = Server(
@@ -197,12 +242,21 @@ async def _serve(
         await servers.stop()
         return EXIT_CANNOT_LISTEN
     servers.set_port(port)
-    _announce(log, options, port)
-    trimming = asyncio.create_task(_trim_memory(world))
-    with logging_stalls(world, servers.nodes):
-        await host(front, port, stopped)
-    trimming.cancel()
-    return await _stop(servers, log.bind(ctx="main"))
+    with _keeping_roster(options):
+        _announce(log, options, port)
+        trimming = asyncio.create_task(_trim_memory(world))
+        with logging_stalls(world, servers.nodes):
+            await host(front, port, stopped)
+        trimming.cancel()
+        with _reporting(options, log, "stopping", world.disk):
+            return await _stop(servers, log.bind(ctx="main"))
+
+
+def _keeping_roster(options: argparse.Namespace) -> AbstractContextManager[None]:
+    if options.command != "up":
+        return nullcontext()
+    dbpath = Path(options.dbpath)
+    return roster.keeping(dbpath, data_directory.member_names(dbpath, "one process"))
 
 
 async def _host(
@@ -219,12 +273,12 @@ async def _host(
     await dashboard.serve_until(stopped, options, f"127.0.0.1:{port}")
 
 
-def _prepare_directory(options: argparse.Namespace) -> None:
-    dbpath = Path(options.dbpath)
-    data_directory.check(dbpath, "one process" if options.command == "up" else "server")
-    marker = dbpath / seed_marker.NAME
-    if not getattr(options, "replSet", "") and os.path.lexists(marker):
-        marker.unlink()  # a standalone accepts writes, so its data is no longer disposable
+def _remove_seed_marker(options: argparse.Namespace) -> None:
+    """A standalone accepts writes, so its data is no longer disposable."""
+    if options.command != "router" and not getattr(options, "replSet", ""):
+        marker = Path(options.dbpath, seed_marker.NAME)
+        if os.path.lexists(marker):
+            marker.unlink()
 
 
 def _handle_signals(front: Node, output: RealLog, *, supervised: bool) -> asyncio.Event:
@@ -239,6 +293,7 @@ def _handle_signals(front: Node, output: RealLog, *, supervised: bool) -> asynci
 
 
 async def _start(servers: _Servers, options: argparse.Namespace) -> None:
+    _remove_seed_marker(options)
     await servers.start()
     if options.command == "up":
         config = LocalChannel(servers.nodes[1].handle, lambda: 0)

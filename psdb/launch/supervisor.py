@@ -10,7 +10,7 @@ import argparse
 import asyncio
 import signal
 import socket
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
 
@@ -21,7 +21,8 @@ from psdb.cli.argument_types import AutoRouterCount
 from psdb.cli.exit_codes import EXIT_BAD_OPTIONS, EXIT_CANNOT_LISTEN, EXIT_CANNOT_OPEN, EXIT_FAILED
 from psdb.cli.messages import print_error, print_line
 from psdb.dashboard import child as dashboard
-from psdb.launch import access_warning, first_user
+from psdb.launch import access_warning, data_directory, first_user, roster
+from psdb.launch.activity import INTERVAL_SECONDS, Patience
 from psdb.launch.child_arguments import command_line
 from psdb.launch.cluster_setup import AS_CLIENT, BootstrapTimeoutError, ClusterBootstrap
 from psdb.launch.fork_server import Child, ForkServer, Main
@@ -30,12 +31,14 @@ from psdb.launch.layout import HOST, Layout, Process
 from psdb.launch.shape import Shape
 from psdb_base.errors import MongoError
 from psdb_wire.handshake import member_handshake
+from psdb_world import ownership
 from psdb_world.platforms import system
-from psdb_world.real import real_world
+from psdb_world.real import RealDisk, real_world
 from psdb_world.tls import Tls, TlsError
 
 READY_SECONDS_MAX: Final = 60.0
 STOP_SECONDS_MAX: Final = 20.0
+"""These limits count from the last progress that a server has logged."""
 BACKOFF_SECONDS: Final = 0.2
 BACKOFF_SECONDS_MAX: Final = 10.0
 STABLE_SECONDS: Final = 30.0
@@ -48,6 +51,8 @@ def supervise(options: argparse.Namespace, shape: Shape, main: Main) -> int:
     """Run the cluster until a stop signal and return the exit code. Each server runs `main`."""
     dbpath = Path(options.dbpath).absolute()
     try:
+        data_directory.require_whole(dbpath, "processes")
+        ownership.preserve(str(dbpath))
         layout = Layout.plan(dbpath, shape, options.port, free_port)
         options.sharedPort = _shared_port(options, layout)
         layout.write(real_world().secrets)
@@ -61,6 +66,12 @@ def supervise(options: argparse.Namespace, shape: Shape, main: Main) -> int:
             )
         if options.tls is not None:
             Tls(options.tls)
+        for process in layout.processes:
+            if not layout.log(process).exists():
+                RealDisk().open(str(layout.log(process))).close()  # with the directory's owner
+    except (data_directory.DirectoryError, MongoError) as error:
+        print_error(str(error))
+        return EXIT_CANNOT_OPEN
     except (KeyFileError, TlsError, ValueError) as error:
         print_error(str(error))
         return EXIT_BAD_OPTIONS
@@ -108,6 +119,9 @@ class _Supervisor:
         self._ready = False
         self._code = 0
         self._signals = 0
+        self._logs = [layout.log(process) for process in layout.processes]
+        self._patience = Patience(self._logs, READY_SECONDS_MAX, "starting")
+        self._until_stopped = ExitStack()
 
     async def run(self) -> int:
         """Start and bootstrap the servers, then run until a stop is requested."""
@@ -119,19 +133,27 @@ class _Supervisor:
         bootstrap = self._bootstrap()
         formed = loop.create_task(bootstrap.form())
         stopped = loop.create_task(self._stopping.wait())
-        logs = [self._layout.log(process) for process in self._layout.processes]
-        bar = loop.create_task(recovery_bar.of_children(logs))
+        bar = loop.create_task(recovery_bar.of_children(self._logs))
+        watching = loop.create_task(self._watch_startup())
         formed.add_done_callback(lambda _: bar.cancel())
+        formed.add_done_callback(lambda _: watching.cancel())
         formed.add_done_callback(lambda _: stopped.cancel())
         try:
             await stopped
         except asyncio.CancelledError:
             await self._serve(bootstrap, formed)
         formed.cancel()
-        await self._stop()
+        with self._until_stopped:
+            await self._stop()
         self._fork_server.close()
         listening.cancel()
         return self._code
+
+    async def _watch_startup(self) -> None:
+        """Keep reading the logs, so that progress is shown, and timed when it happens."""
+        while True:
+            await asyncio.sleep(INTERVAL_SECONDS)
+            self._patience.has_run_out()
 
     def _bootstrap(self) -> ClusterBootstrap:
         """Create the bootstrap, which authenticates as a cluster member if there is a key."""
@@ -146,6 +168,7 @@ class _Supervisor:
             lambda: self._start("router"),
             greeting=member_handshake(world) if keys else AS_CLIENT,
             user=self._options.first_user,
+            is_progressing=lambda: not self._patience.has_run_out(),
         )
 
     def _start(self, *roles: str) -> None:
@@ -173,6 +196,8 @@ class _Supervisor:
             self._code = EXIT_FAILED
             return
         self._ready = True
+        keeping = roster.keeping(self._layout.dbpath, self._layout.member_names)
+        self._until_stopped.enter_context(keeping)
         tls = self._options.tls
         secure = tls is not None and tls.mode == "requireTLS"
         uri = self._layout.uri
@@ -244,18 +269,21 @@ class _Supervisor:
         await asyncio.gather(*self._monitors.values(), return_exceptions=True)
 
     async def _terminate(self, processes: list[Process]) -> None:
-        children = [
-            self._running[process.name] for process in processes if process.name in self._running
-        ]
-        for child in children:
-            child.terminate()
-        for child in children:
-            try:
-                async with asyncio.timeout(STOP_SECONDS_MAX):
+        children = {one: self._running[one.name] for one in processes if one.name in self._running}
+        await asyncio.gather(*(self._end(child, process) for process, child in children.items()))
+
+    async def _end(self, child: Child, process: Process) -> None:
+        """Stop a server, and kill it if its shutdown makes no progress."""
+        patience = Patience([self._layout.log(process)], STOP_SECONDS_MAX, "stopping")
+        child.terminate()
+        while not patience.has_run_out():
+            with suppress(TimeoutError):
+                async with asyncio.timeout(INTERVAL_SECONDS):
                     await child.wait()
-            except TimeoutError:
-                child.kill()
-                await child.wait()
+                    return
+        print_error(f"{process.name} makes no progress in its shutdown; killing it")
+        child.kill()
+        await child.wait()
 
 
 def _last_line(log: Path) -> str:

@@ -30,6 +30,8 @@ REAL_WORLD = {
     "lib/psdb_world/log_writer.py",
     "lib/psdb_world/platforms/posix.py",
     "lib/psdb_world/platforms/windows.py",
+    "lib/psdb_world/ownership.py",
+    "lib/psdb_world/read_only_disk.py",
     "lib/psdb_world/real.py",
     "lib/psdb_world/stalls.py",
     "lib/psdb_world/standby.py",
@@ -86,7 +88,12 @@ SYNC = {
 }
 """A client of two deployments, with its own threads and directory."""
 CLIENTS = (
-    {"psdb/cli/progress.py", "psdb/mongod/daemon.py", "psdb/tools/status.py"}
+    {
+        "psdb/cli/progress.py",
+        "psdb/launch/activity.py",
+        "psdb/mongod/daemon.py",
+        "psdb/tools/status.py",
+    }
     | DASHBOARD
     | EMBEDDED
     | SYNC
@@ -132,7 +139,10 @@ BANNED_IMPORTS = {
     "pickle": set(),
     "random": {"lib/psdb_world/ports.py"},
     "secrets": REAL_WORLD | SYNC | NOTATION,
-    "shutil": REAL_WORLD | TESTS | EMBEDDED | {"psdb/launch/fork_server.py"},
+    "shutil": REAL_WORLD
+    | TESTS
+    | EMBEDDED
+    | {"psdb/launch/fork_server.py", "psdb/recovery/restore.py"},
     "socket": REAL_WORLD | PROCESS | TESTS | EMBEDDED,
     "subprocess": PROCESS
     | {"lib/psdb_world/platforms/windows.py"}
@@ -153,7 +163,7 @@ BANNED_IMPORTS = {
         | EMBEDDED
         | DASHBOARD
         | SYNC
-        | {"psdb/container/initdb.py", "psdb/mongod/system_log.py"}
+        | {"psdb/container/initdb.py", "psdb/launch/activity.py", "psdb/mongod/system_log.py"}
     ),
     "time": REAL_WORLD | NOTATION | CLIENTS | SCRIPTS,
     "uuid": set(),

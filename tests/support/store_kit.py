@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
@@ -182,8 +183,9 @@ def check_lines(disk: SimDisk, *, running: bool = False) -> None:
         newest = max(path for path in files if "/journal/" in path and path.endswith(".jsonl"))
         files[newest] = files[newest].rstrip(b" ")
     for path, data in files.items():
-        if path.endswith(".lock"):
-            continue
+        dbpath, _, below = re.match(r"(.*?)(/data/|/sessions/|$)(.*)", path[1:]).groups()
+        if path.endswith(".lock") or (below and f"/{dbpath}/manifest.json" not in files):
+            continue  # what an interrupted first checkpoint left stays until the next one
         assert data.endswith(b"\n") or not data, path
         for line in data.splitlines():
             assert type(json.loads(line)) is dict

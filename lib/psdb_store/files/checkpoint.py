@@ -49,7 +49,7 @@ from psdb_store.files.file_writer import (
     file_fields,
     remove_file_and_empty_directories,
 )
-from psdb_store.files.manifest import NAME, document_fragment, manifest_line
+from psdb_store.files.manifest import NAME, document_fragment, empty, line_of, manifest_line
 from psdb_store.files.session_file import SessionFile
 from psdb_store.log.segments import Position
 from psdb_store.records.catalog import collection_fields
@@ -99,7 +99,12 @@ class Checkpointer:
     """
 
     def __init__(
-        self, engine: Engine, position: Position, next_file: int, session_file: SessionFile
+        self,
+        engine: Engine,
+        position: Position,
+        next_file: int,
+        session_file: SessionFile,
+        obsolete: list[str],
     ) -> None:
         self._engine = engine
         self._disk = engine.world.disk
@@ -112,7 +117,7 @@ class Checkpointer:
         self._lock = asyncio.Lock()
         self._abandoned = False
         self._pins = 0
-        self._deferred: list[str] = []
+        self._deferred = obsolete  # removed after the next checkpoint
 
     async def pin(self) -> tuple[bytes, Callable[[], None]]:
         """Return the manifest line, and keep its files until the returned function is called.
@@ -122,8 +127,12 @@ class Checkpointer:
         """
         self._pins += 1
         path = f"{self._dbpath}/{NAME}"
+
+        def read() -> bytes:
+            return self._disk.read(path) if self._disk.exists(path) else line_of(empty())
+
         try:
-            data: bytes = await self._disk.submit(THREAD, lambda: self._disk.read(path))
+            data: bytes = await self._disk.submit(THREAD, read)
         except BaseException:
             self._unpin()
             raise
@@ -142,6 +151,7 @@ class Checkpointer:
             await self._catalog_committed()
             rewrites = any(c.rewrite for c in self._engine.catalog.all())
             if self._engine.state.applier.applied == self.position and not rewrites:
+                await self._engine.member.record(self.position.index)
                 return
             capture = self._capture()
             try:
@@ -151,6 +161,7 @@ class Checkpointer:
                 raise
             self.position = capture.position
             self.count += 1
+            await self._engine.member.record(self.position.index)
             await self._make_evictable(capture)
             await self._remove([file.path for file in capture.discarded] + replaced)
             await self._engine.log_reader.trim(self.position.index)

@@ -34,6 +34,7 @@ if TYPE_CHECKING:
 FORMAT: Final = 1
 NAME: Final = re.compile(r"\d{8}\.jsonl")
 THREAD: Final = "checkpoint"
+BLOCK_BYTES: Final = 1024 * 1024
 
 _RECORD: Final = b'"rid":%d,"o":%b}'
 _RID_AT: Final = PREFIX_BYTES + len('"rid":')

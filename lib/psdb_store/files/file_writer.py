@@ -6,9 +6,9 @@ import posixpath
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
-from psdb_store.files.data_file import NAME, THREAD, DataFile
-from psdb_store.files.manifest import NAME as MANIFEST_NAME
-from psdb_store.log.hard_state import NAME as MEMBER_NAME
+from psdb_store.files.data_file import THREAD, DataFile, truncate_excess
+from psdb_store.files.inventory import METADATA, Inventory, data_paths
+from psdb_store.files.manifest import files_of
 from psdb_store.records.record_cache import CachedFile
 
 if TYPE_CHECKING:
@@ -16,7 +16,6 @@ if TYPE_CHECKING:
     from psdb_world.ports import Disk
 
 PIECE_BYTES: Final = 1024 * 1024
-_TEMPORARY_FILES: Final = (f"{MANIFEST_NAME}.tmp", f"{MEMBER_NAME}.tmp")
 
 
 class FileWriter:
@@ -115,24 +114,20 @@ def remove_file_and_empty_directories(disk: Disk, dbpath: str, path: str) -> Non
         directory = posixpath.dirname(directory)
 
 
-def remove_orphans(disk: Disk, dbpath: str, listed: list[dict[str, Any]]) -> None:
-    """Remove the leftovers of interrupted checkpoints: temporary files and unlisted data files.
+def remove_leftovers(disk: Disk, inventory: Inventory) -> None:
+    """Remove what interrupted checkpoints left behind, as far as the manifest proves that.
 
-    Args:
-        listed: The manifest's file entries.
+    These are temporary files, unlisted data files, and bytes beyond a file's valid length.
     """
-    for name in disk.list(dbpath):
-        if name in _TEMPORARY_FILES:
-            disk.remove(f"{dbpath}/{name}")
-    known = {file["path"]: True for file in listed}
-    for path in [*_paths(disk, dbpath, "data", 2), *_paths(disk, dbpath, "sessions", 0)]:
-        if NAME.fullmatch(posixpath.basename(path)) and path not in known:
+    dbpath = inventory.dbpath
+    for name in METADATA:
+        if disk.exists(f"{dbpath}/{name}.tmp"):
+            disk.remove(f"{dbpath}/{name}.tmp")
+    if not inventory.has_manifest:
+        return
+    sizes = {file["path"]: file["bytes"] for file in files_of(inventory.manifest)}
+    for path, size in sizes.items():
+        truncate_excess(disk, f"{dbpath}/{path}", size)
+    for path in data_paths(disk, dbpath):
+        if path not in sizes:
             remove_file_and_empty_directories(disk, dbpath, path)
-
-
-def _paths(disk: Disk, dbpath: str, directory: str, depth: int) -> list[str]:
-    """Return the paths that are `depth` directory levels below a directory."""
-    paths = [f"{directory}/{name}" for name in disk.list(f"{dbpath}/{directory}")]
-    if not depth:
-        return paths
-    return [path for inner in paths for path in _paths(disk, dbpath, inner, depth - 1)]

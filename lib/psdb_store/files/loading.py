@@ -33,7 +33,6 @@ from psdb_store.files.data_file import (
     check_header,
     line_parser,
     parse_ids,
-    truncate_excess,
     verify,
 )
 from psdb_store.files.document_json import id_keys, read_document, read_plain
@@ -58,13 +57,9 @@ _BATCH_BYTES: Final = 32 * 1024
 async def open_data_file(
     disk: Disk, record_cache: RecordCache, entry: dict[str, Any], options: StoreOptions
 ) -> DataFile:
-    """Verify a file listed in the manifest and truncate it to its valid length.
-
-    Raises StorageDamagedError if it is corrupt.
-    """
+    """Verify a file listed in the manifest. Raises StorageDamagedError if it is corrupt."""
     path = record_cache.full_path(entry["path"])
     digest = await verify(disk, path, entry, options.block_bytes)
-    await disk.submit(THREAD, lambda: truncate_excess(disk, path, entry["bytes"]))
     cached_file = CachedFile(record_cache, entry["path"])
     return DataFile(entry["path"], cached_file, entry["bytes"], entry["lines"], digest)
 
@@ -164,7 +159,6 @@ async def load_collection(
     except Exception:
         await verify(disk, path, entry, options.block_bytes)  # raises with the corrupt line
         raise
-    await disk.submit(THREAD, lambda: truncate_excess(disk, path, entry["bytes"]))
     with freezing():
         loader.finish(fields["dataSize"] if lazy else 0)
     record_cache.make_room(0)

@@ -73,6 +73,11 @@ def position_of(manifest: dict[str, Any]) -> Position:
     return Position(manifest["index"], manifest["term"], manifest["hash"])
 
 
+def time_of(manifest: dict[str, Any]) -> Timestamp:
+    stamp = manifest["time"]["$timestamp"]
+    return Timestamp(stamp["t"], stamp["i"])
+
+
 def membership_of(manifest: dict[str, Any]) -> tuple[int, Document] | None:
     """Return the log index and document of a manifest's replica set configuration, if any.
 
@@ -102,7 +107,18 @@ def files_of(manifest: dict[str, Any]) -> list[dict[str, Any]]:
 
 def is_data_path(path: str) -> bool:
     """Return whether a manifest path stays inside the `data` or `sessions` directory."""
-    return path.startswith(("data/", "sessions/")) and ".." not in path.split("/")
+    return path.startswith(("data/", "sessions/")) and is_inside(path)
+
+
+def is_inside(path: str) -> bool:
+    """Return whether a relative path stays inside the data directory."""
+    return ".." not in path.split("/")
+
+
+def line_of(manifest: dict[str, Any]) -> bytes:
+    """Return the line of a manifest that was parsed, and possibly changed."""
+    fields = {name: value for name, value in manifest.items() if name != "c"}
+    return seal(orjson.dumps({"psdb": "manifest", "format": FORMAT} | fields)[1:])
 
 
 def manifest_line(

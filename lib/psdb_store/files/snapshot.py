@@ -12,7 +12,7 @@ look like the leftovers of an interrupted checkpoint. Installation has three ste
 
 If startup finds a `.new` segment that continues from the manifest's position, it performs step 3.
 Any other `.new` segment is from an installation that never reached step 2, and is removed (see
-`finish_install`).
+`read_journal`).
 """
 
 from __future__ import annotations
@@ -21,7 +21,6 @@ import posixpath
 from collections.abc import Callable
 from typing import Any, Final
 
-import orjson
 from msgspec import Struct
 
 from psdb_base.errors import Code, MongoError
@@ -34,17 +33,18 @@ from psdb_store.files.manifest import (
     entry_format_of,
     files_of,
     is_data_path,
+    line_of,
     position_of,
     with_normalized_paths,
 )
 from psdb_store.log.journal import THREAD as JOURNAL_THREAD
-from psdb_store.log.lines import seal
 from psdb_store.log.recovery import NEW_SUFFIX
-from psdb_store.log.segments import Position, Segment, header_line, segment_name
-from psdb_store.records.catalog import Catalog
+from psdb_store.log.segments import Position, first_segment, header_line
 from psdb_world.ports import DiskFile
 
 THREAD: Final = "snapshot"
+WITH_LOG: Final = "log"
+"""The value of a backup's commands with which it takes the log instead of a new checkpoint."""
 
 
 class PinnedSnapshot(Struct):
@@ -91,10 +91,8 @@ class PinnedSnapshot(Struct):
 
 
 async def pin(engine: Engine) -> PinnedSnapshot:
-    """Pin the latest checkpoint, running one first if there is none."""
+    """Pin the latest checkpoint, which is empty if none has run, and the log after it."""
     checkpointer = engine.checkpointer
-    if checkpointer.position.index == 0:
-        await engine.checkpoint()
     # Pin the log before reading the manifest: a checkpoint that finishes meanwhile must not trim
     # the entries that follow the snapshot.
     unpin_log = engine.log_reader.pin(checkpointer.position.index)
@@ -218,23 +216,13 @@ class IncomingSnapshot:
         The old engine is closed, and its collections are marked as dropped so that their cursors
         fail.
         """
-        old = self._engine
-        await old.close(save=False)
-        await self._disk.submit(THREAD, lambda: None)  # drain another snapshot's pending write
-        await self._disk.submit(JOURNAL_THREAD, self._switch)
-        _mark_dropped(old.catalog)
-        return await Engine.open(old.world, old.dbpath, clock=old.clock, options=old.options)
+        return await _reopen(self._engine, self._switch)
 
     def _switch(self) -> None:
         directory = f"{self._engine.dbpath}/journal"
-        before = self.position
-        segment = Segment(
-            segment_name(before.index + 1),
-            before,
-            None,
-            self._engine.world.clock.now_ms(),
-            format=entry_format_of(self.manifest),
-        )
+        self._engine.member.lower_log_end(self.position.index)
+        wall_ms = self._engine.world.clock.now_ms()
+        segment = first_segment(self.position, wall_ms, entry_format_of(self.manifest))
         path = f"{directory}/{segment.name}{NEW_SUFFIX}"
         file = self._disk.open(path)
         file.truncate(0)
@@ -242,16 +230,23 @@ class IncomingSnapshot:
         file.fdatasync()
         file.close()
         self._disk.fsync_dir(directory)
-        line = seal(orjson.dumps(self.manifest)[1:])
-        replace_file(self._disk, f"{self._engine.dbpath}/{NAME}", line)
+        replace_file(self._disk, f"{self._engine.dbpath}/{NAME}", line_of(self.manifest))
 
 
-def _mark_dropped(catalog: Catalog) -> None:
-    for c in catalog.all():
+async def _reopen(old: Engine, replace_files: Callable[[], None]) -> Engine:
+    """Close an engine without saving, replace its files, and return a newly opened engine."""
+    disk = old.world.disk
+    await old.close(save=False, keep_lock=True)
+    try:
+        await disk.submit(THREAD, lambda: None)  # drain another snapshot's pending write
+        await disk.submit(JOURNAL_THREAD, replace_files)
+    finally:
+        old.release_lock()
+    for c in old.catalog.all():
         c.dropped = True
+    return await Engine.open(old.world, old.dbpath, clock=old.clock, options=old.options)
 
 
 def _parse(line: bytes) -> dict[str, Any]:
     manifest = parse_metadata_line("the snapshot's manifest", line, "manifest", FORMAT)
-    del manifest["c"]  # the checksum
     return with_normalized_paths(manifest)

@@ -1,20 +1,38 @@
-"""Raft's hard state, `member.json`: the member id, current term and vote.
+"""`member.json`: Raft's hard state, and how far the member's logs are known to reach.
 
-The file is `{"c":…,"psdb":"member","format":1,"id":…,"term":…,"vote":…}` and is replaced
-atomically. The id is random and generated once, so a wiped data directory is a different member. A
-copied directory is also a different member, and must take a new id.
+The file is a single line and is replaced atomically. The id is random and generated once, so a
+wiped data directory is a different member. A copied directory is also a different member, and must
+take a new id.
+
+A log cannot show that its own end is missing. `logEnd` is therefore raised with each new segment
+and checkpoint, and lowered before entries are removed. Invariant: the durable log, or the manifest,
+reaches `logEnd`. `localLogEnd` does the same for the subdirectory `local`.
 """
 
 from __future__ import annotations
 
-from typing import Final
+from functools import partial
+from typing import Any, Final
 
 from psdb_store.files.durable import metadata_line, read_metadata_file, replace_file
-from psdb_world.ports import World
+from psdb_world.ports import Disk, World
 
 FORMAT: Final = 1
 NAME: Final = "member.json"
 THREAD: Final = "journal"
+LOG_END: Final = "logEnd"
+LOCAL_LOG_END: Final = "localLogEnd"
+_FIELDS: Final = ("id", "term", "vote", LOG_END, LOCAL_LOG_END)
+
+
+def read_member(disk: Disk, dbpath: str) -> dict[str, Any] | None:
+    """Return the fields of `member.json`, or None if it does not exist."""
+    fields = read_metadata_file(disk, f"{dbpath}/{NAME}", "member", FORMAT)
+    return None if fields is None else {name: fields[name] for name in _FIELDS if name in fields}
+
+
+def member_line(fields: dict[str, Any]) -> bytes:
+    return metadata_line("member", FORMAT, fields)
 
 
 class HardState:
@@ -25,21 +43,18 @@ class HardState:
         vote: Id of the member voted for in the current term, if any.
     """
 
-    def __init__(self, world: World, path: str, id_: str, term: int, vote: str | None) -> None:
-        self._disk = world.disk
-        self._path = path
-        self.id = id_
-        self.term = term
-        self.vote = vote
+    def __init__(self, disk: Disk, dbpath: str, fields: dict[str, Any]) -> None:
+        self._disk = disk
+        self._path = f"{dbpath}/{NAME}"
+        self._stored = fields  # only the journal thread changes it
+        self.id: str = fields["id"]
+        self.term: int = fields["term"]
+        self.vote: str | None = fields["vote"]
 
     @classmethod
-    async def open(cls, world: World, dbpath: str) -> HardState:
-        """Read the file, or create it in a new data directory."""
-        path = f"{dbpath}/{NAME}"
-        fields = read_metadata_file(world.disk, path, "member", FORMAT)
-        if fields is not None:
-            return cls(world, path, fields["id"], fields["term"], fields["vote"])
-        member = cls(world, path, world.random.uuid().hex(), 0, None)
+    async def create(cls, world: World, dbpath: str) -> HardState:
+        """Create the file in a new data directory."""
+        member = cls(world.disk, dbpath, {"id": world.random.uuid().hex(), "term": 0, "vote": None})
         await member._save()
         return member
 
@@ -55,5 +70,24 @@ class HardState:
 
     async def _save(self) -> None:
         fields = {"id": self.id, "term": self.term, "vote": self.vote}
-        data = metadata_line("member", FORMAT, fields)
-        await self._disk.submit(THREAD, lambda: replace_file(self._disk, self._path, data))
+        await self._disk.submit(THREAD, partial(self._store, fields))
+
+    async def record(self, index: int, field: str = LOG_END) -> None:
+        """Durably record that a log reaches `index`."""
+        if index > self._stored.get(field, 0):
+            await self._disk.submit(THREAD, partial(self.raise_log_end, index, field))
+
+    def raise_log_end(self, index: int, field: str = LOG_END) -> None:
+        """Like `record`, for code that runs on the journal thread."""
+        if index > self._stored.get(field, 0):
+            self._store({field: index})
+
+    def lower_log_end(self, index: int) -> None:
+        """Permit the removal of the entries after `index`. Runs on the journal thread."""
+        if index < self._stored.get(LOG_END, 0):
+            self._store({LOG_END: index})
+
+    def _store(self, changes: dict[str, Any]) -> None:
+        fields = self._stored | changes
+        replace_file(self._disk, self._path, member_line(fields))
+        self._stored = fields

@@ -28,6 +28,7 @@ from psdb_base.offset_index import OffsetIndex
 from psdb_store.errors import disk_failure, newer_format
 from psdb_store.files.durable import replace_file
 from psdb_store.latch import Latch
+from psdb_store.log.hard_state import HardState
 from psdb_store.log.lines import has_valid_checksum, line_hash, seal, seal_parts
 from psdb_store.log.sealing import HASH_THREAD, LINK, SealingQueue, Unsealed
 from psdb_store.log.segment_reader import SegmentReader
@@ -89,7 +90,9 @@ class Journal:
         segments: list[Segment],
         file: DiskFile,
         end: Position,
+        member: HardState,
     ) -> None:
+        self._member = member
         self._disk = world.disk
         self._clock = world.clock
         self._directory = directory
@@ -411,6 +414,7 @@ class Journal:
             target.write(head)
             _append_synced(target, data)
             disk.fsync_dir(directory)
+            self._member.raise_log_end(first)
             file.close()
             return target
 
@@ -506,6 +510,15 @@ class Journal:
         await self.settle()
         if self.failure is not None or self.durable.index <= end.index:
             return
+        try:
+            await self._remove_after(end)
+        except OSError as error:
+            self._fail(error)
+            return
+        self.durable, self._marked_index = end, -1
+
+    async def _remove_after(self, end: Position) -> None:
+        await self._disk.submit(THREAD, partial(self._member.lower_log_end, end.index))
         while self.segments[-1].before.index > end.index:
             removed = self.segments.pop()
             await self._disk.submit(THREAD, self._last_remover(removed.name))
@@ -521,12 +534,7 @@ class Journal:
             file.fdatasync()
             return file
 
-        try:
-            self._file = await self._disk.submit(THREAD, work)
-        except OSError as error:
-            self._fail(error)
-            return
-        self.durable, self._marked_index = end, -1
+        self._file = await self._disk.submit(THREAD, work)
 
     async def _offset_of(self, segment: Segment, index: int) -> int:
         """Return the offset of an entry in a segment, or the segment's size if it is absent."""

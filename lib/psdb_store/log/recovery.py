@@ -1,14 +1,19 @@
-"""Crash recovery of the write-ahead log: verify it, truncate a torn tail, report corruption."""
+"""Crash recovery of the write-ahead log: verify it, truncate a torn tail, report corruption.
+
+`read_journal` only reads. `open_journal` then makes the changes that it has found to be safe.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import posixpath
+from functools import partial
 from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from psdb_store.errors import StorageDamagedError
+from psdb_store.log.hard_state import HardState
 from psdb_store.log.journal import THREAD, Journal
 from psdb_store.log.segments import (
     FORMAT,
@@ -21,9 +26,9 @@ from psdb_store.log.segments import (
     check_torn_tail,
     entry_index,
     entry_term,
+    first_segment,
     header_line,
     parse_header,
-    segment_name,
 )
 from psdb_store.options import StoreOptions
 from psdb_store.records.catalog import Catalog
@@ -34,57 +39,101 @@ NEW_SUFFIX: Final = ".new"
 _HEADER_BYTES_MAX: Final = 4096
 
 
-class RecoveredJournal(Struct, frozen=True):
-    """The result of recovering the log.
+class JournalContents(Struct):
+    """The verified part of a log.
 
     Attributes:
-        journal: The journal, ready for appends.
-        lines: The verified entry lines after `base`, without newlines.
         base: The manifest's log position.
+        end: The position of the last valid entry.
+        segments: The chain of segments, each with its valid size. Empty if there is no log yet.
+        lines: The entry lines after `base`, without newlines.
         commit: The highest commit index recorded in the log.
-        cut: The file, line and reason if a torn tail was truncated, otherwise None.
+        cut: The file, line and reason of a torn tail, if there is one.
+        obsolete: The names of the files that are not part of the log.
+        is_installing: The only segment still has the name of an interrupted snapshot installation.
     """
 
-    journal: Journal
-    lines: list[bytes]
     base: Position
-    commit: int
-    cut: tuple[str, int, str] | None
+    end: Position
+    segments: list[Segment] = field(default_factory=list)
+    lines: list[bytes] = field(default_factory=list)
+    commit: int = 0
+    cut: tuple[str, int, str] | None = None
+    obsolete: list[str] = field(default_factory=list)
+    is_installing: bool = False
 
 
-async def open_journal(
-    world: World, directory: str, options: StoreOptions, base: Position
-) -> RecoveredJournal:
-    """Recover the journal in `directory`. Entries up to `base` are already checkpointed.
+async def refresh_journal(disk: Disk, directory: str) -> None:
+    """Sync the bytes that a killed process may have left, because recovery will rely on them.
+
+    Only the last segment can have any: each segment is durable before the next one starts.
+    """
+    newest = [name for name in disk.list(directory) if NAME.fullmatch(name)][-1:]
+
+    def refresh() -> None:
+        for name in newest:
+            disk.refresh(f"{directory}/{name}")
+
+    await disk.submit(THREAD, refresh)
+
+
+async def read_journal(
+    disk: Disk, directory: str, base: Position, has_manifest: bool
+) -> JournalContents:
+    """Verify the journal in `directory`. Entries up to `base` are already checkpointed.
 
     Raises StorageDamagedError if durable data is corrupt or missing.
     """
+    contents = JournalContents(base, base)
+    names = [name for name in disk.list(directory) if NAME.fullmatch(name)]
+    for name in disk.list(directory):
+        if name.endswith(NEW_SUFFIX):
+            path = f"{directory}/{name}"
+            segment = parse_header(path, _first_line(disk, path))
+            if segment is None or segment.before != base or not has_manifest:
+                contents.obsolete.append(name)  # the installation never replaced the manifest
+                continue
+            segment.size = _size(disk, path)
+            contents.segments, contents.is_installing = [segment], True
+    if contents.is_installing:
+        contents.obsolete += names
+        return contents
+    torn = _read_headers(disk, directory, names, contents)
+    if contents.segments:
+        await _scan(disk, directory, contents, torn, has_manifest)
+    elif base.index:
+        if torn:
+            raise StorageDamagedError(f"{directory}/{torn[0]}", 1, "the header line is missing")
+        raise StorageDamagedError(directory, 0, "the journal is missing")
+    for name in torn:
+        path = f"{directory}/{name}"
+        probe = Scan(contents.end, base, bad=(path, 1, 0, "the header line is damaged"))
+        check_torn_tail(probe, [disk.read(path)], base.index)
+        contents.obsolete.append(name)
+        if contents.segments and contents.cut is None:
+            contents.cut = path, 1, "the header line is incomplete"
+    return contents
+
+
+async def open_journal(
+    world: World,
+    directory: str,
+    options: StoreOptions,
+    contents: JournalContents,
+    member: HardState,
+) -> Journal:
+    """Remove what is not part of the log, and return the journal, ready for appends."""
     disk = world.disk
     disk.make_dirs(directory)
-    finish_install(disk, directory, base)
-    # A killed process may have left unsynced bytes, and recovery is about to rely on them. Only the
-    # last segment can have any: each segment is durable before the next one starts.
-    newest = [f"{directory}/{name}" for name in disk.list(directory) if NAME.fullmatch(name)][-1:]
-
-    def refresh() -> None:
-        for path in newest:
-            disk.refresh(path)
-
-    await disk.submit(THREAD, refresh)
-    segments, torn = _read_headers(disk, directory, base)
-    if not segments:
-        if base.index:
-            path = f"{directory}/{torn[0]}" if torn else directory
-            raise StorageDamagedError(path, 1 if torn else 0, "the journal's header is missing")
-        _remove_torn(disk, directory, torn, base, base)
-        torn = []
-        first = _first_segment(world, directory, FORMAT if options.alone else 1)
-        segments = [first]
-    start = _start_segment(segments, base, directory)
-    scan = Scan(segments[start].before, base.index)
-    cut = await _scan(disk, directory, segments, start, scan, base, torn)
-    _check_base(scan, segments[start], directory, base)
+    for name in contents.obsolete:
+        disk.remove(f"{directory}/{name}")
+    segments = contents.segments or [_first_segment(world, directory, options)]
     path = f"{directory}/{segments[-1].name}"
+    if contents.is_installing:
+        # Make the removals durable first: an old segment that reappeared could sort after the new
+        # one.
+        disk.fsync_dir(directory)
+        disk.rename(f"{path}{NEW_SUFFIX}", path)
     file = disk.open(path)
 
     def sync() -> None:
@@ -93,38 +142,19 @@ async def open_journal(
             # like corruption.
             file.truncate(segments[-1].size)
             file.fdatasync()
+        elif not contents.segments:
+            file.fdatasync()  # data files that appear before a header would look like a lost log
         # The killed process may also have left unsynced directory entries.
         disk.fsync_dir(directory)
         disk.fsync_dir(posixpath.dirname(directory))
 
     await disk.submit(THREAD, sync)
-    journal = Journal(world, directory, options, segments, file, scan.end)
-    return RecoveredJournal(journal, scan.lines, base, scan.commit, cut)
+    return Journal(world, directory, options, segments, file, contents.end, member)
 
 
-def finish_install(disk: Disk, directory: str, base: Position) -> None:
-    """Complete an interrupted snapshot installation, or discard it if it never committed."""
-    for name in disk.list(directory):
-        if not name.endswith(NEW_SUFFIX):
-            continue
-        path = f"{directory}/{name}"
-        segment = parse_header(path, _first_line(disk, path))
-        if segment is None or segment.before != base:
-            disk.remove(path)
-            continue
-        for other in disk.list(directory):
-            if NAME.fullmatch(other):
-                disk.remove(f"{directory}/{other}")
-        # Make the removals durable first: an old segment that reappeared could sort after the new
-        # one.
-        disk.fsync_dir(directory)
-        disk.rename(path, f"{directory}/{segment.name}")
-        disk.fsync_dir(directory)
-
-
-def _first_segment(world: World, directory: str, format_: int) -> Segment:
+def _first_segment(world: World, directory: str, options: StoreOptions) -> Segment:
     """Create the segment that starts at entry 1. `open_journal` makes it durable."""
-    segment = Segment(segment_name(1), START, None, world.clock.now_ms(), format=format_)
+    segment = first_segment(START, world.clock.now_ms(), FORMAT if options.alone else 1)
     head = header_line(segment)
     file = world.disk.open(f"{directory}/{segment.name}")
     file.truncate(0)
@@ -134,14 +164,15 @@ def _first_segment(world: World, directory: str, format_: int) -> Segment:
     return segment
 
 
-def _read_headers(disk: Disk, directory: str, base: Position) -> tuple[list[Segment], list[str]]:
-    """Read all headers; return the chain of segments and the names of files with a torn header.
+def _read_headers(
+    disk: Disk, directory: str, names: list[str], contents: JournalContents
+) -> list[str]:
+    """Find the chain of segments; return the names of files with a torn header.
 
     Only the last file may lack a header, after a crash during its creation. Old segments that
-    precede the chain, because a crash undid their removal, are removed again.
+    precede the chain, because a crash undid their removal, are obsolete.
     """
-    names = [name for name in disk.list(directory) if NAME.fullmatch(name)]
-    chain: list[Segment] = []
+    chain = contents.segments
     torn: list[str] = []
     for name in reversed(names):
         path = f"{directory}/{name}"
@@ -150,19 +181,17 @@ def _read_headers(disk: Disk, directory: str, base: Position) -> tuple[list[Segm
             segment = None
         if not chain and segment is None and not torn:
             torn.append(name)
-        elif not chain and segment is not None:
-            segment.size = _size(disk, path)
-            chain.append(segment)
-        elif chain[:1] and chain[0].previous == name[:16]:
+        elif not chain or chain[0].previous == name[:16]:
             if segment is None:
                 raise StorageDamagedError(path, 1, "the header line is damaged")
             segment.size = _size(disk, path)
             chain.insert(0, segment)
-        elif chain and chain[0].before.index <= base.index:
-            disk.remove(path)
+        elif chain[0].before.index <= contents.base.index:
+            contents.obsolete.append(name)
         else:
-            raise StorageDamagedError(path, 1, "this segment does not continue the log")
-    return chain, torn
+            missing = f"; {chain[0].previous}.jsonl is missing" if chain[0].previous else ""
+            raise StorageDamagedError(path, 1, f"this segment does not continue the log{missing}")
+    return torn
 
 
 def _first_line(disk: Disk, path: str) -> bytes:
@@ -182,83 +211,64 @@ def _size(disk: Disk, path: str) -> int:
         file.close()
 
 
-def _start_segment(segments: list[Segment], base: Position, directory: str) -> int:
-    """Return the list position of the segment that holds the entry after `base`."""
+def _start_segment(segments: list[Segment], base: Position) -> int | None:
+    """Return the list position of the segment that holds the entry after `base`, if any."""
     for position in range(len(segments) - 1, -1, -1):
         if segments[position].before.index <= base.index:
             return position
-    raise StorageDamagedError(
-        f"{directory}/{segments[0].name}",
-        1,
-        f"the journal begins after entry {segments[0].before.index}, "
-        f"the data files end at entry {base.index}",
-    )
+    return None
 
 
 async def _scan(
-    disk: Disk,
-    directory: str,
-    segments: list[Segment],
-    start: int,
-    scan: Scan,
-    base: Position,
-    torn: list[str],
-) -> tuple[str, int, str] | None:
-    """Verify the segments from `start` onward. Truncate a torn tail, or raise on corruption."""
-    for position in range(start, len(segments)):
-        segment = segments[position]
+    disk: Disk, directory: str, contents: JournalContents, torn: list[str], has_manifest: bool
+) -> None:
+    """Verify the segments after the checkpoint. Note a torn tail, or raise on corruption."""
+    segments, base = contents.segments, contents.base
+    start = _start_segment(segments, base)
+    if start is None:
+        begins = f"the journal begins after entry {segments[0].before.index}"
+        raise StorageDamagedError(
+            f"{directory}/{segments[0].name}",
+            1,
+            f"{begins}, but manifest.json "
+            + (f"ends at entry {base.index}" if has_manifest else "is missing"),
+        )
+    scan = Scan(segments[start].before, base, passed_base=segments[start].before == base)
+    for position, segment in enumerate(segments[start:], start):
         path = f"{directory}/{segment.name}"
         if scan.end != segment.before:
             raise StorageDamagedError(path, 1, f"the log ends at entry {scan.end.index} before it")
-        data: bytes = await disk.submit(THREAD, lambda path=path: disk.read(path))  # type: ignore[misc]
+        data: bytes = await disk.submit(THREAD, partial(disk.read, path))
         scan.segment(path, segment, data)
         await asyncio.sleep(0)
         if scan.bad is not None:
-            later = [disk.read(f"{directory}/{other.name}") for other in segments[position + 1 :]]
-            later += [disk.read(f"{directory}/{name}") for name in torn]
-            check_torn_tail(scan, [data[scan.bad[2] :], *later], base.index)
-            for other in segments[position + 1 :]:
-                disk.remove(f"{directory}/{other.name}")
+            later = [other.name for other in segments[position + 1 :]]
+            rest = [disk.read(f"{directory}/{name}") for name in later + torn]
+            check_torn_tail(scan, [data[scan.bad[2] :], *rest], base.index)
+            contents.obsolete += later
             del segments[position + 1 :]
+            contents.cut = path, scan.bad[1], scan.bad[3]
             break
-    if torn:
-        _remove_torn(disk, directory, torn, scan.end, base)
-    if scan.bad is None:
-        return (f"{directory}/{torn[0]}", 1, "the header line is incomplete") if torn else None
-    path, number, _, reason = scan.bad
-    return path, number, reason
-
-
-def _remove_torn(
-    disk: Disk, directory: str, torn: list[str], end: Position, base: Position
-) -> None:
-    """Remove a last file whose header is torn. Raises if it held durable entries."""
-    for name in torn:
-        path = f"{directory}/{name}"
-        probe = Scan(end, base.index, bad=(path, 1, 0, "the header line is damaged"))
-        check_torn_tail(probe, [disk.read(path)], base.index)
-        disk.remove(path)
-
-
-def _check_base(scan: Scan, segment: Segment, directory: str, base: Position) -> None:
-    """Raise if the log ends before the checkpoint's position."""
-    if scan.end.index < base.index:
+    if not scan.passed_base:
         raise StorageDamagedError(
-            f"{directory}/{segment.name}",
+            f"{directory}/{segments[start].name}",
             0,
-            f"the log ends at entry {scan.end.index}, the data files at entry {base.index}",
+            f"the log ends at entry {scan.end.index}, the data files at entry {base.index}"
+            if scan.end.index < base.index
+            else "the journal and manifest.json come from different data directories",
         )
+    contents.end, contents.lines, contents.commit = scan.end, scan.lines, scan.commit
 
 
 def recovered_terms(
-    opened: RecoveredJournal, known: list[tuple[int, int]]
+    opened: JournalContents, known: list[tuple[int, int]]
 ) -> tuple[tuple[int, int], list[tuple[int, int]]]:
     """Return the (index, term) before the log, and the (first index, term) of each term in it.
 
     `known` is the list of terms from the manifest. If it does not cover the whole retained log, the
     result starts at the checkpoint.
     """
-    before = opened.journal.segments[0].before if known else opened.base
+    before = opened.segments[0].before if known else opened.base
     runs = [(first, term) for first, term in known if first > before.index]
     older = [term for first, term in known if first <= before.index + 1]
     if older and (not runs or runs[0][0] > before.index + 1):
@@ -274,7 +284,7 @@ def recovered_terms(
     return (before.index, before.term), runs
 
 
-def report(world: World, opened: RecoveredJournal, catalog: Catalog, started: float) -> None:
+def report(world: World, opened: JournalContents, catalog: Catalog, started: float) -> None:
     """Write the outcome of recovery to the server log."""
     log = world.log.bind(component="RECOVERY")
     if opened.cut is not None and opened.cut[2] != ONLY_PADDING:
@@ -288,6 +298,6 @@ def report(world: World, opened: RecoveredJournal, catalog: Catalog, started: fl
         collections=len(catalog.by_uuid),
         documents=sum(c.count for c in catalog.all()),
         entriesReplayed=len(opened.lines),
-        lastIndex=opened.journal.end.index,
+        lastIndex=opened.end.index,
         seconds=round(world.clock.monotonic() - started, 3),
     )

@@ -102,6 +102,11 @@ def segment_name(first_index: int) -> str:
     return f"{first_index:016d}.jsonl"
 
 
+def first_segment(before: Position, wall_ms: int, format_: int) -> Segment:
+    """Return the segment that begins a log after a checkpoint's position."""
+    return Segment(segment_name(before.index + 1), before, None, wall_ms, format=format_)
+
+
 def header_line(segment: Segment) -> bytes:
     header = {
         "psdb": "journal",
@@ -199,16 +204,18 @@ class Scan(Struct):
     Attributes:
         end: Position of the last valid entry.
         commit: The highest commit index recorded in valid lines.
-        keep_after: Entries after this index are collected in `lines`.
+        base: The manifest's position. The entries after it are collected in `lines`.
         lines: The collected lines, without newlines.
         bad: The path, 1-based line number, offset and reason of the first bad line, if any.
+        passed_base: Whether one of the valid entries is the one at `base`.
     """
 
     end: Position
-    keep_after: int
+    base: Position
     commit: int = 0
     lines: list[bytes] = field(default_factory=list)
     bad: tuple[str, int, int, str] | None = None
+    passed_base: bool = False
 
     def segment(self, path: str, segment: Segment, data: bytes) -> None:
         """Verify the lines after a segment's header, stopping at the first bad one."""
@@ -241,7 +248,8 @@ class Scan(Struct):
             return f"entry {index} does not continue the hash chain"
         self.end = Position(index, entry_term(line), line_hash(line))
         segment.mark(index, offset)
-        if index > self.keep_after:
+        self.passed_base |= self.end == self.base
+        if index > self.base.index:
             self.commit = max(self.commit, entry_commit(line))
             self.lines.append(line)
         return ""

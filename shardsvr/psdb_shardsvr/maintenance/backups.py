@@ -2,30 +2,64 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import CURSOR_IDLE_SECONDS_MAX
 
 if TYPE_CHECKING:
     from psdb_store.files.snapshot import PinnedSnapshot
+    from psdb_store.log.journal import Journal
+
+PIECE_BYTES: Final = 8 * 1024 * 1024
+_PIECE_ENTRIES: Final = 4096
+
+
+class Backup:
+    """A pinned checkpoint, and the log from there up to `log_end`."""
+
+    def __init__(self, pinned: PinnedSnapshot, journal: Journal, log_end: int) -> None:
+        self.release = pinned.release
+        self._pinned = pinned
+        self._journal = journal
+        self._log_end = log_end
+        self._index = pinned.position.index
+        self._sent = 0
+        self._unsent = memoryview(b"")  # an entry can be longer than a reply
+
+    async def read(self, number: int, offset: int) -> bytes:
+        """Read a piece of a file. The log is the file after the last, and is read in order."""
+        files = self._pinned.files
+        if number < len(files) and offset <= files[number]["bytes"]:
+            return await self._pinned.read(files[number], offset, PIECE_BYTES)
+        if number != len(files) or offset != self._sent:
+            raise MongoError(Code.BAD_VALUE, "the backup has no such piece")
+        if not self._unsent and self._index < self._log_end:
+            lines = await self._journal.read(
+                self._index, _PIECE_ENTRIES, self._log_end, PIECE_BYTES
+            )
+            self._index += len(lines)
+            self._unsent = memoryview(b"\n".join([*lines, b""]))
+        piece, self._unsent = bytes(self._unsent[:PIECE_BYTES]), self._unsent[PIECE_BYTES:]
+        self._sent += len(piece)
+        return piece
 
 
 class Backups:
     """A member's open backups, with the time of their last use."""
 
     def __init__(self) -> None:
-        self._open: dict[int, tuple[PinnedSnapshot, float]] = {}
+        self._open: dict[int, tuple[Backup, float]] = {}
         self._last = 0
 
-    def add(self, pinned: PinnedSnapshot, now: float) -> int:
+    def add(self, backup: Backup, now: float) -> int:
         """Register a backup and return its id."""
         self._last += 1
-        self._open[self._last] = pinned, now
+        self._open[self._last] = backup, now
         return self._last
 
-    def use(self, number: int, now: float) -> PinnedSnapshot:
-        """Return a backup's checkpoint. Raises KeyNotFound (211) for an unknown id."""
+    def use(self, number: int, now: float) -> Backup:
+        """Return a backup. Raises KeyNotFound (211) for an unknown id."""
         found = self._open.get(number)
         if found is None:
             raise MongoError(Code.KEY_NOT_FOUND, f"backup {number} is not in progress")
@@ -40,6 +74,6 @@ class Backups:
 
     def expire(self, now: float) -> None:
         """Release the backups that have been idle for ten minutes."""
-        for number, (_pinned, used) in list(self._open.items()):
+        for number, (_backup, used) in list(self._open.items()):
             if used < now - CURSOR_IDLE_SECONDS_MAX:
                 self.end(number)

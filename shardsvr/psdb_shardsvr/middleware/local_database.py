@@ -22,6 +22,7 @@ from psdb_server.dispatch.middleware import Run
 from psdb_server.node import Node
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.replication.oplog.local_collections import VIRTUAL
+from psdb_store.log.hard_state import LOCAL_LOG_END
 from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import World
 
@@ -73,6 +74,15 @@ class LocalDatabase:
         async with self._opening:
             if self._storage.unreplicated is not None:
                 await self._storage.unreplicated.engine.close()
+                if self._storage.engine.writer.failure is None:
+                    await self._record(self._storage.unreplicated)
+
+    async def _record(self, storage: Storage) -> None:
+        """Note in the member's file how far this engine's log reaches, so that a loss is seen."""
+        try:
+            await self._storage.engine.member.record(storage.engine.commit_index, LOCAL_LOG_END)
+        except OSError as error:
+            self._storage.engine.fail_disk(error, "the member's file")
 
     async def _open(self) -> Node:
         async with self._opening:
@@ -91,6 +101,7 @@ class LocalDatabase:
                 await storage.open(self._world, HybridClock(self._world.clock))
                 self._storage.unreplicated = storage
                 self._view = self._view_on(storage)
+                await self._record(storage)
             return self._view
 
     def takes(self, request: Request) -> bool:

@@ -8,11 +8,8 @@ marker is ever discarded; a member with any other data refuses to join.
 
 from __future__ import annotations
 
-import orjson
-
 from psdb_store.engine import Engine
 from psdb_store.files import manifest, seed_marker, snapshot
-from psdb_store.log.lines import seal
 
 
 def is_discardable(engine: Engine) -> bool:
@@ -23,8 +20,7 @@ def is_discardable(engine: Engine) -> bool:
 
 async def discard(engine: Engine) -> Engine:
     """Atomically replace the store with an empty one that has the same member id."""
-    fields = {"psdb": "manifest", "format": manifest.FORMAT, **manifest.empty()}
-    line = seal(orjson.dumps(fields)[1:]).rstrip(b"\n")
+    line = manifest.line_of(manifest.empty()).rstrip(b"\n")
     empty = await snapshot.IncomingSnapshot(engine, line).install()
     empty.world.disk.remove(f"{empty.dbpath}/{seed_marker.NAME}")
     empty.world.disk.fsync_dir(empty.dbpath)

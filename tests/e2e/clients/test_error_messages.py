@@ -96,7 +96,7 @@ def test_bad_paths_and_connection_strings(tmp_path: Path) -> None:
 def test_an_unexpected_error_has_no_traceback(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:
-    monkeypatch.setattr("psdb.tools.backup.restore", lambda *_: {}["key"])
+    monkeypatch.setattr("psdb.recovery.restore.restore", lambda *_: {}["key"])
     assert main(["restore", str(tmp_path), "--dbpath", str(tmp_path / "data")]) == 1
     assert capsys.readouterr().err == (
         "psdb restore: unexpected KeyError: 'key'; add --verbose for the traceback\n"

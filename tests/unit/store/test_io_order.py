@@ -46,6 +46,7 @@ def test_opening_an_empty_dbpath() -> None:
         f"create {J1}",
         f"truncate {J1}",
         f"write {J1}",
+        f"fdatasync {J1}",
         "fsync_dir journal",
         "fsync_dir .",
         "create member.json.tmp",
@@ -89,6 +90,7 @@ def test_a_commit_that_begins_a_segment() -> None:
     j = "journal/0000000000000003.jsonl"
     assert run(scenario, disk) == [
         f"create {j}", f"write {j}", f"write {j}", f"fdatasync {j}", "fsync_dir journal",
+        *MEMBER,
     ]  # fmt: skip
 
 
@@ -110,6 +112,7 @@ MANIFEST = [
     "rename manifest.json.tmp -> manifest.json",
     "fsync_dir .",
 ]
+MEMBER = [line.replace("manifest", "member") for line in MANIFEST]
 
 
 def test_checkpoints() -> None:
@@ -134,10 +137,10 @@ def test_checkpoints() -> None:
         "mkdir data", "mkdir data/d", "mkdir data/d/c",
         f"create {file}", f"write {file}", f"fdatasync {file}",
         "fsync_dir data/d/c", "fsync_dir data/d", "fsync_dir data", "fsync_dir .",
-        *MANIFEST,
+        *MANIFEST, *MEMBER,
     ]  # fmt: skip
-    assert second == [f"write {file}", f"fdatasync {file}", *MANIFEST]
-    assert third == [*MANIFEST, f"remove {file}", "rmdir data/d/c", "rmdir data/d"]
+    assert second == [f"write {file}", f"fdatasync {file}", *MANIFEST, *MEMBER]
+    assert third == [*MANIFEST, *MEMBER, f"remove {file}", "rmdir data/d/c", "rmdir data/d"]
     assert fourth == []  # nothing was written since
 
 
@@ -162,7 +165,7 @@ def test_compaction_rewrites_and_removes_the_old_file_last() -> None:
         f"write {old}", f"fdatasync {old}",
         f"create {new}", f"write {new}", f"fdatasync {new}",
         "fsync_dir data/d/c", "fsync_dir data/d", "fsync_dir data", "fsync_dir .",
-        *MANIFEST,
+        *MANIFEST, *MEMBER,
         f"remove {old}",
     ]  # fmt: skip
     assert len(disk.files()[f"{DBPATH}/{new}"].splitlines()) == 3

@@ -130,7 +130,7 @@ def test_the_log_knows_its_configurations() -> None:
         await again.journal.settle()
         copy = World(world.clock, world.random, world.disk, world.network, world.log)
         again.journal.failure = MongoError(1, "the process is gone")
-        again._release_lock()
+        again.release_lock()
         third = await open_engine(copy, alone=False)
         assert third.state.memberships == [(first_at, first), (at, second)]
 

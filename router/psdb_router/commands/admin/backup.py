@@ -35,7 +35,7 @@ async def begin(request: Request[Router]) -> Reply:
     await lock_cluster(request)
     try:
         members = {
-            name: without_times(await server.command("admin", {"_psdbBackupBegin": 1}))
+            name: without_times(await server.command("admin", {"_psdbBackupBegin": request.target}))
             for name, server in await all_servers(request)
         }
     finally:

@@ -1,46 +1,47 @@
-"""The server side of `psdb backup`, which streams the files of one checkpoint in pieces.
+"""The server side of `psdb backup`, which streams the last checkpoint and the log after it.
 
-Writes are not blocked. The checkpoint's files are pinned until the backup ends or has been idle for
-ten minutes.
+Writes are not blocked, and nothing is written. The files are pinned until the backup ends or has
+been idle for ten minutes.
 """
 
 from __future__ import annotations
 
-from typing import Final
-
 from bson.binary import Binary
 from bson.int64 import Int64
 
-from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_shardsvr.maintenance.backups import Backup
 from psdb_shardsvr.member import Member
 from psdb_store.files import snapshot
 
-PIECE_BYTES: Final = 8 * 1024 * 1024
-
 
 async def begin(request: Request[Member]) -> Reply:
-    """Write a checkpoint and pin its files."""
+    """Pin the files. A client of an earlier release takes no log, and needs a new checkpoint."""
     member = request.node
-    await member.engine.checkpoint()
-    pinned = await snapshot.pin(member.engine)
-    number = member.backups.add(pinned, member.world.clock.monotonic())
+    engine = member.engine
+    if request.target != snapshot.WITH_LOG:
+        await engine.checkpoint()
+    pinned = await snapshot.pin(engine)
+    backup = Backup(pinned, engine.journal, engine.commit_index)
     files: list[Document] = [
         {"path": file["path"], "bytes": Int64(file["bytes"])} for file in pinned.files
     ]
-    return {"backup": number, "manifest": Binary(pinned.line), "files": files}
+    return {
+        "backup": member.backups.add(backup, member.world.clock.monotonic()),
+        "manifest": Binary(pinned.line),
+        "files": files,
+        "logEnd": Int64(engine.commit_index),
+        "entryFormat": engine.raft_log.log_format(),
+    }
 
 
 async def read(request: Request[Member]) -> Reply:
-    """Return a piece of a file. An empty piece marks the end of the file."""
+    """Return a piece of a file or of the log. An empty piece marks the end."""
     member = request.node
-    pinned = member.backups.use(request.target, member.world.clock.monotonic())
-    files, number, offset = pinned.files, request.args["file"], request.args["offset"]
-    if number >= len(files) or offset > files[number]["bytes"]:
-        raise MongoError(Code.BAD_VALUE, "the backup has no such piece")
-    return {"data": Binary(await pinned.read(files[number], offset, PIECE_BYTES))}
+    backup = member.backups.use(request.target, member.world.clock.monotonic())
+    return {"data": Binary(await backup.read(request.args["file"], request.args["offset"]))}
 
 
 async def end(request: Request[Member]) -> Reply:

@@ -7,6 +7,7 @@ from bson.int64 import Int64
 from psdb_server.commands.fsync import FSYNC_FIELDS, LOCKED_INFO, lock_timeout_ms
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.member import Member
+from psdb_store.files.snapshot import WITH_LOG
 
 
 async def fsync(request: Request[Member]) -> Reply:
@@ -17,7 +18,8 @@ async def fsync(request: Request[Member]) -> Reply:
         return {"numFiles": 1}
     locks = await member.fsync_lock.lock(lock_timeout_ms(request))
     try:
-        await member.engine.checkpoint()
+        if request.target != WITH_LOG:  # a backup must work on a full disk
+            await member.engine.checkpoint()
     except BaseException:
         member.fsync_lock.unlock()
         raise

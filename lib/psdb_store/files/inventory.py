@@ -1,0 +1,158 @@
+"""The inventory of one member's data directory, and the check that its files belong together.
+
+Nothing here writes, so a directory that is refused stays as it was. The files vouch for each other:
+the manifest for the data files, the manifest and `member.json` for the extent of the journal, and
+the journal for the existence of `member.json`.
+"""
+
+from __future__ import annotations
+
+import posixpath
+from typing import Any, Final
+
+from msgspec import Struct
+
+from psdb_store.errors import StorageDamagedError
+from psdb_store.files import data_file, relocation
+from psdb_store.files import manifest as manifests
+from psdb_store.log import hard_state
+from psdb_store.log.entry import membership_in
+from psdb_store.log.history import entry_times
+from psdb_store.log.recovery import JournalContents, read_journal
+from psdb_store.log.segments import entry_format, is_membership
+from psdb_world.hybrid_clock import timestamp_to_int
+from psdb_world.ports import Disk
+
+LOCK_NAME: Final = "psdb.lock"
+JOURNAL: Final = "journal"
+LOCAL: Final = "local"
+RESTORING: Final = "restore.incomplete"
+"""A file that exists while `psdb restore` writes the directory."""
+METADATA: Final = (manifests.NAME, hard_state.NAME)
+
+
+class Inventory(Struct, frozen=True):
+    """What a data directory holds, apart from the content of its data files.
+
+    Attributes:
+        member: The fields of `member.json`; None in a new directory.
+        manifest: The last checkpoint, which is empty if there is none.
+        has_manifest: Whether that checkpoint is on disk.
+        journal: The verified log after the checkpoint.
+    """
+
+    dbpath: str
+    member: dict[str, Any] | None
+    manifest: dict[str, Any]
+    has_manifest: bool
+    journal: JournalContents
+
+    @property
+    def membership(self) -> dict[str, Any] | None:
+        """The latest replica set configuration; None for a standalone."""
+        for line in reversed(self.journal.lines):
+            if is_membership(line):
+                return membership_in(line)[1]
+        stored = manifests.membership_of(self.manifest)
+        return None if stored is None else stored[1]
+
+    @property
+    def entry_format(self) -> int:
+        """The format of the last entry."""
+        lines = self.journal.lines
+        return entry_format(lines[-1]) if lines else manifests.entry_format_of(self.manifest)
+
+    @property
+    def last_times(self) -> tuple[int, int]:
+        """The cluster time and wall time of the last entry. A manifest has only the first."""
+        if self.journal.lines:
+            return entry_times(self.journal.lines[-1])
+        at = timestamp_to_int(manifests.time_of(self.manifest))
+        # A cluster time runs ahead of the wall clock after a restart, but a header does not.
+        return at, min([(at >> 32) * 1000, *(one.wall_ms for one in self.journal.segments)])
+
+    @property
+    def recency(self) -> tuple[int, int]:
+        """The term and index of the last entry, by which Raft orders the logs of a set."""
+        return self.journal.end.term, self.journal.end.index
+
+
+def data_paths(disk: Disk, dbpath: str) -> list[str]:
+    """Return the relative paths of all data and session files, listed in the manifest or not."""
+    paths = [*_paths(disk, dbpath, "data", 2), *_paths(disk, dbpath, "sessions", 0)]
+    return [path for path in paths if data_file.NAME.fullmatch(posixpath.basename(path))]
+
+
+def file_number(path: str) -> int:
+    return int(posixpath.basename(path).partition(".")[0])
+
+
+def all_paths(disk: Disk, dbpath: str) -> list[str]:
+    """Return the relative paths of the files that make up a member, without `local`."""
+    metadata = [name for name in METADATA if disk.exists(f"{dbpath}/{name}")]
+    return [*metadata, *_paths(disk, dbpath, JOURNAL, 0), *data_paths(disk, dbpath)]
+
+
+def _paths(disk: Disk, dbpath: str, directory: str, depth: int) -> list[str]:
+    """Return the paths that are `depth` directory levels below a directory."""
+    paths = [f"{directory}/{name}" for name in disk.list(f"{dbpath}/{directory}")]
+    if not depth:
+        return paths
+    return [path for inner in paths for path in _paths(disk, dbpath, inner, depth - 1)]
+
+
+def has_pending_moves(disk: Disk, dbpath: str) -> bool:
+    """Return whether the directory's files are in transit until the next startup."""
+    return disk.exists(f"{dbpath}/{relocation.NAME}")
+
+
+async def take_inventory(disk: Disk, dbpath: str) -> Inventory:
+    """Read a directory's metadata and journal. Raises StorageDamagedError if it is incomplete."""
+    member = hard_state.read_member(disk, dbpath)
+    has_manifest = disk.exists(f"{dbpath}/{manifests.NAME}")
+    manifest = manifests.read_manifest(disk, dbpath)
+    directory = f"{dbpath}/{JOURNAL}"
+    journal = await read_journal(disk, directory, manifests.position_of(manifest), has_manifest)
+    has_files = not has_manifest and bool(data_paths(disk, dbpath))
+    if not journal.segments and (has_files or (member and member["term"] and not journal.obsolete)):
+        names = f"the journal and {manifests.NAME} are" if has_files else "the journal is"
+        raise StorageDamagedError(directory, 0, f"{names} missing")
+    if member is None:
+        if has_manifest or has_files or journal.end.index:
+            raise StorageDamagedError(f"{dbpath}/{hard_state.NAME}", 0, "the file is missing")
+    else:
+        check_log_end(directory, journal, member.get(hard_state.LOG_END, 0))
+        if hard_state.LOCAL_LOG_END in member and not disk.list(f"{dbpath}/{LOCAL}"):
+            raise StorageDamagedError(f"{dbpath}/{LOCAL}", 0, "the directory is missing")
+    return Inventory(dbpath, member, manifest, has_manifest, journal)
+
+
+def check_log_end(directory: str, journal: JournalContents, recorded: int) -> None:
+    """Raise StorageDamagedError if a log ends before the index that `member.json` records."""
+    if journal.end.index < recorded:
+        raise StorageDamagedError(
+            directory,
+            0,
+            f"the log ends at entry {journal.end.index}, but {hard_state.NAME} records entry "
+            f"{recorded}: the newest segment is missing, truncated or an older copy",
+        )
+
+
+async def verify_files(disk: Disk, dbpath: str, manifest: dict[str, Any]) -> None:
+    """Verify all files that a manifest lists. Raises StorageDamagedError at the first fault."""
+    for file in manifests.files_of(manifest):
+        if not manifests.is_data_path(file["path"]):
+            reason = f"it lists a path outside the data directory: {file['path']}"
+            raise StorageDamagedError(f"{dbpath}/{manifests.NAME}", 1, reason)
+        await data_file.verify(disk, f"{dbpath}/{file['path']}", file, data_file.BLOCK_BYTES)
+
+
+async def inspect(disk: Disk, dbpath: str) -> Inventory:
+    """Like `take_inventory`, but also verify the data files and the `local` database."""
+    inventory = await take_inventory(disk, dbpath)
+    await verify_files(disk, dbpath, inventory.manifest)
+    local = f"{dbpath}/{LOCAL}"
+    if disk.list(local) and not has_pending_moves(disk, local):
+        recorded = (inventory.member or {}).get(hard_state.LOCAL_LOG_END, 0)
+        check_log_end(f"{local}/{JOURNAL}", (await inspect(disk, local)).journal, recorded)
+    return inventory

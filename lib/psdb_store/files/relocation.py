@@ -1,0 +1,67 @@
+"""Moving several files of a data directory as one atomic step.
+
+The list of moves is first made durable in `moves.json`. From then on the step counts as done: if it
+is interrupted, the next process that opens the directory completes it.
+"""
+
+from __future__ import annotations
+
+import posixpath
+from contextlib import suppress
+from typing import Final, TypeAlias
+
+from psdb_store.files.durable import (
+    make_durable_dirs,
+    metadata_line,
+    read_metadata_file,
+    replace_file,
+)
+from psdb_store.files.manifest import is_inside
+from psdb_world.ports import Disk
+
+NAME: Final = "moves.json"
+_FORMAT: Final = 1
+
+Moves: TypeAlias = list[tuple[str, str]]
+"""Sources and targets, relative to the data directory."""
+
+
+def move_files(disk: Disk, dbpath: str, *phases: Moves) -> None:
+    """Move files to targets that do not exist, or that an earlier phase vacates."""
+    replace_file(disk, f"{dbpath}/{NAME}", metadata_line("moves", _FORMAT, {"phases": phases}))
+    finish(disk, dbpath)
+
+
+def finish(disk: Disk, dbpath: str) -> None:
+    """Complete the moves that are recorded in a directory, if any."""
+    plan = read_metadata_file(disk, f"{dbpath}/{NAME}", "moves", _FORMAT)
+    if plan is None:
+        return
+    for moves in plan["phases"]:
+        _run_phase(disk, dbpath, [move for move in moves if all(map(is_inside, move))])
+    disk.remove(f"{dbpath}/{NAME}")
+    disk.fsync_dir(dbpath)
+
+
+def _run_phase(disk: Disk, dbpath: str, moves: Moves) -> None:
+    for source, target in moves:
+        source, target = f"{dbpath}/{source}", f"{dbpath}/{target}"
+        # A source that exists beside its target was put there by a later phase.
+        if disk.exists(source) and not disk.exists(target):
+            make_durable_dirs(disk, posixpath.dirname(target))
+            disk.rename(source, target)
+    directories = {posixpath.dirname(path) for move in moves for path in move}
+    for directory in sorted(directories):
+        with suppress(FileNotFoundError):  # an empty directory is removed below
+            disk.fsync_dir(posixpath.normpath(f"{dbpath}/{directory}"))
+    for directory in sorted({posixpath.dirname(source) for source, _ in moves}, reverse=True):
+        while directory and not disk.list(f"{dbpath}/{directory}"):
+            if disk.exists(f"{dbpath}/{directory}"):
+                disk.remove_dir(f"{dbpath}/{directory}")
+            directory = posixpath.dirname(directory)
+
+
+def unused_directory(disk: Disk, dbpath: str, parent: str) -> str:
+    """Return a new relative path, `parent/1`, `parent/2` and so on, for files to be kept in."""
+    numbers = [int(name) for name in disk.list(f"{dbpath}/{parent}") if name.isdecimal()]
+    return f"{parent}/{max(numbers, default=0) + 1}"

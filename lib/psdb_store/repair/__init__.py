@@ -1,0 +1,1 @@
+"""Offline repair of one member's data directory."""

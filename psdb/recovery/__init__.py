@@ -1,0 +1,1 @@
+"""The tools that back up, restore and repair data directories."""
