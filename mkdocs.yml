@@ -41,6 +41,7 @@ nav:
       - guides/containers.md
       - Security: security.md
       - guides/backup.md
+      - guides/disaster-recovery.md
       - guides/import-export.md
       - guides/migrating-from-mongodb.md
       - guides/dashboard.md

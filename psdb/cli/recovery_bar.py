@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import orjson
 
@@ -42,7 +42,7 @@ def _loading(log: Path) -> tuple[int, int] | None:
     with suppress(OSError, LookupError, TypeError, ValueError), log.open("rb") as file:
         file.seek(max(0, log.stat().st_size - _TAIL_BYTES))
         lines = map(orjson.loads, reversed(file.read().splitlines()))
-        line = next((line for line in lines if line["id"] != activity.LINE_ID), {})
+        line: Any = next((line for line in lines if line["id"] != activity.LINE_ID), {"id": 0})
         if line["id"] == _LOADING:
             return line["attr"]["documents"], line["attr"]["of"]
     return None

@@ -24,6 +24,7 @@ from msgspec import Struct, field
 from psdb.cli.progress import Progress
 from psdb.launch.data_directory import BACKUP_INDEX, DISK, DirectoryError
 from psdb_store.errors import StorageDamagedError, newer_format
+from psdb_store.files import durable
 from psdb_store.files import manifest as manifests
 from psdb_store.files.durable import make_durable_dirs, replace_file
 from psdb_store.files.inventory import JOURNAL, Inventory, verify_files
@@ -96,17 +97,7 @@ async def _read_member(path: str, log_end: int | None) -> Inventory:
 
 
 def write_file(path: Path, blocks: Iterable[bytes]) -> None:
-    """Create a file, and make it and the directories above it durable."""
-    disk = RealDisk()
-    make_durable_dirs(disk, str(path.parent))
-    file = disk.open(str(path))
-    try:
-        for block in blocks:
-            file.write(block)
-        file.fdatasync()
-    finally:
-        file.close()
-    disk.fsync_dir(str(path.parent))
+    durable.write_file(RealDisk(), str(path), blocks)
 
 
 def write_journal(

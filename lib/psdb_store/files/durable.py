@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import posixpath
+from collections.abc import Iterable
 from typing import Any
 
 import orjson
@@ -22,6 +23,19 @@ def make_durable_dirs(disk: Disk, path: str) -> None:
         disk.make_dirs(missing[0])
     for name in reversed(missing):
         disk.fsync_dir(posixpath.dirname(name) or ".")
+
+
+def write_file(disk: Disk, path: str, blocks: Iterable[bytes]) -> None:
+    """Create a file, and make it and the directories above it durable."""
+    make_durable_dirs(disk, posixpath.dirname(path))
+    file = disk.open(path)
+    try:
+        for block in blocks:
+            file.write(block)
+        file.fdatasync()
+    finally:
+        file.close()
+    disk.fsync_dir(posixpath.dirname(path))
 
 
 def replace_file(disk: Disk, path: str, data: bytes) -> None:
