@@ -91,7 +91,7 @@ def test_root_leaves_the_files_to_their_owner(tmp_path):
 def test_an_offline_backup_has_the_last_acknowledged_write(tmp_path):
     with Replicas(tmp_path, 1) as replicas:
         replicas.initiate()
-        client = replicas.client(w="majority")
+        client = replicas.client(w="majority", serverSelectionTimeoutMS=3000)
         client.admin.command("fsync")
         for n in range(5):
             client.shop.o.insert_one({"_id": n})
