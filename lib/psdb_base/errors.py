@@ -11,11 +11,18 @@ from __future__ import annotations
 from collections.abc import Container, Iterator
 from contextlib import contextmanager
 from copy import copy
-from typing import Any, Self, TypeVar
+from typing import Any, Final, Self, TypeVar
 
 from psdb_base.codes import CODE_NAMES, Code
 
-__all__ = ["Code", "MongoError", "code_name", "error_context", "without_traceback"]
+__all__ = [
+    "Code",
+    "MongoError",
+    "code_name",
+    "error_context",
+    "is_interruption",
+    "without_traceback",
+]
 
 E = TypeVar("E", bound=BaseException)
 
@@ -79,6 +86,22 @@ class MongoError(Exception):
 
     def __str__(self) -> str:
         return f"{self.code_name} ({self.code}): {self.message}"
+
+
+_INTERRUPTIONS: Final = frozenset(
+    (
+        Code.CLIENT_DISCONNECT,
+        Code.INTERRUPTED,
+        Code.INTERRUPTED_AT_SHUTDOWN,
+        Code.INTERRUPTED_DUE_TO_REPL_STATE_CHANGE,
+        Code.MAX_TIME_MS_EXPIRED,
+    )
+)
+
+
+def is_interruption(error: MongoError) -> bool:
+    """Return whether an error ends the whole operation, as opposed to concerning one document."""
+    return error.code in _INTERRUPTIONS
 
 
 @contextmanager

@@ -238,11 +238,11 @@ class Node:
         self.operations.counters.started("ping")
         return SENT
 
-    def success(self, request_id: int, elements: bytes) -> bytes:
+    def success(self, request_id: int, elements: bytes, op: Operation | None = None) -> bytes:
         """Return the reply message of a request that succeeded on the fast path."""
         now = self.clock.number
         return replies.success(
-            request_id, elements, now, self.operation_time(None), self.proofs.prove(now)
+            request_id, elements, now, self.operation_time(op), self.proofs.prove(now)
         )
 
     # -- hooks that a server role may override ----------------------------------------------
@@ -350,9 +350,9 @@ class Node:
         now = self.clock.number
         return replies.time_elements(now, self.operation_time(op), self.proofs.prove(now))
 
-    def operation_time(self, op: Operation | None) -> int:  # noqa: ARG002
+    def operation_time(self, op: Operation | None) -> int:
         """Return the time of the latest write that an operation's reply reflects."""
-        return self.clock.number
+        return self.clock.number if op is None or op.write_time is None else op.write_time
 
     def check_database(self, name: str) -> None:
         """Raise InvalidNamespace (73) for an invalid database name."""

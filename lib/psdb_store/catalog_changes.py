@@ -43,6 +43,8 @@ if TYPE_CHECKING:
 _NO_UUID: Final = bytes(16)
 Change: TypeAlias = Coroutine[Any, Any, None]
 """A catalog change that starts when it is awaited."""
+TargetCheck: TypeAlias = Callable[[Collection | None], None]
+"""Raises unless a rename may replace this target. Nothing can change it between the two."""
 WaitContext: TypeAlias = Callable[[], AbstractContextManager[None]]
 """Creates a context manager that is entered while an operation is blocked."""
 
@@ -74,11 +76,13 @@ class CatalogChanges:
 
     Attributes:
         lock: Held by the operation in progress.
+        last: The log index and cluster time of the last change that was logged here.
     """
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
         self.lock = asyncio.Lock()
+        self.last = (0, 0)
 
     async def _log(
         self,
@@ -124,10 +128,12 @@ class CatalogChanges:
                 b"%b%b}" % (c.log_catalog, document_line(encode(change), change))
                 for c, change in changes
             ]
-            return engine.writer.append_catalog(effects, wall_ms, effect, block.release, by)
+            index = engine.writer.append_catalog(effects, wall_ms, effect, block.release, by)
         except BaseException:
             block.release()
             raise
+        self.last = index, engine.state.last_at
+        return index
 
     @asynccontextmanager
     async def _exclusive(self, *names: str) -> AsyncIterator[None]:
@@ -213,7 +219,14 @@ class CatalogChanges:
             await self._log(changes, collections, by=by)
 
     async def rename(
-        self, c: Collection, ns: str, to_db: str, to_name: str, drop_target: bool, by: str = ""
+        self,
+        c: Collection,
+        ns: str,
+        to_db: str,
+        to_name: str,
+        drop_target: bool,
+        by: str = "",
+        check: TargetCheck | None = None,
     ) -> None:
         """Rename a collection. It keeps its UUID unless it moves to another database.
 
@@ -224,6 +237,8 @@ class CatalogChanges:
         async with self._exclusive(ns, f"{to_db}.{to_name}"):
             self._check(c, ns)
             target = engine.collection(to_db, to_name)
+            if check is not None:
+                check(target)
             if target is c:
                 raise MongoError(Code.ILLEGAL_OPERATION, "Can't rename a collection to itself")
             if target is not None and (target.is_view or not drop_target):

@@ -25,7 +25,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_store import catalog_changes, statistics
-from psdb_store.catalog_changes import Change
+from psdb_store.catalog_changes import Change, TargetCheck
 from psdb_store.columns.budget import COLUMN_BUDGET
 from psdb_store.errors import disk_failure, in_use, is_disk_full
 from psdb_store.files.checkpoint import Checkpointer
@@ -241,14 +241,26 @@ class Engine:
         """Drop a database's collections in one log entry, or only those in `known` if given."""
         return self._changes.drop_database(db, known, by)
 
+    @property
+    def catalog_time(self) -> int:
+        """The cluster time of the last catalog change, or a later one if that is not known."""
+        index, at = self._changes.last
+        return at if index and index == self.state.catalog_index else self.state.last_at
+
     def rename_collection(
-        self, c: Collection, to_db: str, to_name: str, drop_target: bool = False, by: str = ""
+        self,
+        c: Collection,
+        to_db: str,
+        to_name: str,
+        drop_target: bool = False,
+        by: str = "",
+        check: TargetCheck | None = None,
     ) -> Change:
         """Rename a collection.
 
         Raises NamespaceExists (48) if the target exists and `drop_target` is not set.
         """
-        return self._changes.rename(c, c.ns, to_db, to_name, drop_target, by)
+        return self._changes.rename(c, c.ns, to_db, to_name, drop_target, by, check)
 
     def set_options(
         self, c: Collection, options: Document, requested: Document | None = None

@@ -2,6 +2,9 @@
 
 Invariant: `versions.commit_index` <= `applier.applied` <= the end of the log. Applied entries can
 be undone until they are committed. Committed entries cannot, and their waiters have been woken.
+
+These steps can run in the task of any operation, or in a callback that has inherited its context.
+They must not fail with that operation, so they are `uninterrupted`.
 """
 
 from __future__ import annotations
@@ -10,6 +13,7 @@ import asyncio
 
 from bson.timestamp import Timestamp
 
+from psdb_base.pausing import uninterrupted
 from psdb_base.values import Document
 from psdb_store.log.applier import Applier
 from psdb_store.log.commit_waiters import CommitWaiters
@@ -74,8 +78,10 @@ class StateMachine:
 
     def apply_to(self, index: int) -> None:
         """Apply the queued entries up to `index`."""
-        if not self.applier:
-            return
+        if self.applier:
+            uninterrupted(lambda: self._apply_to(index))
+
+    def _apply_to(self, index: int) -> None:
         for entry in self.applier.apply_to(index, self.commit_to):
             self._applied(entry)
         self._note_time(self.applier.last_time)
@@ -124,7 +130,7 @@ class StateMachine:
 
     def undo_to(self, index: int) -> None:
         """Undo the applied entries after `index` in memory and queue them again."""
-        undone = self.versions.undo_to(index)
+        undone = uninterrupted(lambda: self.versions.undo_to(index))
         self.applier.rollback(undone)
         self.undone += len(undone)
         self.catalog_index = min(self.catalog_index, index)

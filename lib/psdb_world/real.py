@@ -234,7 +234,7 @@ class RealDisk:
         import shutil
 
         usage = shutil.disk_usage(path)
-        return usage.used, usage.total
+        return usage.total - usage.free, usage.total  # reserved blocks count as used
 
     def lock(self, path: str) -> Callable[[], None]:
         self._check_locks(path)

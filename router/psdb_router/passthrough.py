@@ -27,9 +27,11 @@ from psdb_router.transactions.sessions import RoutedTransaction
 from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
+from psdb_server.dispatch.replies import read_times
 from psdb_wire.connection import Connection
 from psdb_wire.frames import BODY_AT, OP_MSG, Message, build_op_msg
 
+_WRITE_COMMANDS: Final = frozenset({"bulkWrite", "delete", "findAndModify", "insert", "update"})
 _READ: Final = frozenset({"read"})
 _WRITE: Final = frozenset({"write"})
 _ALL: Final = frozenset({"getMore", "read", "write"})
@@ -188,7 +190,14 @@ class Passthrough:
             reply = await transaction.forward(self.connection, channel, message)
         assert reply is not None, "the command expects a reply"
         self.note_reply(reply)
+        self.note_write(reply)
         return reply[BODY_AT:]
+
+    def note_write(self, reply: bytes) -> None:
+        """Make the `operationTime` of a write command the latest of those of its parts."""
+        op = self.op
+        if op.name in _WRITE_COMMANDS and op.transaction is None:
+            op.write_time = max(op.write_time or 0, read_times(reply)[1]) or None
 
     async def run(
         self, channel: Shard, db: str, command: Document, routed: RoutingMetadata | None = None

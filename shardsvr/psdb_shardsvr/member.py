@@ -579,7 +579,7 @@ class Member(Node):
 
     def ended(self, op: Operation, micros: int, raw: bytes | None, error: Exception | None) -> None:
         """Count a finished operation, and record it if its database is profiled."""
-        keys, docs = op.examined() if op.execution is not None or op.by_id else (0, 0)
+        keys, docs = op.examined()
         collection = self.storage.engine.collection(op.db, op.ns[len(op.db) + 1 :])
         account(self.operations.counters, collection, op.name, micros, keys, docs, op.returned)
         if op.execution is not None and op.name not in ("explain", "getMore"):
@@ -590,7 +590,9 @@ class Member(Node):
             )
 
     def operation_time(self, op: Operation | None) -> int:
-        """Return the cluster time of the newest log entry that the operation could see."""
+        """Return the cluster time of the operation's write, or of the newest that it could see."""
+        if op is not None and op.write_time is not None:
+            return op.write_time
         if op is not None and op.committed:
             return self.storage.engine.versions.committed_at
         return self.storage.engine.state.last_at

@@ -58,6 +58,11 @@ class KeyRanges(Struct, frozen=True):
     points: int
 
 
+def is_point(low: bytes, high: bytes) -> bool:
+    """Return whether a range of a single-field index holds exactly one key."""
+    return bool(low) and high == low + PREFIX_END
+
+
 def key_ranges(bounds: Sequence[FieldBounds], columns: Sequence[FieldEncoding]) -> KeyRanges:
     """Convert the bounds of an index's fields to ranges of encoded keys."""
     fields = [_byte_intervals(part, column) for part, column in zip(bounds, columns, strict=True)]

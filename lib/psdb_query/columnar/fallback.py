@@ -5,11 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, ParamSpec, TypeVar
 
-from psdb_base.errors import MongoError
+from psdb_base.errors import MongoError, is_interruption
 from psdb_base.numpy_import import np
 from psdb_base.pausing import pace
 from psdb_query import steps
-from psdb_query.stages.model import is_deferrable
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -47,6 +46,6 @@ def attempt(work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T | None
     except (UnsupportedError, steps.TooLongError, RecursionError):
         return None
     except MongoError as error:
-        if is_deferrable(error):
+        if not is_interruption(error):
             return None
         raise

@@ -87,7 +87,10 @@ class GraphLookupStage(Stage):
 
 
 class _Graph:
-    """The foreign collection as a graph. Neighbors are found through an index or a hash table."""
+    """The foreign collection as a graph. Neighbors are found through an index or a hash table.
+
+    If there is no index and the table would exceed the memory limit, each level needs a scan.
+    """
 
     def __init__(self, stage: GraphLookupStage, run: Run) -> None:
         self.stage = stage
@@ -96,7 +99,7 @@ class _Graph:
         self.foreign = run.ports.foreign(stage.database, stage.collection)
         self.cache: dict[Any, Batch] = {}
         self.table: HashTable | None = None
-        self.indexed = True
+        self.indexed = self.fits = True
 
     async def search(self, doc: Document, env: Env) -> Batch:
         """Return the documents that are reachable from `doc`, in the order of discovery."""
@@ -150,9 +153,13 @@ class _Graph:
                     self.cache[key] = table.find([key])
                 return [doc for key in frontier for doc in self.cache[key]]
             self.indexed = False
-        if self.table is None:
-            self.table = await self._build()
-        return self.table.find(list(frontier))
+        if self.table is None and self.fits:
+            self.table = await self._build(None)
+            self.fits = self.table is not None
+        level = self.table or await self._build(set(frontier))
+        if level is None:
+            raise MongoError(40099, _MEMORY_LIMIT_MESSAGE)
+        return level.find(list(frontier))
 
     def _connectable(self, batch: Batch) -> Batch:
         """Drop the documents that lack `connectToField`. Unlike in a filter, null skips them."""
@@ -170,17 +177,21 @@ class _Graph:
             return found
         return restrict.transform(found, self.run.env)
 
-    async def _build(self) -> HashTable:
+    async def _build(self, wanted: set[Any] | None) -> HashTable | None:
+        """Scan for the documents with these keys, or for all. Return None if they do not fit."""
         table = HashTable(self.stage.connect_to, self.collation)
         size = 0
         source = self.foreign.run(self.stage.pipeline, self.run.env)
         try:
             async for batch in source:
                 await self.run.ports.checkpoint(len(batch))
-                table.add(self._connectable(batch))
-                size += sizes_of(batch)
+                kept = self._connectable(batch)
+                if wanted is not None:
+                    kept = [doc for doc in kept if not wanted.isdisjoint(table.keys_of(doc))]
+                table.add(kept)
+                size += sizes_of(kept)
                 if size > self.run.memory_bytes:
-                    raise MongoError(40099, _MEMORY_LIMIT_MESSAGE)
+                    return None
         finally:
             await close(source)
         return table

@@ -69,6 +69,9 @@ class HashTable:
         self._cache = _SearchCache(self)
         self.documents: Batch = []
 
+    def keys_of(self, doc: Document) -> Iterable[Any]:
+        return foreign_keys(doc, self._parts, self._collation)
+
     def add(self, batch: Batch) -> None:
         positions = self._positions
         self._cache.clear()

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from psdb_base.errors import Code, MongoError
+from psdb_base.errors import MongoError, is_interruption
 from psdb_base.limits import SORT_MEMORY_BYTES_MAX, YIELD_DOCUMENTS
 from psdb_base.values import Document
 from psdb_query.context import CompileContext, Env
@@ -187,7 +187,7 @@ class Transform(Stage):
                 try:
                     result = await self._apply(batch, run)
                 except MongoError as error:
-                    if run.limited and len(batch) > 1 and is_deferrable(error):
+                    if run.limited and len(batch) > 1 and not is_interruption(error):
                         for at in range(len(batch)):
                             if result := await self._apply(cut(batch, at, at + 1), run):
                                 yield result
@@ -207,22 +207,6 @@ class Transform(Stage):
             for document in result:
                 check_expanded(document, self.name)
         return result
-
-
-_INTERRUPTIONS: Final = frozenset(
-    (
-        Code.CLIENT_DISCONNECT,
-        Code.INTERRUPTED,
-        Code.INTERRUPTED_AT_SHUTDOWN,
-        Code.INTERRUPTED_DUE_TO_REPL_STATE_CHANGE,
-        Code.MAX_TIME_MS_EXPIRED,
-    )
-)
-
-
-def is_deferrable(error: MongoError) -> bool:
-    """Return whether an error concerns one document, as opposed to ending the whole operation."""
-    return error.code not in _INTERRUPTIONS
 
 
 def _split_if_large(batch: Batch) -> list[Batch]:

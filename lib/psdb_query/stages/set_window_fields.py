@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from itertools import groupby, islice
 from typing import Any, Final
 
-from psdb_base.errors import Code, MongoError
+from psdb_base.errors import Code, MongoError, is_interruption
 from psdb_base.paths import PathSet
 from psdb_base.pausing import paced
 from psdb_base.values import MISSING, Document
@@ -19,14 +19,7 @@ from psdb_query.projections.placeholders import may_be_missing
 from psdb_query.sizes import sizes_of
 from psdb_query.sorting import Sorter, SortPart, compile_sort
 from psdb_query.stages.meta import META, MetaBatch, envs
-from psdb_query.stages.model import (
-    ModifiedPaths,
-    Run,
-    Stage,
-    StageContext,
-    is_deferrable,
-    modified_by_setting,
-)
+from psdb_query.stages.model import ModifiedPaths, Run, Stage, StageContext, modified_by_setting
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.sort import SortStage
 from psdb_query.stages.specs import read_object
@@ -155,7 +148,7 @@ def _value_or_error(values: Values, doc: Document, env: Env) -> Any:
     try:
         return values([doc], env)[0]
     except MongoError as error:
-        if not is_deferrable(error):
+        if is_interruption(error):
             raise
         return error.with_traceback(None)
 
@@ -199,7 +192,7 @@ class _PartitionBuffer:
             try:
                 self.columns[at] += function.values(batch, env)
             except MongoError as error:
-                if not function.lazy or not is_deferrable(error):
+                if not function.lazy or is_interruption(error):
                     raise
                 if type(self.columns[at]) is not _ColumnWithErrors:
                     self.columns[at] = _ColumnWithErrors(self.columns[at])

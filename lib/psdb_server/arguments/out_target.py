@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from psdb_base import order
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
+from psdb_query.describe import text_of
 from psdb_query.stages.output import OutTarget
 from psdb_server.arguments.time_series import TIME_SERIES, time_series_options
 
@@ -39,3 +41,25 @@ def replacement_options(target: OutTarget, existing: Document | None) -> Documen
 
 def _time_series(target: OutTarget) -> Document:
     return time_series_options(TIME_SERIES(target.time_series, "$out.timeseries"))
+
+
+def check_unchanged(ns: str, before: Document, now: Document) -> None:
+    """Raise CommandFailed (125) if replacing the target would discard a change made meanwhile.
+
+    Args:
+        before, now: The target's `options` and `indexes`, both empty if it does not exist.
+    """
+    for part in ("options", "indexes"):
+        if _unordered(before[part]) != _unordered(now[part]):
+            raise MongoError(
+                Code.COMMAND_FAILED,
+                f"{'collection options' if part == 'options' else part} of target collection {ns} "
+                f"changed during processing. Original {part}: {text_of(before[part])}, "
+                f"new {part}: {text_of(now[part])}",
+            )
+
+
+def _unordered(part: Document | list[Document]) -> set[bytes]:
+    """Return options or index specifications in a form that ignores the order of their fields."""
+    specs = part if isinstance(part, list) else [part]
+    return {order.key(dict(sorted(spec.items()))) for spec in specs}

@@ -9,11 +9,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Coroutine
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 from psdb_base.errors import MongoError
 from psdb_base.large_requests import as_large_request, retain
-from psdb_base.pausing import LARGE_BYTES, LargeDocuments, hosted, pausable
+from psdb_base.pausing import LARGE_BYTES, hosted, pausable
 from psdb_base.values import Document
 from psdb_query import steps
 from psdb_server.diagnostics import slow_log
@@ -35,24 +35,14 @@ if TYPE_CHECKING:
     from psdb_server.node import Node
 
 
-_SMALL_BYTES: Final = 4096
-_GET_MORE: Final = b"\x12getMore\0"
-
-
 def handle(
     node: Node, connection: Connection, message: Message
 ) -> Coroutine[Any, Any, bytes | Stream | None]:
-    """Handle one message and return its reply, if any. Raises only on cancellation.
-
-    A small request on small documents yields before it has done much work, so it starts without the
-    cost of `hosted`. A `getMore` continues a request that may have been large.
-    """
+    """Handle one message and return its reply, if any. Raises only on cancellation."""
     work = _handle(node, connection, message)
-    if len(message.raw) > _SMALL_BYTES or LargeDocuments.seen or message.body[4:13] == _GET_MORE:
-        return hosted(
-            as_large_request(work, release_later) if len(message.raw) >= LARGE_BYTES else work
-        )
-    return work
+    return hosted(
+        as_large_request(work, release_later) if len(message.raw) >= LARGE_BYTES else work
+    )
 
 
 @pausable
@@ -97,6 +87,7 @@ async def answer(
             if waiting is not None:
                 await waiting
         reply = await run(request)
+        op.check_complete()
         if type(reply) is bytes:  # a shard's reply, relayed unchanged
             return None if message.flags & MORE_TO_COME else reply
         if type(reply) is StreamReply:

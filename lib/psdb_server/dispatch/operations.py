@@ -105,7 +105,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         waiting: It is waiting for a lock.
         idle_seconds: The time it spent in `idle`, which is not part of its reported duration.
         execution: Its current or most recent query plan.
-        by_id: It looked up one document by `_id`, without a plan.
+        by_id: It looked up a document by `_id`, without a plan.
         counted: It returned the collection's document count, without a plan.
         returned: The number of documents in its reply, or None if the command returns none.
         origin: For a `getMore`, the command that opened the cursor.
@@ -120,6 +120,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         on_kill: Called when it is killed, to wake a wait that does not call `check`.
         moment: The values of `$$NOW` and `$$CLUSTER_TIME`, fixed on first use. A router passes them
             to the shards.
+        write_time: The cluster time of its last write, if it has read nothing newer since.
     """
 
     # Class-level defaults make construction cheap, and every command constructs an operation.
@@ -150,6 +151,8 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
     _keys = 0
     _docs = 0
     _countdown = YIELD_DOCUMENTS
+    write_time: int | None = None
+    _was_cut_short = False
     _steps = 0
     _killed: MongoError | None = None
 
@@ -199,14 +202,29 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         if not steps:
             self.yields += 1
             self._steps, self.has_paused = 0, True
-        self.check()
         self._steps += steps
         if self._steps > STEPS_MAX and not self.off_loop:
-            raise MongoError(
-                Code.INTERRUPTED,
-                "operation was interrupted: an expression took too many steps in a place where "
-                "others have to wait for it",
+            self.kill(
+                MongoError(
+                    Code.INTERRUPTED,
+                    "operation was interrupted: an expression took too many steps in a place where "
+                    "others have to wait for it",
+                )
             )
+        try:
+            self.check()
+        except MongoError:
+            self._was_cut_short = True
+            raise
+
+    def check_complete(self) -> None:
+        """Raise the interruption again if `spend` has raised one.
+
+        Code that falls back on any error may have caught it, and continued with a wrong result.
+        That result must be neither stored nor returned.
+        """
+        if self._was_cut_short:
+            self.check()
 
     async def checkpoint(self, documents: int) -> None:
         """Account for processed documents, and periodically yield and check for interruption."""
@@ -262,15 +280,23 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         """Make `execution` the current plan, keeping the statistics of the previous one."""
         earlier = self.execution
         if earlier is not None and earlier is not execution:
-            keys, docs = earlier.examined()
-            self._keys += keys
-            self._docs += docs
+            self.add_examined(*earlier.examined())
         self.execution = execution
+
+    def add_examined(self, keys: int, docs: int) -> None:
+        """Count keys and documents that were examined outside the current plan."""
+        self._keys += keys
+        self._docs += docs
+
+    def looked_up(self, *, found: bool) -> None:
+        """Count a lookup by `_id` that needed no plan."""
+        self.by_id = True
+        self.add_examined(found, found)
 
     def examined(self) -> tuple[int, int]:
         """Return the numbers of keys and documents examined by all its plans."""
         if self.execution is None:
-            return self._keys + self.by_id, self._docs + self.by_id
+            return self._keys, self._docs
         keys, docs = self.execution.examined()
         return self._keys + keys, self._docs + docs
 

@@ -125,17 +125,17 @@ def time_elements(cluster_time: int, operation_time: int, proof: Proof) -> bytes
     )
 
 
-def read_cluster_time(raw: bytes) -> int:
-    """Return the cluster time of a reply that ends with `time_elements`, and 0 for any other.
+def read_times(raw: bytes) -> tuple[int, int]:
+    """Return the cluster and operation time of a reply that ends with `time_elements`, else zeros.
 
-    The integer has the seconds in its upper 32 bits and the increment in the lower, so it orders
+    Each integer has the seconds in its upper 32 bits and the increment in the lower, so it orders
     like the timestamp.
     """
     start = len(raw) - _TIMES.size - 1
     if start < 0 or not raw.startswith(_BEFORE_TIME, start):
-        return 0
-    time: int = _TIMES.unpack_from(raw, start)[1]
-    return time
+        return 0, 0
+    parts = _TIMES.unpack_from(raw, start)
+    return parts[1], parts[-1]
 
 
 def success(

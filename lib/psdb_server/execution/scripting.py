@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 from collections.abc import Callable
 from contextvars import copy_context
 from functools import partial
@@ -38,6 +39,7 @@ HERE_SECONDS: Final = 1.0
 _KILL_SECONDS: Final = 0.1
 """The interval between attempts to kill a script process."""
 HEAP_BYTES: Final = 128 * 1024 * 1024
+_ESCAPES: Final = re.compile(r"\\(?:(ud[89a-f][0-9a-f]{2})|.)")
 
 
 class Scripts:
@@ -151,11 +153,18 @@ class Scripts:
             raise MongoError(Code.JS_INTERPRETER_FAILURE, str(error)) from None
         if answer.startswith("!"):
             raise MongoError(Code.JS_INTERPRETER_FAILURE, answer[1:])
-        parsed = orjson.loads(answer)
+        parsed = orjson.loads(_well_formed(answer))
         if "e" in parsed:
             raise MongoError(_code_of(parsed["e"]), parsed["e"])
         results: list[Any] = parsed["r"]
         return results
+
+
+def _well_formed(text: str) -> str:
+    """Replace the lone surrogates in `JSON.stringify`'s output, which escapes no others."""
+    if "\\ud" not in text:
+        return text
+    return _ESCAPES.sub(lambda found: "\ufffd" if found[1] else found[0], text)
 
 
 def interrupted(reason: str) -> MongoError:

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable
 from itertools import islice
 from typing import Final, TypeAlias
 
-from psdb_base.errors import Code, MongoError
+from psdb_base.errors import Code, MongoError, is_interruption
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.pausing import (
     LONG_SCAN_BYTES,
@@ -209,14 +209,14 @@ def keys_during_build(
     """Return the keys for an index being built, deferring any violation to the end of the build."""
     try:
         keys, paths = _new_keys(index, doc)
-    except MongoError:
+    except MongoError as error:
+        if is_interruption(error):
+            raise
         if index.skipped is not None:
             index.skipped[rid] = None
         return [], None
     if index.conflicts is not None and index.unique:
-        held = index.conflict(keys, rid)
-        if held is not None:
-            index.conflicts[held] = None
+        index.conflicts.update(dict.fromkeys(index.conflicts_of(keys, rid)))
     return keys, paths
 
 
@@ -225,8 +225,8 @@ def keys_or_none(index: Index, doc: Document) -> list[bytes]:
     """Return a document's keys; none if the index is being built and cannot index it."""
     try:
         return index.keys_of(doc)
-    except MongoError:
-        if index.ready:
+    except MongoError as error:
+        if index.ready or is_interruption(error):
             raise
         return []
 

@@ -20,6 +20,7 @@ from psdb_base import order, paths
 from psdb_base.errors import Code, MongoError
 from psdb_base.pausing import paced, pausable
 from psdb_base.values import MISSING, UNDEFINED, Document
+from psdb_query.bounds.ranges import is_point
 from psdb_query.describe import text_of
 from psdb_store.indexes.batch_keys import batch_entries
 from psdb_store.indexes.btree import BTree
@@ -310,6 +311,10 @@ class Index:
                     return key
         return None
 
+    def conflicts_of(self, keys: list[bytes], rid: int) -> list[bytes]:
+        """Return all of `keys` that belong to a record other than `rid`."""
+        return [key for key in keys if self.conflict([key], rid) is not None]
+
     def duplicate_keys(self, first: bytes, last: bytes) -> list[bytes]:
         """Return the duplicate keys from the key of entry `first` to that of entry `last`."""
         keys = [entry[:-8] for entry in self._ordered().irange(first[:-8], last[:-8] + b"\xff")]
@@ -442,7 +447,7 @@ class IdIndex(Index):
     def count(self, low: bytes, high: bytes) -> int:
         """Return an upper bound on the entries in a range, without building the tree."""
         if self._tree is None:
-            return int(low in self._ids) if high[:-1] == low else len(self._ids)
+            return int(low in self._ids) if is_point(low, high) else len(self._ids)
         return super().count(low, high)
 
     def _ordered(self) -> Tree:

@@ -49,7 +49,7 @@ def plan_change(
             error = restriction_error(index, doc, paths)
             if error is not None and restriction_error(index, old_doc, old_paths) is None:
                 raise error
-        if keys == old_keys:
+        if keys == old_keys and paths is None:
             continue
         before, after = frozenset(old_keys), frozenset(keys)
         added = [key for key in keys if key not in before]

@@ -19,6 +19,7 @@ from bson.timestamp import Timestamp
 from msgspec import Struct, field
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.pausing import uninterrupted
 from psdb_base.session_id import SessionId
 from psdb_store.indexes.btree import BTree
 from psdb_store.indexes.index import Index
@@ -166,7 +167,7 @@ class MvccStore:
             self.committed_line = entry.line
             self.tail_bytes -= len(entry.line)
             if entry.on_commit is not None:
-                entry.on_commit()
+                uninterrupted(entry.on_commit)
             self._supersede(entry.index, entry.applied)
         if self.history_ms:
             self.collect()

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 from sortedcontainers import SortedDict, SortedList
 
 from psdb_base.errors import MongoError
-from psdb_base.pausing import pace, pausable
+from psdb_base.pausing import pace, pausable, uninterrupted
 from psdb_store.indexes.index import Index
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
@@ -109,6 +109,6 @@ def _removed_entries(index: Index, new: Record | None, old: Record) -> list[byte
 def version_keys(index: Index, record: Record) -> list[bytes]:
     """Return a version's keys; none if it cannot be indexed, which an index build allows."""
     try:
-        return index.keys_of(record.document())
+        return uninterrupted(lambda: index.keys_of(record.document()))
     except MongoError:
         return []

@@ -295,6 +295,30 @@
   extend(Object, "bsonsize", undefined);
   extend(Date.prototype, "tojson", function () { return tojson(this); });
 
+  // QuickJS lacks the static properties of RegExp that describe the last match. `test`, `match`,
+  // `replace` and `split` all call `exec`. Replacing it slows them down, so that is done only for a
+  // script that may read those properties.
+  const READS_LAST_MATCH = /RegExp\s*(\[|\.\s*(\$|input|last|left|right))/;
+  const nativeExec = RegExp.prototype.exec;
+  let lastMatch = Object.assign([""], { input: "", index: 0 });
+
+  function recordingExec(text) {
+    const found = nativeExec.call(this, text);
+    if (found !== null) lastMatch = Object.assign([...found], { input: found.input, index: found.index });
+    return found;
+  }
+
+  const MATCH_PROPERTIES = [
+    [["input", "$_"], () => lastMatch.input],
+    [["lastMatch", "$&"], () => lastMatch[0]],
+    [["lastParen", "$+"], () => (lastMatch.length > 1 && lastMatch[lastMatch.length - 1]) || ""],
+    [["leftContext", "$`"], () => lastMatch.input.slice(0, lastMatch.index)],
+    [["rightContext", "$'"], () => lastMatch.input.slice(lastMatch.index + lastMatch[0].length)],
+    ...[1, 2, 3, 4, 5, 6, 7, 8, 9].map((n) => [["$" + n], () => lastMatch[n] || ""]),
+  ];
+  for (const [names, get] of MATCH_PROPERTIES)
+    for (const name of names) Object.defineProperty(RegExp, name, { get, configurable: true });
+
   // ---- Decoding request values
 
   const IN = {
@@ -405,6 +429,7 @@
   const compiled = new Map();
 
   function toFunction(source) {
+    if (READS_LAST_MATCH.test(source)) extend(RegExp.prototype, "exec", recordingExec);
     let text = source.trim();
     for (;;) {
       const bare = text.replace(/^(\/\/[^\n]*(\n|$)|\/\*[^]*?\*\/|\s+)/, "");

@@ -23,12 +23,13 @@ from psdb_query.stages.output import (
 from psdb_query.stages.ports import Batch
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import IndexCache, list_indexes, rename_tracked
-from psdb_router.catalog.routing_table import RoutingTable
+from psdb_router.catalog.routing_table import RoutingTable, Target
 from psdb_router.passthrough import Passthrough
+from psdb_router.servers.shards import Shard
 from psdb_router.writes.sharded_writes import ShardedWriter, WriteBatch
 from psdb_router.writes.statements import Result, Write
 from psdb_server.arguments.namespaces import OUT_PREFIX
-from psdb_server.arguments.out_target import replacement_options
+from psdb_server.arguments.out_target import check_unchanged, replacement_options
 from psdb_server.auth.grants import Access
 from psdb_world.ports import Random
 
@@ -66,18 +67,15 @@ class PipelineOutput:
         grants = self._passthrough.op.grants
         if grants is not None:
             grants.imply(db, name, Access.WRITE)
-        listed = await primary.channel.command(
-            db, {"listCollections": 1, "filter": {"name": target.collection}}
-        )
-        old = next(iter(listed["cursor"]["firstBatch"]), None)
-        options = replacement_options(target, None if old is None else old["options"])
-        await primary.channel.command(db, {"create": name, **options})
+        existing, before = await _definition_of(primary.channel, target)
+        await primary.channel.command(db, {"create": name, **replacement_options(target, existing)})
         try:
-            if old is not None:
-                specs = await list_indexes(primary.channel, db, target.collection)
-                existing = [spec["name"] for spec in await list_indexes(primary.channel, db, name)]
+            if before["indexes"]:
+                made = [spec["name"] for spec in await list_indexes(primary.channel, db, name)]
                 specs = [
-                    {"collation": SIMPLE, **spec} for spec in specs if spec["name"] not in existing
+                    {"collation": SIMPLE, **spec}
+                    for spec in before["indexes"]
+                    if spec["name"] not in made
                 ]  # an index listed without a collation must not inherit the collection's
                 if specs:
                     await primary.channel.command(db, {"createIndexes": name, "indexes": specs})
@@ -87,16 +85,26 @@ class PipelineOutput:
                     await self._insert(db, name, part)
                     await self._passthrough.op.checkpoint(len(part))
             self._passthrough.op.check()
-            fields: Document = {"to": f"{db}.{target.collection}", "dropTarget": True}
-            if placement.moved is None:
-                await primary.channel.command(
-                    "admin", {"renameCollection": f"{db}.{name}", **fields}
-                )
-            else:
-                await rename_tracked(self._routing, self._random, f"{db}.{name}", fields)
+            await self._replace(primary, placement, f"{db}.{name}", target, before)
         except BaseException:
             await primary.channel.command(db, {"drop": name})
             raise
+
+    async def _replace(
+        self, primary: Target, placement: Target, source: str, target: OutTarget, before: Document
+    ) -> None:
+        """Rename a collection over the target, unless that has lost the definition `before`."""
+        ns = f"{target.database}.{target.collection}"
+        fields: Document = {"to": ns, "dropTarget": True}
+        if placement.moved is None and not primary.is_foreign:
+            command = {"_shardsvrRenameIfUnchanged": source, **fields, "targetDefinition": before}
+            await primary.channel.command("admin", command)
+            return
+        check_unchanged(ns, before, (await _definition_of(primary.channel, target))[1])
+        if placement.moved is None:
+            await primary.channel.command("admin", {"renameCollection": source, **fields})
+        else:
+            await rename_tracked(self._routing, self._random, source, fields)
 
     async def _insert(self, db: str, name: str, batch: list[Document]) -> None:
         result = await self._run(db, name, _inserts(batch), ordered=True)
@@ -115,6 +123,7 @@ class PipelineOutput:
         db, name, on = target.database, target.collection, target.on
         placement = await self._routing.find(db, name, create=True)
         names = placement.pattern.names if isinstance(placement, ChunkMap) else ()
+        is_sharded = isinstance(placement, ChunkMap) and not placement.row.get("unsplittable")
         default_key = tuple(dict.fromkeys(("_id", *names)))
         specs = await self._indexes.of(db, name)
         matching = [
@@ -128,11 +137,12 @@ class PipelineOutput:
                 return MergeKey(default_key)
         else:
             for spec in matching:
-                unique = spec.get("unique") or spec["name"] == "_id_"
+                # Each shard enforces the uniqueness of `_id` for its own documents only.
+                unique = spec.get("unique") or (spec["name"] == "_id_" and not is_sharded)
                 is_complete = "partialFilterExpression" not in spec
                 if unique and is_complete and sorted(spec["key"]) == sorted(on):
                     return MergeKey(on, bool(spec.get("sparse")))
-        raise MongoError(51183, "Cannot find index to verify that join fields will be unique")
+        raise MongoError(51190, "Cannot find index to verify that join fields will be unique")
 
     async def merge(
         self, target: MergeTarget, key: MergeKey, batch: Batch, env: Env
@@ -193,6 +203,14 @@ class PipelineOutput:
             updates = [Write(n, "update", _update(statements[n], collation)) for n in matched]
             errors += (await self._run(db, name, updates, ordered=False)).errors
         return merge_update_error(min(errors, key=itemgetter(0))[1]) if errors else None
+
+
+async def _definition_of(shard: Shard, target: OutTarget) -> tuple[Document | None, Document]:
+    """Return the target's options, or None if it does not exist, and see `check_unchanged`."""
+    db, name = target.database, target.collection
+    listed = await shard.command(db, {"listCollections": 1, "filter": {"name": name}})
+    options = next((row["options"] for row in listed["cursor"]["firstBatch"]), None)
+    return options, {"options": options or {}, "indexes": await list_indexes(shard, db, name)}
 
 
 def _insert_only(statement: MergeStatement) -> MergeStatement:

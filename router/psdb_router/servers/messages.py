@@ -7,7 +7,7 @@ from typing import Final
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
-from psdb_server.dispatch.replies import read_cluster_time
+from psdb_server.dispatch.replies import read_times
 from psdb_wire.channel import check_reply, error_of
 from psdb_wire.frames import Message, append_fields
 from psdb_world.hybrid_clock import HybridClock
@@ -30,7 +30,7 @@ def as_forwarded(message: Message) -> bytes:
 
 def observe_cluster_time(clock: HybridClock, reply: bytes) -> None:
     """Advance the clock to a reply's cluster time, so that no later reply reports less."""
-    time = read_cluster_time(reply)
+    time = read_times(reply)[0]
     if time > clock.number:
         clock.observe_number(time)
 

@@ -145,7 +145,7 @@ class DocumentMover:
                 self._transactions.abort_soon(transaction)
                 raise
             finally:
-                op.transaction = None
+                op.transaction, op.write_time = None, self._clock.number
             await asyncio.sleep(_PAUSE_SECONDS * attempt**2)
         raise AssertionError("the last attempt returns or raises")
 

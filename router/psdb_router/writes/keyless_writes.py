@@ -5,6 +5,9 @@ restricted to the chosen document. If nothing matches an upsert, the router buil
 and sends it to the shard that owns its key. That shard evaluates the filter again, so it finds a
 match that has arrived in the meantime.
 
+If the chosen document stops matching between the phases, the second has no effect, even for an
+upsert, and the protocol starts again.
+
 For a retryable write, each first phase registers a new attempt on the shards that it queries. They
 then reject any write of an earlier attempt that is still in flight, so a retried statement takes
 effect once even if its attempts choose different documents. As in MongoDB, two concurrent upserts
@@ -20,6 +23,7 @@ from typing import Final
 from bson.binary import Binary
 from msgspec import Struct
 
+from psdb_base import order
 from psdb_base.errors import Code, MongoError
 from psdb_base.large_requests import paced_repr
 from psdb_base.shard_keys import KeyPattern
@@ -35,15 +39,18 @@ from psdb_router.catalog.routing_table import RoutingTable
 from psdb_router.passthrough import Passthrough
 from psdb_router.query_context import QueryContexts
 from psdb_server.arguments.empty_timestamps import update_with_current_time
+from psdb_server.dispatch.operations import Operation
 from psdb_server.execution.scripting import Scripts
 from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import Random
 
-ATTEMPTS_MAX: Final = 12
+_ATTEMPTS_MAX: Final = 12
+_UPSERT_FIELDS: Final = ("upsert", "upsertSupplied")
 _BY_ID: Final = KeyPattern({"_id": 1})
 _FLAGS: Final = frozenset((bool, int))
 """The types of projection values that only include or exclude a field."""
-_ALLOWED_OPERATORS: Final = (tree.ExprNode, tree.JsonSchema, tree.Near, tree.Text)
+_ALLOWED_OPERATORS: Final = (tree.ExprNode, tree.JsonSchema, tree.Text)
+_REJECTED: Final = ("$geoNear", "$near", "$where")
 
 
 class KeylessWriter(Struct, frozen=True):
@@ -65,6 +72,7 @@ class WriteAttempt:
 
     Attributes:
         attempt: The identity of this attempt, or None if the write is not retryable.
+        target: The document that the first phase has chosen.
     """
 
     def __init__(
@@ -88,7 +96,7 @@ class WriteAttempt:
             **self._statement,
             **passthrough.for_internal(),
         }
-        self._target: Document | None = None
+        self.target: Document | None = None
         self.attempt: Document | None = None
         client = passthrough.body
         if "txnNumber" in client and passthrough.op.transaction is None:
@@ -104,10 +112,11 @@ class WriteAttempt:
         """Whether the filter fixes `_id`. mongos broadcasts such an update or delete instead."""
         return targeting.exact_key(_BY_ID, self._statement["filter"], None) is not None
 
-    def reject_where(self) -> None:
-        """Raise BadValue (2) if the filter has `$where`, which mongos's first phase rejects."""
+    def reject_special(self) -> None:
+        """Reject `$where` and `$near`, as mongos's first phase does."""
         spec = self._statement["filter"]
-        if "$where" in paced_repr(spec):  # targeting has compiled the filter once already
+        text = paced_repr(spec)
+        if any(name in text for name in _REJECTED):  # targeting has compiled it once already
             context, _env = self._writer.contexts.for_command(self._statement, self._passthrough.op)
             reject_special(compile_filter(spec, context).tree, _ALLOWED_OPERATORS)
 
@@ -134,28 +143,34 @@ class WriteAttempt:
             if part.get("executed"):
                 return shard, None
             if "document" in part:
-                candidates.append((shard, part["document"]))
+                candidates.append((shard, part))
         if not candidates:
             return None
-        if self._statement.get("sort"):
-            from psdb_query.sorting import compile_sort
-
-            context, env = self._writer.contexts.for_command(
-                {"collation": self._statement.get("collation")}
-            )
-            sorter = compile_sort(self._statement["sort"], context)
-            candidates.sort(key=lambda pair: sorter.key(pair[1], env))
-        shard, document = candidates[0]
-        self._target = document
+        shard, first = min(candidates, key=lambda pair: self._sort_key(pair[1]))
+        document = first["document"]
+        self.target = document
         key_filter = targeting.key_of_document(self._chunk_map.pattern, document)
         return shard, {**key_filter, "_id": {"$eq": document.get("_id", MISSING)}}
+
+    def _sort_key(self, candidate: Document) -> bytes:
+        sort = self._statement.get("sort")
+        if not sort or "$natural" in sort:
+            return b""
+        from psdb_query.sorting import compile_sort
+        from psdb_query.stages.meta import META
+
+        context, env = self._writer.contexts.for_command(
+            {"collation": self._statement.get("collation")}
+        )
+        env = {**env, META: candidate.get("meta", {})}
+        return compile_sort(sort, context).key(candidate["document"], env)
 
     async def check_projection(self, command: Document) -> None:
         """Raise the error, if any, of applying a `findAndModify`'s `fields` to the chosen document.
 
         A shard projects after it has written. mongos undoes the write then, so it is not sent here.
         """
-        fields, old = command.get("fields"), self._target
+        fields, old = command.get("fields"), self.target
         if old is None or type(fields) is not dict or _FLAGS.issuperset(map(type, fields.values())):
             return
         from psdb_query.projection import compile_projection
@@ -215,6 +230,34 @@ class WriteAttempt:
         if not isinstance(engine, Scripts) or not engine.used:
             return work()
         return await engine.run(self._passthrough.op, work)
+
+
+class Retries:
+    """Decides whether a statement whose second phase had no effect is attempted again.
+
+    There is no limit on losing documents to other clients, since each loss is their progress. A
+    filter such as `$rand` can also reject the same unchanged document each time, which is limited.
+    """
+
+    def __init__(self, op: Operation) -> None:
+        self._op = op
+        self._last: Document | None = None
+        self._repeats = 0
+
+    def note_miss(self, attempt: WriteAttempt) -> None:
+        """Raise the operation's interruption, or WriteConflict (112) at the limit."""
+        self._op.check()
+        self._repeats = self._repeats + 1 if order.identical(attempt.target, self._last) else 1
+        self._last = attempt.target
+        if self._repeats >= _ATTEMPTS_MAX:
+            raise MongoError(
+                Code.WRITE_CONFLICT, "the target document kept changing during the write"
+            )
+
+
+def without_upsert(statement: Document) -> Document:
+    """Return an update statement or a `findAndModify` that inserts nothing."""
+    return {name: value for name, value in statement.items() if name not in _UPSERT_FIELDS}
 
 
 def _compile(update: Document, context: CompileContext) -> Update:

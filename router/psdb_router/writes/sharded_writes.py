@@ -44,11 +44,12 @@ from psdb_router.writes.document_moves import (
     needs_transaction,
 )
 from psdb_router.writes.keyless_writes import (
-    ATTEMPTS_MAX,
     KeylessWriter,
+    Retries,
     WriteAttempt,
     is_superseded,
     missing_shard_key_error,
+    without_upsert,
 )
 from psdb_router.writes.statements import Result, Write
 from psdb_server.dispatch.operations import INTERRUPTION_CODES
@@ -433,8 +434,8 @@ class WriteBatch:
 
     async def _run_keyless(self, chunk_map: ChunkMap, write: Write, shards: list[str]) -> None:
         """Update, delete or upsert one document with the two-phase protocol."""
-        document = write.document
-        for _ in range(ATTEMPTS_MAX):
+        document, retries = write.document, Retries(self.passthrough.op)
+        while True:
             attempt = WriteAttempt(
                 self._writer.keyless,
                 self.passthrough,
@@ -451,7 +452,7 @@ class WriteBatch:
                 self._statement_id(write),
             )
             if not attempt.selects_by_id:
-                attempt.reject_where()
+                attempt.reject_special()
             chosen = await attempt.choose_target(shards)
             document_filter: Document | None = None
             if chosen is not None:
@@ -465,14 +466,16 @@ class WriteBatch:
             statement = (
                 document
                 if document_filter is None
-                else {**document, "q": {"$and": [document_filter, document.get("q", {})]}}
+                else {
+                    **without_upsert(document),
+                    "q": {"$and": [document_filter, document.get("q", {})]},
+                }
             )
             if await self._send_targeted(
                 chunk_map, shard, Write(write.index, write.kind, statement), routed
             ):
                 return
-            # The document changed between the two phases, so try again.
-        raise MongoError(Code.WRITE_CONFLICT, "the target document kept changing during the write")
+            retries.note_miss(attempt)
 
     async def _send_targeted(
         self, chunk_map: ChunkMap, shard: str, write: Write, routed: RoutingMetadata

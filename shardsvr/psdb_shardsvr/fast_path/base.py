@@ -210,7 +210,12 @@ class FastPathCommand:
         context.epoch.end = context.epoch.end and journal.end
         if not self._is_committed(engine):
             return self._when_committed(
-                template, connection, elements, engine.writer.term, lone=lone
+                template,
+                connection,
+                elements,
+                engine.writer.term,
+                at=engine.state.last_at,
+                lone=lone,
             )
         reply, self._sent = self._sent, b""
         if not reply:
@@ -289,6 +294,7 @@ class FastPathCommand:
         if is_slow(node, micros):
             op = Operation(0, node.world.clock, connection, name, template.db)
             op.ns, op.by_id, op.returned = template.ns, self.looks_up, self.returns
+            op.add_examined(keys, docs)
             node.log_if_slow(op, micros, reply[BODY_AT:], None)
 
     async def _when_committed(
@@ -298,11 +304,12 @@ class FastPathCommand:
         elements: bytes,
         term: int,
         *,
+        at: int,
         lone: bool,
     ) -> bytes | None:
         context, node = self.context, self.context.node
         op = node.operations.show(connection, template.name, template.db)
-        op.ns, op.command, op.lsid = template.ns, template.body, template.lsid
+        op.ns, op.command, op.lsid, op.write_time = template.ns, template.body, template.lsid, at
         try:
             if context.replica_set is None:
                 await context.storage.engine.committed(context.storage.engine.log_end)
@@ -316,7 +323,7 @@ class FastPathCommand:
         except MongoError as error:
             reply = self._failure(template, error)
         else:
-            reply = node.success(template.request_id, elements)
+            reply = node.success(template.request_id, elements, op)
         finally:
             node.operations.end(op, 0)
         collection = context.storage.engine.collection(template.db, template.target)

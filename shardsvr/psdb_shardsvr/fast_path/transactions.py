@@ -115,7 +115,12 @@ class Ending(FastPathCommand):
         context.fsync_lock.entered += 1
         if not self._is_committed(engine):
             return self._when_committed(
-                template, connection, elements, engine.writer.term, lone=lone
+                template,
+                connection,
+                elements,
+                engine.writer.term,
+                at=engine.state.last_at,
+                lone=lone,
             )
         self._publish_commit(engine)
         reply = node.success(template.request_id, elements)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from psdb_base.errors import MongoError
 from psdb_base.values import Document
@@ -24,6 +24,19 @@ from psdb_shardsvr.transactions.waiting import check_out_session
 
 if TYPE_CHECKING:
     from psdb_shardsvr.replication.replica_set import ReplicaSet
+
+_CATALOG_COMMANDS: Final = frozenset(
+    {
+        "collMod",
+        "create",
+        "createIndexes",
+        "drop",
+        "dropDatabase",
+        "dropIndexes",
+        "renameCollection",
+    }
+)
+"""They wait for their own commit, and read nothing that is newer than the last catalog change."""
 
 
 class WriteLayers:
@@ -48,7 +61,7 @@ class WriteLayers:
         self._epoch = epoch
 
     def settled(self, run: Run) -> Run:
-        replica_set = self._replica_set
+        replica_set, run = self._replica_set, self._timed(run)
         if replica_set is not None:
             return lambda request: replicated_writes.execute(
                 replica_set, request, self._write_concern(request), run
@@ -68,6 +81,20 @@ class WriteLayers:
             return with_failure(answer(request, reply, concern), on_one_member(concern))
 
         return settled
+
+    def _timed(self, run: Run) -> Run:
+        """Fix the `operationTime` of a write before it waits for its commit, while others write."""
+
+        async def timed(request: Request) -> Reply:
+            reply: Reply = await run(request)
+            op, engine = request.op, self._storage.engine
+            if request.command.name in _CATALOG_COMMANDS:
+                op.write_time = engine.catalog_time
+            elif op.write_time is None or not request.command.retryable:
+                op.write_time = engine.state.last_at
+            return reply
+
+        return timed
 
     def under_fsync_lock(self, run: Run) -> Run:
         lock = self._fsync_lock

@@ -99,7 +99,7 @@ class MergeExecutor(Struct):
         validates: bool,
     ) -> MongoError | None:
         """Merge a batch into the target, and return the first error, if any."""
-        shared = _Shared(self, target, env, validates=validates)
+        shared = _Shared(self, op, target, env, validates=validates)
         pending = deque([_Merge(shared, row) for row in target.statements(batch, env, key)])
         failed: MongoError | None = None
         while pending:
@@ -179,12 +179,18 @@ class _Shared:
     """What the documents of a batch have in common, including compiled updates."""
 
     def __init__(
-        self, executor: MergeExecutor, target: MergeTarget, env: Env, *, validates: bool
+        self,
+        executor: MergeExecutor,
+        op: Operation,
+        target: MergeTarget,
+        env: Env,
+        *,
+        validates: bool,
     ) -> None:
         self.executor = executor
         self.env = env
         self.validates = validates
-        self.writer = Writer(executor.storage.engine, _BY)
+        self.writer = Writer(executor.storage.engine, op, _BY)
         self.collation = target.collation
         self.context = executor.contexts.context(
             None if self.collation is None else self.collation.document(), scripts=True

@@ -12,11 +12,12 @@ from typing import TYPE_CHECKING, Final
 from psdb_base import bson_codec
 from psdb_base.batching import cache_sized
 from psdb_base.pausing import LARGE_BYTES, pausable
+from psdb_base.values import Document
 from psdb_query.context import Env
 from psdb_query.stages.output import OutTarget
 from psdb_query.stages.ports import Batch, EncodedBatch
 from psdb_server.arguments.namespaces import OUT_PREFIX, check_new_collection_name
-from psdb_server.arguments.out_target import replacement_options
+from psdb_server.arguments.out_target import check_unchanged, replacement_options
 from psdb_server.auth.grants import Access
 from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
@@ -27,6 +28,7 @@ from psdb_shardsvr.writes import documents, large_documents
 from psdb_shardsvr.writes.documents import DocumentPreparer
 from psdb_shardsvr.writes.validation import Validators
 from psdb_shardsvr.writes.writer import Writer
+from psdb_store.catalog_changes import TargetCheck
 from psdb_store.records.collection import Collection
 from psdb_world.ports import Random
 
@@ -35,6 +37,18 @@ if TYPE_CHECKING:
 
 _BY: Final = "aggregate"
 UNIT_DOCUMENTS: Final = 256
+
+
+def still_defined_as(before: Document, ns: str) -> TargetCheck:
+    """Return the check that the target of `$out` has kept its options and indexes."""
+    return lambda target: check_unchanged(ns, before, _definition_of(target))
+
+
+def _definition_of(target: Collection | None) -> Document:
+    """Return what `$out` copies from its target; see `check_unchanged`."""
+    if target is None:
+        return {"options": {}, "indexes": []}
+    return {"options": target.options, "indexes": [index.spec for index in target.indexes.values()]}
 
 
 class OutExecutor:
@@ -66,22 +80,25 @@ class OutExecutor:
         self.collections.check_granted(op, target.database, target.collection, Access.WRITE)
         old = self.collections.latest(op, target.database, target.collection)
         options = replacement_options(target, None if old is None else old.options)
+        before = _definition_of(old)
         name = f"{OUT_PREFIX}{self.random.uuid().hex()}"
         env = self.contexts.env()
         self.catalog.check_database_case(target.database)
         made = await self.catalog.create(target.database, name, options)
         try:
-            if old is not None:
-                for index in list(old.indexes.values()):
-                    if index.name not in made.indexes:
-                        await self.catalog.change(
-                            self.storage.engine.create_index(made, index.spec)
-                        )
+            for spec in before["indexes"]:
+                if spec["name"] not in made.indexes:
+                    await self.catalog.change(self.storage.engine.create_index(made, spec))
             async for batch in batches:
                 await self._fill(op, made, batch, env, validates=validates)
+            op.check_complete()
             await self.catalog.change(
                 self.storage.engine.rename_collection(
-                    made, target.database, target.collection, drop_target=True
+                    made,
+                    target.database,
+                    target.collection,
+                    drop_target=True,
+                    check=still_defined_as(before, f"{target.database}.{target.collection}"),
                 )
             )
         except BaseException:
@@ -96,7 +113,7 @@ class OutExecutor:
             await self.storage.engine.throttle()
             is_large = len(raws[0]) >= LARGE_BYTES and not collection.options
             if is_large and await large_documents.insert_unvalidated(
-                op, Writer(self.storage.engine, _BY), collection, raws[0], self.preparer
+                op, Writer(self.storage.engine, op, _BY), collection, raws[0], self.preparer
             ):
                 continue
             unit = self.storage.engine.unit(_BY)

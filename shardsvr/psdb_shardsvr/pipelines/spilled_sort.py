@@ -1,8 +1,7 @@
 """External sort for a `find` whose results exceed the memory limit.
 
-The query is run again without its sort, and the sort keys and record ids are written to sorted runs
-in the dbpath. Merging the runs yields the record ids in order. A record that has since been deleted
-or no longer matches is skipped.
+The query is run again without its sort, and the sort keys and documents are written to sorted runs
+in the dbpath. Like a sort in memory, it returns the versions that it sorted.
 """
 
 from __future__ import annotations
@@ -22,10 +21,10 @@ from psdb_shardsvr.pipelines.ports import Ports
 from psdb_shardsvr.planning.javascript import next_records
 from psdb_shardsvr.planning.planner import plan_query
 from psdb_shardsvr.planning.query import Query
-from psdb_store.records.record import Record
+from psdb_store.records.record import NOT_PLAIN, Record
 
 _ROW_BYTES: Final = 64
-"""The estimated memory per row, excluding its key."""
+"""The estimated memory per row, excluding its key and its document."""
 
 
 class SpilledSort:
@@ -92,16 +91,18 @@ class SpilledSort:
                 if query.sort.needs_meta:
                     env = {**env, META: execution.meta(record)}
                 key = query.sort.key(record.document(), env)
-                rows.append((key, {"r": Int64(record.rid)}))
-                size += len(key) + _ROW_BYTES
+                rows.append((key, {"r": Int64(record.rid), "b": record.raw, "p": record.is_plain}))
+                size += len(key) + len(record.raw) + _ROW_BYTES
             await self._sort.add(rows, size)
             await op.checkpoint(YIELD_DOCUMENTS)
         async for batch in self._sort.sorted():
             ports.op = self._op or op
             if query.filter.guard is not None:
                 query.filter.guard.verify()
-            found = [query.state.get(row["r"]) for _, row in batch]
-            yield [record for record in found if record is not None and execution.matches(record)]
+            yield [
+                Record(int(row["r"]), bytes(row["b"]), 0, doc=None if row["p"] else NOT_PLAIN)
+                for _, row in batch
+            ]
 
     async def close(self) -> None:
         """Delete the temporary files."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from psdb_base.pausing import pausable
+from psdb_shardsvr.planning.cardinality import has_sort
 from psdb_shardsvr.planning.nodes import Node
 from psdb_shardsvr.planning.query import Query
 from psdb_shardsvr.planning.stages.column_scan import ColumnScan
@@ -34,7 +35,6 @@ class Execution:
     __slots__ = (
         "_buffer",
         "_guard",
-        "_selector",
         "_slice",
         "done",
         "failed",
@@ -50,7 +50,6 @@ class Execution:
         self.node = node
         self.root: Stage = node.open(query)
         self._buffer: list[Any] = []
-        self._selector: Selector | None = None
         self._slice = 1
         self.returned = 0
         self.done = False
@@ -61,8 +60,8 @@ class Execution:
         """Return up to `count` records.
 
         One call examines a bounded number of documents, so it may return fewer records, or none,
-        while `done` is still False. Each record matches the filter. It is the latest version
-        unless the call paused.
+        while `done` is still False. Each record matches the filter, but need not be the latest
+        version; see `refreshed`.
         """
         if self.failed is not None:
             raise self.failed.copy()
@@ -133,21 +132,37 @@ class Execution:
         """The number of buffered rows."""
         return len(self._buffer)
 
+    def refreshed(self, record: Record) -> Record | None:
+        """Return the version to deliver of a record that was read before a yield, if any.
+
+        A plan that orders or bounds its rows by more than the filter and a sort key keeps the
+        version that it read. Any other delivers the latest version, if that matches and has the
+        same place in the order.
+        """
+        query = self.query
+        current = query.state.get(record.rid)
+        if current is record or self._keeps_versions():
+            return record
+        if current is None or not Selector(query.filter, query.env).matches(current):
+            return None
+        if query.sort is None:
+            return current
+        old, new = (query.sort.key(each.document(), query.env) for each in (record, current))
+        return current if old == new else None
+
+    def _keeps_versions(self) -> bool:
+        query = self.query
+        return bool(query.min or query.max or query.filter.near) or has_sort(self.node)
+
     def _from_buffer(self, count: int) -> list[Any]:
         """Return buffered rows, rechecking any record that has changed since it was buffered."""
         rows, self._buffer = self._buffer[:count], self._buffer[count:]
         state = self.query.state
-        if type(state) is Collection and rows and type(rows[0]) is Record:
-            if [state.records.get(row.rid) for row in rows] == rows:
-                return rows
-        return [row for row in map(self._latest, rows) if row is not None]
-
-    def _latest(self, row: Any) -> Any:
-        if type(row) is not Record:
-            return row
-        current = self.query.state.get(row.rid)
-        if current is None or current is row:
-            return current
-        if self._selector is None:
-            self._selector = Selector(self.query.filter, self.query.env)
-        return current if self._selector.matches(current) else None
+        if not rows or not isinstance(rows[0], Record):
+            return rows
+        if type(state) is Collection and [state.records.get(row.rid) for row in rows] == rows:
+            return rows
+        kept = [row for row in map(self.refreshed, rows) if row is not None]
+        if len(kept) < len(rows):
+            self._buffer += self.root.replace_dropped(len(rows) - len(kept))
+        return kept

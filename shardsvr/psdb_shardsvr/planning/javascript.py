@@ -2,8 +2,8 @@
 
 The query is planned without its scripts. A script thread then applies the full filter to batches of
 the plan's results, off the event loop. Documents are immutable, but a record can be replaced while
-a batch is being filtered. Such a record is filtered again, so each returned record is the latest
-version and has passed the filter.
+a batch is being filtered. Where `Execution.refreshed` substitutes the new version, that is filtered
+again, so each returned record has passed the filter.
 """
 
 from __future__ import annotations
@@ -131,13 +131,13 @@ class ScriptedExecution:
     def _take_accepted(self, count: int) -> list[Record]:
         """Return accepted records that are unchanged, and queue modified ones for a recheck."""
         results: list[Record] = []
-        get = self.query.state.get
         while self._accepted and len(results) < count and self._remaining != 0:
             record = self._accepted.pop(0)
-            latest = get(record.rid)
-            if latest is not record:
-                if latest is not None and self._inner.matches(latest):
-                    self._recheck.append(latest)
+            latest = self._inner.refreshed(record)
+            if latest is None:
+                continue
+            if latest is not record:  # the following records wait for it, to stay in order
+                self._recheck, self._accepted = [latest, *self._accepted], []
             elif self._skip:
                 self._skip -= 1
             else:

@@ -52,7 +52,7 @@ class FilteredIndexScan(nodes.IndexScan, frozen=True, kw_only=True):
     def describe(self) -> Document:
         return nodes.filter_field(self.filter) | super().describe()
 
-    def open(self, query: Query) -> scanning.Stage:
+    def open(self, query: Query) -> scanning.IndexScan:
         return _FilteredScan(query, self)
 
 

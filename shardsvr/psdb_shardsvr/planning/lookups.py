@@ -14,7 +14,7 @@ query that happened to be planned.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from itertools import chain, islice
+from itertools import chain, islice, starmap
 from typing import Any, Final, TypeAlias
 
 from msgspec import Struct
@@ -23,7 +23,7 @@ from psdb_base import order
 from psdb_base.paths import array_index
 from psdb_base.values import SCALAR_TYPES, Document
 from psdb_query.bounds.intervals import Scope, all_of, field_bounds
-from psdb_query.bounds.ranges import PREFIX_END, FieldEncoding, Range, key_ranges
+from psdb_query.bounds.ranges import PREFIX_END, FieldEncoding, Range, is_point, key_ranges
 from psdb_query.context import DEFAULT_CONTEXT
 from psdb_query.filters import Filter, compile_filter, tree
 from psdb_query.sorting import Sorter
@@ -182,15 +182,10 @@ class BoundLookup:
     def _rids(self) -> Iterator[int]:
         index, reverse = self._index, self._lookup.reverse
         ranges = self._ranges[::-1] if reverse else self._ranges
-        if index is self._collection.id_index and all(map(_is_point, ranges)):
+        if index is self._collection.id_index and all(starmap(is_point, ranges)):
             return filter(None, map(self._collection.ids.get, [low for low, _ in ranges]))
         rids = chain.from_iterable(index.rids(low, high, reverse=reverse) for low, high in ranges)
         return _distinct(rids) if index.multikey else rids
-
-
-def _is_point(key_range: Range) -> bool:
-    low, high = key_range
-    return bool(low) and high == low + PREFIX_END
 
 
 def _distinct(rids: Iterable[int]) -> Iterator[int]:
@@ -221,7 +216,7 @@ def bind_lookup(collection: Collection, spec: Any, wanted: Order = ()) -> BoundL
     ranges = lookup.ranges(spec)
     if ranges is None or len(ranges) > KEYS_MAX:
         return None
-    if lookup.reverse and lookup.last and len(ranges) == 1 and _is_point(ranges[0]):
+    if lookup.reverse and lookup.last and len(ranges) == 1 and is_point(*ranges[0]):
         return None  # the planner sees an equality, and may return ties in the opposite order
     residual = None
     if lookup.residual:

@@ -130,7 +130,7 @@ class IndexScan(Node, Struct, frozen=True):
         document["indexBounds"] = bounds_document(self.pattern, self.fields, reverse=self.reverse)
         return document
 
-    def open(self, query: Query) -> Stage:
+    def open(self, query: Query) -> scanning.IndexScan:
         return scanning.IndexScan(query.state, self.index, self.ranges, reverse=self.reverse)
 
 
@@ -314,7 +314,6 @@ class Sort(Node, Struct, frozen=True):
             self.child.open(query),
             query.state,
             query.sort,
-            Selector(query.filter, query.env),
             query.env,
             self.limit,
             self.memory_bytes,

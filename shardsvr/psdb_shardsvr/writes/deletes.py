@@ -175,8 +175,7 @@ class DeleteExecutor:
                         large = await _prepare(request, collection, batch[0], writer)
                     else:
                         await large.replan(request.op)
-                    if await self._selector.writable(request, collection.name) is not collection:
-                        return deleted
+                    await self._selector.resume(request, collection, selection)
                     state = self._collections.state_of(request.op, collection)
                     if state.get(batch[0].rid) is not batch[0]:
                         batch = still_matching(collection, execution, batch)
@@ -186,11 +185,9 @@ class DeleteExecutor:
                 if conflict is None:
                     break
                 await ended(request.op, conflict)
-                if await self._selector.writable(request, collection.name) is not collection:
-                    return deleted
+                await self._selector.resume(request, collection, selection)
                 batch = still_matching(collection, execution, batch[done:])
             if matches.done:
                 return deleted
             await request.op.checkpoint(units.DOCUMENTS_MAX)
-            if await self._selector.writable(request, collection.name) is not collection:
-                return deleted
+            await self._selector.resume(request, collection, selection)

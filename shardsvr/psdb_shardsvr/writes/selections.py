@@ -12,6 +12,7 @@ from bson.regex import Regex
 from msgspec import Struct
 
 from psdb_base import order
+from psdb_base.errors import Code, MongoError
 from psdb_base.pausing import pausable
 from psdb_base.values import MISSING, Document, RawRegex
 from psdb_query.context import CompileContext, Env
@@ -19,7 +20,7 @@ from psdb_query.filters import Filter, compile_filter
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog.access import CollectionAccess
-from psdb_shardsvr.catalog.collections import check_writable_name, not_on_view
+from psdb_shardsvr.catalog.collections import check_writable_name, dropped, not_on_view
 from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.planning import AnyExecution, Query, next_records, plan_query, split_natural
 from psdb_shardsvr.sharding.scope import Scope
@@ -30,8 +31,9 @@ from psdb_store.records.states import State
 
 
 class Selection(Struct):
-    """The compiled query part of a write statement."""
+    """The compiled query part of a write statement on the collection `name`."""
 
+    name: str
     spec: Document
     context: CompileContext
     env: Env
@@ -112,6 +114,21 @@ def still_matching(
     return [record for record in latest if record is not None and execution.matches(record)]
 
 
+def _is_as_good(execution: AnyExecution, selection: Selection, old: Record, new: Record) -> bool:
+    """Return whether a newer version of a first match is certain to be the first match too.
+
+    Searching again instead could starve a write to a document that changes all the time.
+    """
+    sorter, chosen = selection.sorter, selection.filter
+    if chosen.is_scripted or chosen.near or not execution.matches(new):
+        return False
+    if sorter is None:
+        return True
+    return not sorter.needs_meta and bool(
+        sorter.key(old.document(), selection.env) == sorter.key(new.document(), selection.env)
+    )
+
+
 def point_record(state: State, selection: Selection) -> tuple[bool, Record | None]:
     """Look a document up by `_id` when the filter is just that.
 
@@ -173,6 +190,7 @@ class DocumentSelector:
             for_update: Leave the filter's errors to `compile_update_statement`, because MongoDB
                 reports those of the update first.
         """
+        request.op.write_time = None  # this statement reads what is newer than the earlier ones
         if collation is None:
             collection = self._collections.get(request.op, request.db, name)
             collation = None if collection is None else collection.options.get("collation")
@@ -190,7 +208,7 @@ class DocumentSelector:
             sorter = compile_sort(sort, context)
         scope = self._versions.scope(request, name)
         scope.check()
-        selection = Selection(spec, context, env, scope, collation, hint, sorter, multi)
+        selection = Selection(name, spec, context, env, scope, collation, hint, sorter, multi)
         if not for_update:
             selection.check()
         return selection
@@ -210,9 +228,8 @@ class DocumentSelector:
         found: list[Record] = []
         records, execution = await matches.take(request.op), matches.execution
         has_waited = selection.filter.is_scripted or request.op.has_paused
-        if has_waited and not self.still_writable(request, collection):
-            if await self.writable(request, collection.name) is not collection:
-                return []
+        if has_waited:
+            await self.resume(request, collection, selection)
         state = self._collections.state_of(request.op, collection)
         if [state.get(record.rid) for record in records] == records:
             return records
@@ -228,37 +245,50 @@ class DocumentSelector:
         """Return the first record that a statement selects.
 
         There is no await between the check of the record and the return, so the caller may change
-        it immediately. Return None if nothing matches or the collection was dropped.
+        it immediately. Return None if nothing matches. Raises like `resume`.
         """
-        state = self._collections.state_of(request.op, collection)
+        op = request.op
+        state = self._collections.state_of(op, collection)
         is_point, record = point_record(state, selection)
-        if is_point:
-            request.op.by_id = record is not None
         if is_point and selection.scope.shows_all:
+            op.looked_up(found=record is not None)
             return record
         while True:
             execution = await planned(state, selection, limit=1)
-            request.op.ran(execution)
-            while not execution.done:
-                for record in await next_records(execution, request.op, 1):
-                    # A blocking sort may have buffered the record across a yield, so recheck it.
-                    if state.get(record.rid) is record and self.still_writable(request, collection):
-                        return record
-                    if await self.writable(request, collection.name) is not collection:
-                        return None
-                    return await self.first_match(request, collection, selection)
-                await request.op.checkpoint(units.DOCUMENTS_MAX)
-                if not self.still_writable(request, collection):
-                    break
-            else:
-                return None
-            current = await self.writable(request, collection.name)
-            if current is not collection:
-                return None
+            op.ran(execution)
+            while not (found := await next_records(execution, op, 1)):
+                await op.checkpoint(units.DOCUMENTS_MAX)
+                if execution.done:
+                    return None
+                await self.resume(request, collection, selection)
+            await self.resume(request, collection, selection)
+            (record,) = found
+            latest = state.get(record.rid)
+            if latest is record or (
+                latest is not None and _is_as_good(execution, selection, record, latest)
+            ):
+                return latest
+            await op.checkpoint(1)
 
-    def still_writable(self, request: Request, collection: Collection) -> bool:
-        """Return whether a collection is still current and no catalog change holds it."""
-        return (
-            collection.busy is None
-            and self._collections.get(request.op, request.db, collection.name) is collection
+    async def resume(self, request: Request, collection: Collection, selection: Selection) -> None:
+        """Wait until a statement that has yielded may write to its collection again.
+
+        Raises QueryPlanKilled (175) if the collection has been dropped or renamed, unless that is
+        part of a change of placement, after which the router repeats the statement.
+        """
+        name = selection.name
+        if collection.busy is None and collection is self._collections.get(
+            request.op, request.db, name
+        ):
+            return
+        if await self._collections.ready(request.op, request.db, name) is collection:
+            return
+        if not selection.multi:
+            selection.scope.check()
+        if collection.dropped:
+            raise dropped(collection)
+        raise MongoError(
+            Code.QUERY_PLAN_KILLED,
+            f"collection renamed from '{request.db}.{name}' to '{collection.ns}'. "
+            f"UUID {collection.uuid.as_uuid()}",
         )

@@ -24,7 +24,7 @@ from psdb_server.auth.grants import Access
 from psdb_server.dispatch.command import Request
 from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.catalog.collections import check_writable_name
-from psdb_shardsvr.planning.lookups import bind_lookup, is_by_id
+from psdb_shardsvr.planning.lookups import BoundLookup, bind_lookup, is_by_id
 from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
 from psdb_shardsvr.writes import documents, units
@@ -53,17 +53,21 @@ class _Run:
 
     Attributes:
         size: The bytes of the documents written so far.
+        keys_examined, docs_examined: The work of the statements that have succeeded.
     """
 
     def __init__(self, unit: Unit, collection: Collection, owned: Ownership | None) -> None:
         self.unit = unit
         self.collection = collection
         self.owned = owned
-        self.size = 0
+        self.size = self.keys_examined = self.docs_examined = 0
+        self._lookup: BoundLookup | None = None
+        self._record: Record | None = None
         self._written: set[int] = set()
 
     def select(self, spec: Document) -> Record | None:
         """Return the first match of a filter."""
+        lookup = None
         if is_by_id(spec):
             record = self.collection.by_id(order.key(spec["_id"]))
         else:
@@ -71,14 +75,25 @@ class _Run:
             records = None if lookup is None else lookup.records(1)
             if lookup is None or records is None:
                 raise _NotSimpleError
-            lookup.count_access()
             record = records[0] if records else None
         # All versions that a unit creates have one timestamp, so it writes each record only once.
         if record is not None and (
             record.rid in self._written or not record.is_plain or len(record.raw) >= LARGE_BYTES
         ):
             raise _NotSimpleError
+        self._lookup, self._record = lookup, record
         return record
+
+    def count_selection(self) -> None:
+        """Count the work of the last `select`, whose statement the general path need not repeat."""
+        lookup = self._lookup
+        if lookup is None:
+            self.keys_examined += self._record is not None
+            self.docs_examined += self._record is not None
+        else:
+            lookup.count_access()
+            self.keys_examined += lookup.keys_examined
+            self.docs_examined += lookup.docs_examined
 
     def wrote(self, record: Record) -> None:
         self._written.add(record.rid)
@@ -159,6 +174,7 @@ class StatementBatches:
         if numbers is None or has_large_statements(request):
             return []
         results: list[Document] = []
+        op.write_time = None
         try:
             collection, owned = self._open(request, name)
             with writer.unit() as unit:
@@ -169,6 +185,7 @@ class StatementBatches:
                     except (MongoError, _NotSimpleError):
                         break
                     results.append(result)
+                    run.count_selection()
                     if numbers and result["n"]:
                         unit.statement(numbers[at], result)
                     if run.size >= units.BYTES_MAX:
@@ -176,7 +193,7 @@ class StatementBatches:
                 writer.commit(unit)
         except (MongoError, _NotSimpleError):
             return []
-        op.by_id = op.by_id or bool(results)
+        op.add_examined(run.keys_examined, run.docs_examined)
         return results
 
     def _open(self, request: Request, name: str) -> tuple[Collection, Ownership | None]:

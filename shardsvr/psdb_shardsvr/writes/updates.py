@@ -115,11 +115,16 @@ class _Updater:
         self.update = update
         self.result = result
         has_validator = bool(collection.options.get("validator"))
-        self.validate = validate and has_validator
+        self._validates = validate
         env = {**selection.env, HAS_VALIDATOR: True} if has_validator else selection.env
         self.outcomes = Outcomes(update, selection.context, env)
         self._large_bytes = 0 if is_large else LARGE_BYTES
         self._large: PreparedWrite | None = None
+
+    @property
+    def validate(self) -> bool:
+        """Whether there is a validator to apply. `collMod` can add one while the update yields."""
+        return self._validates and bool(self.collection.options.get("validator"))
 
     def _lacks(self, record: Record) -> bool:
         """Return whether a record must be passed to `_prepare` before it can be written."""
@@ -149,7 +154,7 @@ class _Updater:
         def plan(write: PreparedWrite, planned: Plan) -> None:
             old, new = Version(before, write.old, record.is_plain), (write.raw, write.document)
             planned.watch(c)
-            if self.validate:
+            if self._validates:
                 self._validators.check(c, write.document, self.selection.env, write.old)
             planned.update(c, record.rid, new, old, update.kind, update.along, is_source=True)
 
@@ -161,18 +166,13 @@ class _Updater:
         record = await self._selector.first_match(request, collection, self.selection)
         while record is not None and self._lacks(record):
             await self._prepare(request.op, [record])
-            if not await self._wait_writable(request):
-                return None
+            await self._resume(request)
             if self._collections.state_of(request.op, collection).get(record.rid) is not record:
                 record = await self._selector.first_match(request, collection, self.selection)
         return record
 
-    async def _wait_writable(self, request: Request) -> bool:
-        """Wait until the collection is writable. Return False if it was dropped or replaced."""
-        if self._selector.still_writable(request, self.collection):
-            return True
-        current = await self._selector.writable(request, self.collection.name)
-        return current is self.collection
+    async def _resume(self, request: Request) -> None:
+        await self._selector.resume(request, self.collection, self.selection)
 
     def one(self, record: Record, index: int, *, keep_images: bool) -> None:
         """Update one record."""
@@ -205,13 +205,12 @@ class _Updater:
                 done, conflict = self._write(ready)
                 if conflict is not None:
                     await ended(request.op, conflict)
-                    if not await self._wait_writable(request):
-                        return
+                    await self._resume(request)
                     batch = still_matching(self.collection, execution, ready[done:] + batch)
             await request.op.checkpoint(units.DOCUMENTS_MAX)
-            current = await self._selector.writable(request, self.collection.name)
-            if current is not self.collection:
+            if matches.done:
                 return
+            await self._resume(request)
 
     async def _prepared(
         self, request: Request, execution: Any, records: list[Record]
@@ -220,8 +219,7 @@ class _Updater:
         if not any(map(self._lacks, records)):
             return records, []
         await self._prepare(request.op, records)
-        if not await self._wait_writable(request):
-            return [], []
+        await self._resume(request)
         state = self._collections.state_of(request.op, self.collection)
         ready, again = [], []
         for record in records:

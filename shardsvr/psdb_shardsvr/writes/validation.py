@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from weakref import WeakKeyDictionary
 
-from psdb_base.errors import Code, MongoError
+from psdb_base.errors import Code, MongoError, is_interruption
 from psdb_base.pausing import pausable
 from psdb_base.values import Document
 from psdb_query.context import CompileContext, Env
@@ -12,6 +12,17 @@ from psdb_query.filters import Filter, compile_filter
 from psdb_query.stored_definitions import upgraded
 from psdb_store.records.collection import Collection
 from psdb_world.log import Logger
+
+
+@pausable
+def complies(validator: Filter, document: Document, env: Env) -> bool:
+    """Return whether a document passes a validator. It does not if an expression fails on it."""
+    try:
+        return validator.matches(document, env)
+    except MongoError as error:
+        if is_interruption(error):
+            raise
+        return False
 
 
 class Validators:
@@ -42,14 +53,12 @@ class Validators:
         `old` is the document before an update. At level `moderate`, a document that was already
         invalid may stay invalid.
         """
-        validator = self.filter_of(collection)
-        if validator is None or validator.matches(document, env):
-            return
         options = collection.options
         level = options.get("validationLevel", "strict")
-        if level == "off":
+        validator = None if level == "off" else self.filter_of(collection)
+        if validator is None or complies(validator, document, env):
             return
-        if level == "moderate" and old is not None and not validator.matches(old, env):
+        if level == "moderate" and old is not None and not complies(validator, old, env):
             return
         action = options.get("validationAction", "error")
         if action != "error":

@@ -18,8 +18,10 @@ from typing import TypeAlias
 from bson.binary import Binary
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_server.dispatch.command import Request
+from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.transactions.sessions import Transactions
 from psdb_store.engine import Engine, WriteUnit
@@ -37,6 +39,7 @@ class Writer:
     """Logs each write unit immediately.
 
     Args:
+        op: The operation that writes.
         by: The name of the operation, as recorded in the log; see `Engine.unit`.
 
     Attributes:
@@ -44,16 +47,18 @@ class Writer:
         all_or_nothing: An error stops the remaining statements.
     """
 
-    __slots__ = ("_by", "_engine")
+    __slots__ = ("_by", "_engine", "_op")
     retryable = False
     all_or_nothing = False
 
-    def __init__(self, engine: Engine, by: str) -> None:
+    def __init__(self, engine: Engine, op: Operation, by: str) -> None:
+        self._op = op
         self._engine = engine
         self._by = by
 
     def unit(self) -> Unit:
         """Open a write unit. Do not await before `commit`."""
+        self._op.check_complete()
         return self._engine.unit(self._by)
 
     def plan(self) -> Plan:
@@ -77,10 +82,18 @@ class Writer:
 
     def commit(self, unit: Unit) -> None:
         assert type(unit) is WriteUnit, "made by `unit`"
-        unit.commit()
+        self._commit(unit)
+
+    def _commit(
+        self, unit: WriteUnit, lsid: SessionId | None = None, txn_number: int | None = None
+    ) -> None:
+        end = self._engine.log_end
+        if unit.commit(lsid, txn_number) > end:
+            self._op.write_time = self._engine.state.last_at
 
     def failed(self, error: MongoError) -> bool:  # noqa: ARG002 -- see `TransactionWriter`
         """Handle a statement's error, and return whether to skip the remaining statements."""
+        self._op.write_time = None  # the error can stem from a later write of another client
         return self.all_or_nothing
 
 
@@ -101,7 +114,7 @@ class RetryableWriter(Writer):
     def __init__(
         self, engine: Engine, transactions: Transactions, request: Request, txn_number: int
     ) -> None:
-        super().__init__(engine, request.command.name)
+        super().__init__(engine, request.op, request.command.name)
         session = request.generic.lsid
         assert session is not None, "a transaction number without a session was refused"
         self._session = session
@@ -173,7 +186,7 @@ class RetryableWriter(Writer):
             shown = f"{self._session.id.hex()}:{self._txn_number}"
             points.on_transactional_write(self._request.connection, shown)
         assert type(unit) is WriteUnit, "made by `unit`"
-        unit.commit(lsid=self._session, txn_number=self._txn_number)
+        self._commit(unit, self._session, self._txn_number)
 
 
 class TransactionWriter(Writer):
@@ -182,11 +195,13 @@ class TransactionWriter(Writer):
     __slots__ = ("_transaction",)
     all_or_nothing = True
 
-    def __init__(self, transaction: Transaction) -> None:
+    def __init__(self, op: Operation, transaction: Transaction) -> None:
+        self._op = op
         self._transaction = transaction
 
     def unit(self) -> Unit:
         """Return the transaction, which has the interface of a write unit."""
+        self._op.check_complete()
         return self._transaction
 
     def plan(self) -> Plan:
@@ -214,7 +229,7 @@ class RefusingWriter(Writer):
     retryable = True
 
     def __init__(self, engine: Engine, request: Request) -> None:
-        super().__init__(engine, request.command.name)
+        super().__init__(engine, request.op, request.command.name)
         self._ns = request.op.ns
 
     def result(self, index: int) -> Document | None:  # noqa: ARG002 -- no statement may run
@@ -237,10 +252,10 @@ class WriterFactory:
     def for_request(self, request: Request) -> Writer:
         """Return a command's writer. Raises TransactionTooOld (225) for a stale `txnNumber`."""
         if request.op.snapshot is not None:
-            return TransactionWriter(request.op.snapshot)
+            return TransactionWriter(request.op, request.op.snapshot)
         txn_number = request.generic.txn_number
         if txn_number is None or request.generic.lsid is None:
-            return Writer(self._storage.engine, request.command.name)
+            return Writer(self._storage.engine, request.op, request.command.name)
         if self._storage.is_unreplicated:
             return RefusingWriter(self._storage.engine, request)
         return RetryableWriter(self._storage.engine, self._transactions, request, txn_number)

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
-from psdb_base.errors import MongoError
+from psdb_base.errors import MongoError, is_interruption
 from psdb_base.numpy_import import np
 from psdb_query.columnar.column import Column, batch_of
 from psdb_query.columnar.fallback import attempt
@@ -23,7 +23,7 @@ from psdb_query.columnar.stages.model import (
 from psdb_query.context import Env
 from psdb_query.filters import Filter
 from psdb_query.stages.match import MatchStage
-from psdb_query.stages.model import Run, Stage, is_deferrable
+from psdb_query.stages.model import Run, Stage
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.slicing import LimitStage, SampleStage, SkipStage
 
@@ -48,7 +48,7 @@ class Match(ColumnTransform[MatchStage]):
         try:
             matches = None if candidates is None else await _matching(rest, candidates, run)
         except MongoError as error:
-            if not is_deferrable(error):
+            if is_interruption(error):
                 raise
             matches = None
         if matches is None:

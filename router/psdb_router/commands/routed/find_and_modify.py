@@ -14,7 +14,7 @@ from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
 from psdb_router.servers.messages import decoded, is_error, without_times
 from psdb_router.writes.document_moves import MOVED_FIELD_BYTES, needs_transaction
-from psdb_router.writes.keyless_writes import ATTEMPTS_MAX, WriteAttempt, is_superseded
+from psdb_router.writes.keyless_writes import Retries, WriteAttempt, is_superseded, without_upsert
 from psdb_server.dispatch.command import Request
 from psdb_wire.channel import error_of
 from psdb_wire.frames import BODY_AT
@@ -90,11 +90,12 @@ async def _run_on_one(
         "filter": spec,
         **{name: body.get(name) for name in ("sort", "collation", "hint", "let")},
     }
-    for _ in range(ATTEMPTS_MAX):
+    retries = Retries(request.op)
+    while True:
         attempt = WriteAttempt(
             router.writer.keyless, passthrough, request.db, request.target, chunk_map, query
         )
-        attempt.reject_where()
+        attempt.reject_special()
         chosen = await attempt.choose_target(shards)
         command = passthrough.command_fields() | passthrough.for_write()
         if chosen is not None:
@@ -102,7 +103,7 @@ async def _run_on_one(
             routed = attempt.routed(shard)
             if document_filter is not None:
                 await attempt.check_projection(body)
-                command["query"] = {"$and": [document_filter, spec]}
+                command = without_upsert(command) | {"query": {"$and": [document_filter, spec]}}
         elif upsert:
             statement = {"u": body["update"], "arrayFilters": body.get("arrayFilters")}
             shard, routed = await attempt.upsert(statement, body)
@@ -116,6 +117,7 @@ async def _run_on_one(
         except MongoError as error:
             if not is_superseded(error):
                 raise
+            retries.note_miss(attempt)
             continue
         if chosen is None and not upsert:  # mongos reports `updatedExisting` even for a removal
             return {**reply, "lastErrorObject": {"n": 0, "updatedExisting": False}}
@@ -123,7 +125,7 @@ async def _run_on_one(
         result = reply.get("lastErrorObject", {}).get("n") or unmodified_query
         if result or reply.get("value") is not None:
             return reply
-    raise MongoError(Code.WRITE_CONFLICT, "the target document kept changing during the write")
+        retries.note_miss(attempt)
 
 
 def _without_effect(command: Document) -> Document:

@@ -63,6 +63,7 @@ async def retry_rejected_statements(request: Request[Router], reply: bytes | Non
     assert writes is not None
     batch = _batch_for(request)
     batch.size = len(writes)
+    batch.passthrough.note_write(reply)
     remaining, _error = await batch.record_reply(writes, first)
     return reply_of(kind, await batch.all(remaining))
 

@@ -436,7 +436,10 @@ async def find_for_write(request: Request[Member]) -> Reply:
     if collection.is_view:
         raise not_on_view(collection)
     record = await request.node.selector.first_match(request, collection, selection)
-    return {} if record is None else {"document": record.document()}
+    if record is None:
+        return {}
+    execution = request.op.execution  # the router needs its scores to compare the shards' matches
+    return {"document": record.document(), "meta": execution.meta(record) if execution else {}}
 
 
 _UUID: Final = Field("uuid", "uuid", required=True)

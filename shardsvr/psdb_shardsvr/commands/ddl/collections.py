@@ -223,7 +223,12 @@ async def rename_collection(request: Request[Member]) -> Reply:
     if is_blocked:
         raise MongoError(Code.NAMESPACE_EXISTS, "target namespace exists")
     member.catalog.check_database_case(to_db)
-    change = member.engine.rename_collection(collection, to_db, to_name, drop_target=drop_target)
+    check = None
+    if "targetDefinition" in request.args:
+        from psdb_shardsvr.pipelines.out import still_defined_as
+
+        check = still_defined_as(request.args["targetDefinition"], request.args["to"])
+    change = member.engine.rename_collection(collection, to_db, to_name, drop_target, check=check)
     await member.catalog.change(change, request.op)
     source, uuid = f"{source_db}.{source_name}", collection.uuid.as_uuid()
     await member.cursors.fail(
@@ -381,6 +386,19 @@ async def list_databases(request: Request[Member]) -> Reply:
 
 
 COMMANDS = (
+    Command(
+        "_shardsvrRenameIfUnchanged",
+        rename_collection,
+        (
+            Field("to", "string", required=True),
+            Field("dropTarget", "bool"),
+            Field("targetDefinition", "object", required=True),
+        ),
+        target="string",
+        admin_only=True,
+        writes=True,
+        help="Internal: replace the target of $out, if it has kept its options and indexes.",
+    ),
     Command("collMod", coll_mod, writes=True, write_concern=True, api_v1=True),
     Command("create", create, writes=True, write_concern=True, api_v1=True),
     Command("drop", drop, writes=True, write_concern=True, api_v1=True),

@@ -94,7 +94,7 @@ async def _copy(request: Request[Member], source: Collection, target: Collection
     """Copy a collection's documents into a capped collection, which may evict the oldest."""
     engine = request.node.engine
     after: int | None = None
-    writer = Writer(engine, request.command.name)
+    writer = Writer(engine, request.op, request.command.name)
     while records := source.scan(after, units.DOCUMENTS_MAX):
         raws = [record.raw for record in records]
         del raws[units.fitting(list(map(len, raws))) :]

@@ -21,6 +21,7 @@ from psdb_shardsvr.commands.diagnostics.stats import as_number
 from psdb_shardsvr.commands.maintenance.rebuild import rebuild_indexes
 from psdb_shardsvr.commands.targets import existing_collection
 from psdb_shardsvr.member import Member
+from psdb_shardsvr.writes.validation import complies
 from psdb_store.maintenance import verify_files
 from psdb_store.records.collection import Collection, Index
 from psdb_store.records.record import Record
@@ -78,6 +79,10 @@ _OBJECT: Final = 0x03
 _ARRAY: Final = 0x04
 
 
+def _is_duplicate(index: Index, key: bytes, record: Record) -> bool:
+    return index.unique and index.conflict([key], record.rid) is not None
+
+
 class Validation:
     """One validation of a collection."""
 
@@ -88,6 +93,7 @@ class Validation:
         self.collection = collection
         self.indexes = dict(collection.indexes)
         self.problems: dict[str, list[str]] = {name: [] for name in self.indexes}
+        self.duplicates = dict.fromkeys(self.indexes, 0)
         self._keys = dict.fromkeys(self.indexes, 0)
         self._many_keys: dict[tuple[Index, Record], set[bytes]] = {}
         self.extra: list[Document] = []
@@ -162,7 +168,7 @@ class Validation:
         if self._conformance and not conforms(raw):
             self.nonconformant += 1
         validator = self._member.validators.filter_of(self.collection)
-        if validator is not None and not validator.matches(document, self._env):
+        if validator is not None and not complies(validator, document, self._env):
             self.noncompliant += 1
         for name, index in self.indexes.items():
             if not self._live(name):
@@ -173,6 +179,8 @@ class Validation:
                 if not index.holds(key, record.rid) and self._is_current(index, record):
                     self.problems[name].append("a document's key is missing")
                     self.missing.append({"indexName": name, "recordId": Int64(record.rid)})
+                elif _is_duplicate(index, key, record) and self._is_current(index, record):
+                    self.duplicates[name] += 1
 
     def _is_current(self, index: Index, record: Record) -> bool:
         return self._live(index.name) and self.collection.get(record.rid) is record
@@ -209,7 +217,10 @@ class Validation:
                 name: as_number(index.entry_count) for name, index in self.indexes.items()
             },
             "indexDetails": {
-                name: {"valid": not problems, "spec": self.indexes[name].spec}
+                name: {
+                    "valid": not (problems or self.duplicates[name]),
+                    "spec": self.indexes[name].spec,
+                }
                 for name, problems in self.problems.items()
             },
         }
@@ -221,9 +232,14 @@ class Validation:
             for name, problems in self.problems.items()
             for problem in problems[:_ERRORS_MAX]
         ]
-        errors += self.damage
+        # Rebuilding an index repairs none of the following.
+        lasting = self.damage + [
+            f"Unique index '{name}' has {count} entries with duplicate keys"
+            for name, count in self.duplicates.items()
+            if count
+        ]
         if self.unreadable:
-            errors.append(f"{self.unreadable} documents are not valid BSON")
+            lasting.append(f"{self.unreadable} documents are not valid BSON")
         warnings = []
         if self.noncompliant:
             warnings.append(
@@ -241,10 +257,10 @@ class Validation:
             "ns": collection.ns,
             "uuid": collection.uuid,
             **(self._counts() if self.scanned else {"nIndexes": len(collection.indexes)}),
-            "valid": not errors or (self.repaired and not self.damage and not self.unreadable),
+            "valid": not lasting and (not errors or self.repaired),
             "repaired": self.repaired,
             "warnings": warnings,
-            "errors": errors,
+            "errors": errors + lasting,
             "extraIndexEntries": self.extra[:_ERRORS_MAX],
             "missingIndexEntries": self.missing[:_ERRORS_MAX],
             "corruptRecords": [],

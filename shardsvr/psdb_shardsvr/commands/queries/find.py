@@ -159,7 +159,7 @@ async def find(request: Request[Member]) -> Reply:
     shows_all = request.node.versions.shows_all(request)
     point = _point(request, collection, args) if shows_all else None
     if point is not None:
-        request.op.by_id = True
+        request.op.looked_up(found=bool(point))
         request.op.returned = len(point)
         return first_reply(request.op, 0, point)
     apply_query_settings(request.node.settings, request)

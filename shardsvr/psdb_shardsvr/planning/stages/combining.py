@@ -14,7 +14,13 @@ from psdb_query.context import Env
 from psdb_query.sorting import Sorter
 from psdb_query.stages.meta import META
 from psdb_query.stages.spilling import memory_limit_error
-from psdb_shardsvr.planning.stages.scanning import Selector, Stage, first_occurrences, rid_of_entry
+from psdb_shardsvr.planning.stages.scanning import (
+    IndexScan,
+    Stage,
+    check_collection,
+    first_occurrences,
+    rid_of_entry,
+)
 from psdb_store.records.record import Record, documents_of
 from psdb_store.records.states import State
 
@@ -77,16 +83,17 @@ class MergeSorted(Stage):
         reverse: Whether the scans run backward.
     """
 
-    __slots__ = ("_descending", "_fixed", "_heads", "_reverse", "_seen", "dups_dropped")
+    __slots__ = ("_descending", "_fixed", "_heads", "_reverse", "_scans", "_seen", "dups_dropped")
 
     def __init__(
-        self, scans: list[Stage], descending: tuple[bool, ...], fixed: int, *, reverse: bool
+        self, scans: list[IndexScan], descending: tuple[bool, ...], fixed: int, *, reverse: bool
     ) -> None:
         super().__init__(*scans)
+        self._scans = scans
         self._descending = descending
         self._fixed = fixed
         self._reverse = reverse
-        self._heads: list[list[tuple[bytes, tuple[bytes, int]]]] = [[] for _ in scans]
+        self._heads: list[list[tuple[bytes, tuple[bytes, int], int]]] = [[] for _ in scans]
         self._seen: set[int] = set()
         self.dups_dropped = 0
 
@@ -105,7 +112,10 @@ class MergeSorted(Stage):
                 self.done = True
                 break
             want -= 1
-            row = min(nonempty, key=lambda heads: heads[-1][0]).pop()[1]
+            _key, row, read_at = min(nonempty, key=lambda heads: heads[-1][0]).pop()
+            # A write may have removed an entry that an earlier pull buffered.
+            if read_at != self.works and not self._scans[0].has_entry(*row):
+                continue
             if row[1] in self._seen:
                 self.dups_dropped += 1
             else:
@@ -116,14 +126,17 @@ class MergeSorted(Stage):
         return found
 
     def _fill(self, size: int) -> int:
-        """Pull the children whose buffers are empty, and return the work done."""
+        """Pull the children whose buffers are empty, and return the work done.
+
+        Each entry is buffered with the value of `works`, which identifies the current pull.
+        """
         work = 0
         for heads, child in zip(self._heads, self.children, strict=True):
             if heads or child.done:
                 continue
             rows = child.pull(size)
             work += max(len(rows), 1)
-            heads.extend((self._merge_key(key), (key, rid)) for key, rid in reversed(rows))
+            heads.extend((self._merge_key(row[0]), row, self.works) for row in reversed(rows))
         return work
 
     def _merge_key(self, key: bytes) -> bytes:
@@ -147,8 +160,8 @@ class SortOverflowError(MongoError):
 class Sort(Stage):
     """A blocking sort, optionally limited to the top k rows.
 
-    A record that was modified after it was buffered is rechecked against the filter before it is
-    returned. It keeps the position of its old version.
+    It returns the versions that it sorted, even if they have been replaced or deleted since. A
+    newer version could belong elsewhere in the order, and no discarded row could fill a gap.
     """
 
     __slots__ = (
@@ -156,7 +169,6 @@ class Sort(Stage):
         "_child",
         "_collection",
         "_env",
-        "_filter",
         "_held_bytes",
         "_keyed",
         "_limit",
@@ -173,7 +185,6 @@ class Sort(Stage):
         child: Stage,
         collection: State,
         sorter: Sorter,
-        selector: Selector,
         env: Env,
         limit: int | None,
         memory_bytes: int,
@@ -187,7 +198,6 @@ class Sort(Stage):
         self._bounded = bounded
         self._held_bytes = 0
         self._sorter = sorter
-        self._filter = selector
         self._env = env
         self._limit = limit
         self._rows: list[Record] = []
@@ -199,6 +209,7 @@ class Sort(Stage):
     @pausable
     def pull(self, want: int) -> list[Record]:
         """Buffer rows until the child is exhausted, then return them in order."""
+        check_collection(self._collection)
         if self._sorted is None:
             if not self._child.done:
                 self._add_rows(self._child.pull(want))
@@ -208,10 +219,9 @@ class Sort(Stage):
         batch = self._sorted[self._position : self._position + want]
         self._position += len(batch)
         self.done = self._position >= len(self._sorted)
-        rows = [row for row in map(self._latest, batch) if row is not None]
         self.works += len(batch)
-        self.advanced += len(rows)
-        return rows
+        self.advanced += len(batch)
+        return batch
 
     @pausable
     def _add_rows(self, rows: list[Record]) -> None:
@@ -280,12 +290,6 @@ class Sort(Stage):
         self._rows, self._keyed = [], None
         return rows if self._limit is None else rows[: self._limit]
 
-    def _latest(self, row: Record) -> Record | None:
-        current = self._collection.get(row.rid)
-        if current is None or current is row or self._filter.matches(current):
-            return current
-        return None
-
     def counters(self) -> Document:
         # Under `explain` the sort stays in memory, so estimate how often the query would spill.
         spills = self._held_bytes // max(self._memory_bytes, 1)
@@ -327,23 +331,34 @@ class Limit(Stage):
         needed: The number of matches that requires, including any that a skip discards.
     """
 
-    __slots__ = ("_child", "_remaining", "_step")
+    __slots__ = ("_child", "_remaining", "_step", "_surplus")
 
     def __init__(self, child: Stage, count: int, needed: int) -> None:
         super().__init__(child)
         self._child = child
         self._remaining = count
         self._step = needed
+        self._surplus: list[Any] = []
         self.done = count <= 0
 
     @pausable
     def pull(self, want: int) -> list[Any]:
         step = min(want, self._step)
-        rows = self._child.pull(step)[: self._remaining]
+        rows = self._take(self._child.pull(step))
         if len(rows) * 2 <= step:
             self._step *= 2
+        self.works += max(len(rows), 1)
+        return rows
+
+    def replace_dropped(self, count: int) -> list[Any]:
+        self._remaining += count
+        self.advanced -= count
+        return self._take(self._surplus)
+
+    def _take(self, rows: list[Any]) -> list[Any]:
+        """Return the rows within the limit, and keep the others for `replace_dropped`."""
+        rows, self._surplus = rows[: self._remaining], rows[self._remaining :]
         self._remaining -= len(rows)
         self.done = self._child.done or self._remaining <= 0
-        self.works += max(len(rows), 1)
         self.advanced += len(rows)
         return rows

@@ -3,8 +3,9 @@
 Stages are pull-based iterators. `pull(want)` does about `want` units of work (keys or documents
 examined) and returns the resulting rows, possibly none. `done` is set when no more rows will
 follow. Between pulls a stage holds only positions and record ids, so writes may happen in between;
-each row is the latest version at the time of its pull. Index stages produce `(key, rid)` pairs, and
-all other stages produce records.
+each row is the latest version at the time of its pull, except that a blocking sort returns the
+versions that it sorted. Index stages produce `(key, rid)` pairs, and all other stages produce
+records.
 
 A pull that filters or sorts large documents can pause, so a writer rechecks its records.
 """
@@ -27,7 +28,7 @@ from psdb_base.pausing import (
 )
 from psdb_base.raw_fields import FieldSelector
 from psdb_base.values import Document
-from psdb_query.bounds.ranges import KeyRanges
+from psdb_query.bounds.ranges import KeyRanges, is_point
 from psdb_query.context import Env
 from psdb_query.filters import Filter
 from psdb_store.indexes.index import IdIndex, Index
@@ -70,6 +71,10 @@ class Stage:
     def counters(self) -> Document:
         """Return the `explain` counters specific to this type of stage."""
         return {}
+
+    def replace_dropped(self, count: int) -> list[Any]:  # noqa: ARG002 -- see `Limit`
+        """Note that the caller has dropped rows as outdated, and return any that replace them."""
+        return []
 
     @pausable
     def examine_range_ends(self) -> None:
@@ -305,6 +310,11 @@ class IndexScan(Stage):
         self.advanced += len(found)
         return found
 
+    def has_entry(self, key: bytes, rid: int) -> bool:
+        """Return whether the index still has an entry that a scan of it has returned."""
+        found = self._collection.index_scan(self._index, key, key, after=(key, rid - 1), limit=1)
+        return found[:1] == [(key, rid)]
+
     def _deduplicate(self, pairs: list[tuple[bytes, int]]) -> list[tuple[bytes, int]]:
         """Drop the entries of records that were already returned under another key."""
         unseen = first_occurrences(pairs, list(map(rid_of_entry, pairs)), self._seen)
@@ -370,7 +380,7 @@ class IndexScan(Stage):
     @pausable
     def _scan(self, low: bytes, high: bytes, limit: int) -> list[tuple[bytes, int]]:
         index = self._index
-        if isinstance(index, IdIndex) and not index.is_built and high[:-1] == low:
+        if isinstance(index, IdIndex) and not index.is_built and is_point(low, high):
             rid = self._collection.rid_of(low)
             return [] if rid is None or self._after is not None else [(low, rid)]
         return self._collection.index_scan(
