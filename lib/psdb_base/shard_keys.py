@@ -173,6 +173,16 @@ class KeyPattern:
         is_simple = type(collation) is not dict or collation.get("locale", "simple") == "simple"
         return names[:1] == ("_id",) or (is_simple and names[: len(self.names)] == self.names)
 
+    def is_supported_by(self, spec: Document) -> bool:
+        """Return whether an index, unless it is multikey, orders all documents by this key."""
+        return (
+            self.is_prefix_of(spec["key"])
+            and spec.get("collation", {}).get("locale", "simple") == "simple"
+            and not spec.get("sparse")
+            and not spec.get("hidden")
+            and "partialFilterExpression" not in spec
+        )
+
     def is_prefix_of(self, pattern: Document) -> bool:
         """Return whether this shard key is a prefix of an index key pattern."""
         if len(pattern) < len(self.names):

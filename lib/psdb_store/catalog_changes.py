@@ -315,7 +315,7 @@ class CatalogChanges:
         Raises DuplicateKey (11000) and other errors; a failed build leaves nothing behind.
         """
         self._check(c, ns)
-        specs = [specifications.check(spec) for spec in specs]
+        specs = [specifications.check(spec, time_series=c.is_timeseries) for spec in specs]
         while (blocker := _blocker(c, specs)) is not None:
             with waiting():
                 await blocker

@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from typing import Any
+
+from psdb_base import bson_codec
 from psdb_base.shard_versions import RoutingMetadata
+from psdb_base.values import Document
 from psdb_router.catalog.chunk_map import ChunkMap
-from psdb_router.catalog.routing_table import RoutingTable
+from psdb_router.catalog.routing_table import RoutingTable, Target
 from psdb_router.cursors import CursorOwners
+from psdb_router.servers.messages import observe_cluster_time, without_times
 from psdb_router.servers.shards import Shard
 from psdb_router.transactions.sessions import RoutedTransaction
 from psdb_server.dispatch.command import Request
@@ -41,6 +47,18 @@ class Forwarder:
             if cursor is not None and cursor[0]:
                 self._owners.remember(cursor[0], channel, request.generic.lsid)
         return reply
+
+    async def forward_and_rewrite(
+        self, request: Request, placement: Target, rewrite: Callable[[Document], Document]
+    ) -> Any:
+        """Forward a command and rewrite a successful reply; return an error reply unchanged."""
+        reply = await self.forward(request, placement.channel, placement.routed)
+        assert reply is not None, "the command expects a reply"
+        document = bson_codec.decode(reply[BODY_AT:])
+        if document.get("ok") != 1.0:
+            return reply
+        observe_cluster_time(request.node.clock, reply)
+        return rewrite(without_times(document))
 
     async def forward_to(
         self, request: Request, shard: str, chunk_map: ChunkMap, *, opens_cursor: bool = False

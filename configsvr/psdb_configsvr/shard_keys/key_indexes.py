@@ -15,7 +15,6 @@ def usable_index(ns: str, pattern: KeyPattern, part: Document, *, unique: bool) 
     """
     found = False
     for spec in part["indexes"]:
-        prefix = pattern.is_prefix_of(spec["key"])
         collation = spec.get("collation", {})
         is_unique = spec.get("unique") or spec.get("prepareUnique")
         if is_unique and not pattern.permits_unique_index(spec["key"], collation):
@@ -26,15 +25,7 @@ def usable_index(ns: str, pattern: KeyPattern, part: Document, *, unique: bool) 
                 f"collation {text_of(collation)}. Uniqueness can't be maintained unless shard key "
                 "is a prefix and has simple collation",
             )
-        simple = collation.get("locale", "simple") == "simple"
-        good = (
-            prefix
-            and simple
-            and not spec.get("sparse")
-            and not spec.get("hidden")
-            and "partialFilterExpression" not in spec
-            and spec["name"] not in part["multikey"]
-        )
+        good = pattern.is_supported_by(spec) and spec["name"] not in part["multikey"]
         if unique:
             exact = list(spec["key"]) == list(pattern.names)
             good = good and exact and (bool(spec.get("unique")) or spec["name"] == "_id_")

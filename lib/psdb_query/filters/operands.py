@@ -234,7 +234,7 @@ def parse_text(value: Any) -> tree.Text:
         raise MongoError(Code.NO_SUCH_KEY, 'Missing expected field "$search"')
     return tree.Text(
         value["$search"],
-        value.get("$language"),
+        value.get("$language") or None,
         value.get("$caseSensitive", False),
         value.get("$diacriticSensitive", False),
     )

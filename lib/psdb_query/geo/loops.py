@@ -110,7 +110,24 @@ class Loop:
     def is_simple(self) -> bool:
         """Return whether the edges meet only at the vertices that join them."""
         pairs = chain(pairwise(paced(range(len(self.edges)), 8)), self.index.own_pairs())
-        return not any(_edges_conflict(self.edges, first, second) for first, second in pairs)
+        return self._is_flat or not any(
+            _edges_conflict(self.edges, first, second) for first, second in pairs
+        )
+
+    @cached_property
+    def _is_flat(self) -> bool:
+        """Whether the loop runs along one of its edges and back, so that it has no interior.
+
+        MongoDB accepts such a loop, because it perturbs collinear points symbolically.
+        """
+        chords = self.index.chords
+        if sum(chords) > math.pi * max(chords):
+            return False
+        longest = self.edges[self._longest_edges[0]]
+        length = sum(sphere.angle(*edge) for edge in paced(self.edges))
+        return length <= 2 * sphere.angle(*longest) + TOLERANCE and all(
+            sphere.distance_to_arc(vertex, *longest) <= TOLERANCE for vertex in paced(self.vertices)
+        )
 
     def _may_contain(self, p: Vector) -> bool:
         if self._bound is None:
@@ -119,6 +136,8 @@ class Loop:
         return sphere.dot(center, p) >= cosine and boxes.overlap(self.bounds, (*p, *p))
 
     def _encloses(self, p: Vector) -> bool:
+        if self._is_flat:
+            return False
         for anchor in self._anchors():
             plane = sphere.cross(anchor, p)
             if sphere.length(plane) > _PARALLEL:

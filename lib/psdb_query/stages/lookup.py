@@ -6,12 +6,16 @@ The join algorithms are in `lookup_plans`.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from copy import copy
 from typing import Any, Final
 
+from psdb_base.errors import Code, MongoError
+from psdb_base.limits import DOCUMENT_BYTES_MAX
 from psdb_base.pausing import paced
 from psdb_base.values import Document
 from psdb_query.context import CompileContext, Env
 from psdb_query.expressions.core import Expr, check_user_variable, compile_expression, split_path
+from psdb_query.sizes import size_of, sizes_of
 from psdb_query.stages.foreign import lookup_source, parse_error
 from psdb_query.stages.lookup_plans import Join, plan_join
 from psdb_query.stages.meta import MetaBatch, envs
@@ -28,6 +32,10 @@ from psdb_query.stages.ports import Batch
 from psdb_query.stages.specs import read_object
 from psdb_query.stages.unwind import UnwindStage, remove_at, set_at
 
+ARRAY_BYTES_MAX: Final = 100 * 1024 * 1024
+"""The limit on the documents that are joined to one document, unless they are unwound."""
+_ALWAYS_FITTING: Final = ARRAY_BYTES_MAX // DOCUMENT_BYTES_MAX
+_ESTIMATE_MARGIN: Final = 8
 _BULK_UNWIND_MAX: Final = 4 * BATCH_DOCUMENTS
 _FIELDS: Final[dict[str, tuple[str, ...]]] = {
     "as": ("string",),
@@ -54,6 +62,7 @@ class LookupStage(Stage):
     """
 
     name = "$lookup"
+    slot_based = False
 
     def __init__(
         self,
@@ -65,10 +74,9 @@ class LookupStage(Stage):
         pipeline: Pipeline | None,
         context: StageContext,
         unwind: UnwindStage | None = None,
-        needed: tuple[str, ...] | None = None,
     ) -> None:
         self.spec = spec
-        self.needed = needed
+        self.needed: tuple[str, ...] | None = None
         self.database = database
         self.collection = collection
         self.equality = equality
@@ -92,10 +100,9 @@ class LookupStage(Stage):
 
     def with_needed(self, needed: tuple[str, ...]) -> LookupStage:
         """Return a copy that may omit all other top-level fields."""
-        return LookupStage(
-            self.spec, self.database, self.collection, self.equality, self.let, self.pipeline,
-            self.context, self.unwind, needed,
-        )  # fmt: skip
+        stage = copy(self)
+        stage.needed = needed
+        return stage
 
     @property
     def foreign(self) -> tuple[tuple[str, str], ...]:
@@ -112,6 +119,7 @@ class LookupStage(Stage):
         async for batch in self._blocks(source, join):
             await run.ports.checkpoint(len(batch))
             matches = await join.matches(batch, list(envs(batch, run.env)))
+            self.check_sizes(matches)
             if self.unwind is not None:
                 simple = self._unwind_in_bulk(batch, matches, self.unwind)
                 if simple is not None:
@@ -123,6 +131,30 @@ class LookupStage(Stage):
             else:
                 for part in self._unwound(batch, matches, self.unwind):
                     yield part
+
+    def check_sizes(self, matches: list[Batch]) -> None:
+        """Raise if the array for one document would exceed `ARRAY_BYTES_MAX`."""
+        if self.unwind is not None or max(map(len, matches), default=0) <= _ALWAYS_FITTING:
+            return
+        # Documents with equal keys share one list.
+        for found in {id(each): each for each in matches if len(each) > _ALWAYS_FITTING}.values():
+            if (
+                sizes_of(found) * _ESTIMATE_MARGIN > ARRAY_BYTES_MAX
+                and size_of(found) > ARRAY_BYTES_MAX
+            ):
+                raise self._too_large()
+
+    def _too_large(self) -> MongoError:
+        if self.slot_based:
+            return MongoError(
+                Code.EXCEEDED_MEMORY_LIMIT,
+                f"Used too much memory for a single array. Memory limit: {ARRAY_BYTES_MAX} bytes.",
+            )
+        return MongoError(
+            4568,
+            f"Total size of documents in {self.collection} matching pipeline's $lookup stage "
+            f"exceeds {ARRAY_BYTES_MAX} bytes",
+        )
 
     def _prune_fields(self, batch: Batch) -> Batch:
         """Drop the fields that later stages do not read."""

@@ -364,6 +364,14 @@ def _when_matched(value: Any) -> tuple[str, list[Document] | None]:
     return value, None
 
 
+def no_unique_index(*, through_router: bool) -> MongoError:
+    """Return the error for `on` fields that no unique index covers. mongos has its own code."""
+    return MongoError(
+        51190 if through_router else 51183,
+        "Cannot find index to verify that join fields will be unique",
+    )
+
+
 def merge_update_error(error: MongoError) -> MongoError:
     """Add MongoDB's hint about `_id` and the shard key to an ImmutableField (66) error."""
     if error.code != Code.IMMUTABLE_FIELD:

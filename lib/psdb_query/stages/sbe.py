@@ -45,8 +45,8 @@ _VALUE_MARKERS: Final = (", found", ", but ", "; value")
 
 
 def emulate(stages: list[Stage]) -> None:
-    """Make the `$group` stages that MongoDB would run in SBE behave as they do there."""
-    if not any(isinstance(stage, GroupStage) for stage in stages):
+    """Make the stages that MongoDB would run in SBE behave as they do there."""
+    if not any(isinstance(stage, GroupStage | LookupStage) for stage in stages):
         return
     at = _query_plan_length(stages)
     if at is None:
@@ -57,6 +57,7 @@ def emulate(stages: list[Stage]) -> None:
         if isinstance(stage, LookupStage):
             if stage.pipeline is not None or stage.unwind is not None:
                 return
+            stage.slot_based = True
         elif not isinstance(stage, GroupStage) or not _supports_group(stage):
             return
         else:

@@ -75,6 +75,8 @@ def is_ascii_only(version: int) -> bool:
 
 def fold(text: str, language: Language) -> str:
     """Convert a string to lowercase by the rules of the index version."""
+    if language.name == "turkish" and not is_ascii_only(language.version):
+        text = text.replace("I", "\N{LATIN SMALL LETTER DOTLESS I}")
     if text.isascii():
         return text.lower()
     if is_ascii_only(language.version):

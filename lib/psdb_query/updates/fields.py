@@ -207,7 +207,8 @@ class RenameTarget(Leaf):
                 value = value.get(name, MISSING)
             elif value.__class__ is list and (index := array_index(name)) is not None:
                 array = self.source[at - 1]
-                value = value[index] if index < len(value) else MISSING
+                is_padding = index < state.padded.get(self.source[:at], 0)
+                value = value[index] if index < len(value) else None if is_padding else MISSING
             else:
                 element = element_text(self.source[at - 1], value)
                 raise MongoError(

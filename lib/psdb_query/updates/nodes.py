@@ -173,6 +173,7 @@ class ObjectNode:
                 new[index] = after
             else:
                 _pad(new, index)
+                state.padded[path] = index
                 new.append(after)
         return old if new is None else new
 

@@ -31,15 +31,17 @@ class UpdateState:
         env: The runtime variables: `NOW`, `CLUSTER_TIME` and those of `let`.
         position: The array index for the positional operator `$`.
         is_insert: Whether an upsert is creating the document.
+        padded: The new lengths of the arrays that the update has padded with nulls so far, by path.
     """
 
-    __slots__ = ("env", "is_insert", "original", "position")
+    __slots__ = ("env", "is_insert", "original", "padded", "position")
 
     def __init__(self, original: Document, env: Env, position: str | None, is_insert: bool) -> None:
         self.original = original
         self.env = env
         self.position = position
         self.is_insert = is_insert
+        self.padded: dict[tuple[str, ...], int] = {}
 
     @property
     def id_text(self) -> str:

@@ -24,7 +24,7 @@ from psdb_query.bounds.ranges import is_point
 from psdb_query.describe import text_of
 from psdb_store.indexes.batch_keys import batch_entries
 from psdb_store.indexes.btree import BTree
-from psdb_store.indexes.keys import KeyMaker, MultikeyPaths, is_descending
+from psdb_store.indexes.keys import KeyMaker, MultikeyPaths, WildcardPaths, is_descending
 from psdb_store.indexes.merging_tree import MERGE_ENTRIES, MergingTree, Tree
 from psdb_store.latch import Latch
 
@@ -76,6 +76,8 @@ class Index:
         collation: The compiled collation; None means binary comparison.
         expire_after_seconds: The lifetime for a TTL index, otherwise None.
         multikey: Whether any document has had an array on an indexed path.
+        array_paths: For a wildcard index, the paths at which any document has had an array.
+        measurements: For a time series, the indexed paths outside the metadata.
         accesses: Number of plans that used the index, maintained by the planner.
         since_ms: Wall time at which `accesses` started counting.
         ready: False while the index is being built.
@@ -106,6 +108,8 @@ class Index:
         self.since_ms = since_ms
         self.accesses = 0
         self.multikey = False
+        self.array_paths: set[str] = set()
+        self.measurements: tuple[str, ...] = ()
         self.ready = True
         self.finished = Latch()
         self.stopped: MongoError | None = None
@@ -193,7 +197,7 @@ class Index:
         self, docs: list[Document], rids: list[int]
     ) -> tuple[list[bytes], list[MultikeyPaths]] | None:
         """Return the result of `entries_of`, or None if keys must be generated per document."""
-        if not self.is_ordinary or self.partial is not None or self.sparse:
+        if not self.is_ordinary or self.partial is not None or self.sparse or self.measurements:
             return None
         found = batch_entries(self.key_pattern, self.collation, docs, list(map(_pack_rid, rids)))
         return found and (found[0], [] if found[1] is None else [found[1]])
@@ -326,6 +330,8 @@ class Index:
             self.multikey = True
             for at, mask in enumerate(paths):
                 self._masks[at] |= mask
+            if type(paths) is WildcardPaths:
+                self.array_paths |= paths.arrays
 
     def add(self, keys: Iterable[bytes], rid: int) -> None:
         """Add a record's entries, ignoring those already present."""

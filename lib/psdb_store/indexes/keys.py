@@ -287,3 +287,21 @@ class _Expansion:
             for value, direction in zip(fixed, self._directions, strict=True)
         ]
         keys[b"".join(pieces)] = None
+
+
+class WildcardPaths(tuple[int, ...]):  # noqa: SLOT001 -- a tuple cannot have nonempty slots
+    """The multikey paths of a wildcard index, whose key pattern does not name the arrays."""
+
+    arrays: frozenset[str]
+
+    def __eq__(self, other: object) -> bool:
+        return type(other) is WildcardPaths and (*self, self.arrays) == (*other, other.arrays)
+
+    def __hash__(self) -> int:
+        return hash((*self, self.arrays))
+
+    @classmethod
+    def of(cls, masks: MultikeyPaths, arrays: set[str]) -> WildcardPaths:
+        paths = cls(masks)
+        paths.arrays = frozenset(arrays)
+        return paths

@@ -67,12 +67,16 @@ def make_index(c: Collection, spec: Document, since_ms: int) -> Index:
     name = index_kind(spec["key"])
     make = KINDS[name].make
     collation = compile_collation(spec.get("collation"))
-    if is_id_pattern(spec["key"]):
+    if is_id_pattern(spec["key"]) and (spec["name"] == "_id_" or not c.is_timeseries):
         return IdIndex(spec, make(spec, collation), c.ids, collation=collation, since_ms=since_ms)
     partial = compile_partial(spec, collation) if "partialFilterExpression" in spec else None
-    return Index(
+    index = Index(
         spec, name, make(spec, collation), partial=partial, collation=collation, since_ms=since_ms
     )
+    if c.is_timeseries and name == "btree":
+        meta = c.options["timeseries"].get("metaField")
+        index.measurements = tuple(path for path in spec["key"] if path.partition(".")[0] != meta)
+    return index
 
 
 def compile_partial(spec: Document, collation: Collation | None = None) -> Any:

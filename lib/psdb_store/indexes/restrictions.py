@@ -1,4 +1,4 @@
-"""Extra restrictions that text, geospatial and wildcard indexes place on documents.
+"""Extra restrictions that text, geospatial, wildcard and time series indexes place on documents.
 
 They reject arrays in certain fields and invalid polygon holes, even though keys could be generated.
 The checks apply to writes and index builds, never when stored data is loaded.
@@ -20,6 +20,7 @@ declare_pure(__name__)
 
 _TEXT_ARRAY: Final = 201
 _WILDCARD_ARRAY: Final = 7246301
+_MEASUREMENT_ARRAY: Final = 5930501
 _NO_GEO_KEYS: Final = 16755
 _INVALID_LOCATION: Final = 16804
 
@@ -32,6 +33,8 @@ def restriction_error(
     Args:
         arrays: The multikey paths that `Index.keys_and_paths` found in the document.
     """
+    if index.measurements and _has_array_at(doc, index.measurements):
+        return MongoError(_MEASUREMENT_ARRAY, "Indexed measurement field contains an array value")
     if index.kind not in _KINDS or (arrays is None and index.kind == "wildcard"):
         return None
     masks = arrays or (0,) * len(index.key_pattern)
@@ -40,6 +43,16 @@ def restriction_error(
         if error is not None:
             return error
     return None
+
+
+def _has_array_at(doc: Document, names: tuple[str, ...]) -> bool:
+    for name in names:
+        value: Any = doc
+        for part in paths.split(name):
+            value = value.get(part) if type(value) is dict else None
+            if type(value) is list:
+                return True
+    return False
 
 
 def _check_wildcard(_doc: Document, name: str, _direction: Any, mask: int) -> MongoError | None:

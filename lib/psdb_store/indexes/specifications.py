@@ -113,7 +113,11 @@ def _error(message: str, code: int = Code.CANNOT_CREATE_INDEX) -> MongoError:
 
 
 def check(
-    spec: Document, collection_collation: Document | None = None, *, ignore_unknown: bool = False
+    spec: Document,
+    collection_collation: Document | None = None,
+    *,
+    ignore_unknown: bool = False,
+    time_series: bool = False,
 ) -> Document:
     """Validate an index specification and return its normalized form. Idempotent.
 
@@ -121,6 +125,7 @@ def check(
         spec: The specification as the client sent it, with `key` and `name`.
         collection_collation: The collection's default, inherited if the index has no collation.
         ignore_unknown: Drop unknown options instead of rejecting them.
+        time_series: The collection has no `_id_` index, so an index on `_id` keeps its name.
 
     Raises:
         MongoError: FailedToParse (9), TypeMismatch (14), CannotCreateIndex (67),
@@ -154,7 +159,7 @@ def check(
     _check_name(spec["name"])
     _check_combinations(spec, kind)
     result: Document = {"v": 2, "key": dict(key), "name": spec["name"]}
-    if is_id_pattern(key):
+    if is_id_pattern(key) and not time_series:
         result["name"] = "_id_"
     for name, value in spec.items():
         if name in result or name in _DROPPED or _KINDS.get(name, kind) != kind:
@@ -505,17 +510,7 @@ def _conditions(expression: Document) -> list[Any]:
 
 def _options(spec: Document) -> bytes:
     """Return a comparison key of the remaining options that must match."""
-    ignored = (
-        "v",
-        "key",
-        "name",
-        "background",
-        "unique",
-        "sparse",
-        "hidden",
-        "prepareUnique",
-        *_IDENTIFYING,
-    )
+    ignored = ("v", "key", "name", "background", "unique", "sparse", *_IDENTIFYING)
     rest = {name: spec[name] for name in sorted(spec) if name not in ignored}
     if rest.get("2dsphereIndexVersion") == 4:  # the default was 3 before MongoDB 8.3
         rest["2dsphereIndexVersion"] = 3

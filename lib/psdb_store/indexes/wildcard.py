@@ -3,7 +3,8 @@
 The wildcard component is the key of the path (a string without array indexes) followed by the key
 of the value. Scalars, empty objects and nested arrays are values; an empty array is indexed as
 undefined. In a compound index the other fields' components come before and after it, and a document
-with no path under the wildcard has null for both the path and the value.
+with no path under the wildcard has null for both the path and the value. A document
+that lacks the other fields as well has no entry.
 """
 
 from __future__ import annotations
@@ -12,10 +13,10 @@ from typing import Any
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.order import Collation, descending, key
-from psdb_base.paths import PathSet
+from psdb_base.paths import PathSet, split, values_along
 from psdb_base.pausing import declare_pure, pace
-from psdb_base.values import UNDEFINED, Document
-from psdb_store.indexes.keys import KeyMaker, MultikeyPaths, make_plain, sign_of
+from psdb_base.values import MISSING, UNDEFINED, Document
+from psdb_store.indexes.keys import KeyMaker, MultikeyPaths, WildcardPaths, make_plain, sign_of
 from psdb_store.indexes.wildcard_specifications import projected_paths
 
 declare_pure(__name__)
@@ -30,28 +31,30 @@ def make_wildcard(spec: Document, collation: Collation | None) -> KeyMaker:
     coverage = _Coverage(root, spec.get("wildcardProjection"))
     leading = _others(spec["key"], names[:at], collation)
     trailing = _others(spec["key"], names[at + 1 :], collation)
-    compound = len(names) > 1
+    others = [split(name) for name in names if name != names[at]]
 
     def keys(doc: Document) -> tuple[list[bytes], MultikeyPaths | None]:
         found: dict[bytes, None] = {}
-        is_multikey = coverage.collect(
+        arrays = coverage.collect(
             doc, lambda path, value: _add_key(found, path, value, collation, is_reversed)
         )
-        if not compound:
-            return list(found), ((1,) if is_multikey else None)
+        if not others:
+            return list(found), (WildcardPaths.of((1,), arrays) if arrays else None)
         if not found:
+            if all(value is MISSING for parts in others for value in values_along(doc, parts)):
+                return [], None
             found[key(None) + (descending(key(None)) if is_reversed else key(None))] = None
         before, before_paths = leading(doc)
         after, after_paths = trailing(doc)
-        if (before_paths or after_paths) and is_multikey:
+        if (before_paths or after_paths) and any(map(coverage.covers, arrays)):
             raise MongoError(
                 Code.CANNOT_INDEX_PARALLEL_ARRAYS,
                 f"cannot index parallel arrays [{names[at]}] in a compound wildcard index",
             )
-        masks = (*(before_paths or (0,) * at), int(is_multikey))
+        masks = (*(before_paths or (0,) * at), int(bool(arrays)))
         masks += after_paths or (0,) * (len(names) - at - 1)
         result = [a + w + b for a in before for w in found for b in after]
-        return result, (masks if any(masks) else None)
+        return result, (WildcardPaths.of(masks, arrays) if any(masks) else None)
 
     return keys
 
@@ -81,9 +84,9 @@ class _Coverage:
         # `{_id: true}` on its own is an inclusion projection.
         self._include = any(paths.values()) or (self._id and not paths)
 
-    def collect(self, doc: Document, emit: Any) -> bool:
-        """Call `emit(path, value)` for every covered leaf; return whether an array was found."""
-        is_multikey = False
+    def collect(self, doc: Document, emit: Any) -> set[str]:
+        """Call `emit(path, value)` for every covered leaf; return the paths of the arrays."""
+        arrays: set[str] = set()
         stack: list[tuple[str, Any, bool]] = [("", doc, False)]
         while stack:
             pace(2)
@@ -94,24 +97,24 @@ class _Coverage:
                     if self._leads_to(child):
                         stack.append((child, inner, False))
             elif type(value) is list and not in_array:
-                is_multikey = is_multikey or self._covers(path)
-                if not value and self._covers(path):
+                arrays.add(path)
+                if not value and self.covers(path):
                     emit(path, UNDEFINED)
                 stack.extend((path, inner, True) for inner in value)
-            elif self._covers(path):
+            elif self.covers(path):
                 emit(path, value)
-        return is_multikey
+        return arrays
 
     def _leads_to(self, path: str) -> bool:
         """Return whether the path, or possibly a path below it, is covered."""
-        if self._covers(path):
+        if self.covers(path):
             return True
         below = f"{path}."
         if self._root and self._root.startswith(below):
             return True
         return self._include and self._listed.overlapping(path) is not None
 
-    def _covers(self, path: str) -> bool:
+    def covers(self, path: str) -> bool:
         if self._root:
             return path == self._root or path.startswith(f"{self._root}.")
         if path == "_id" or path.startswith("_id."):

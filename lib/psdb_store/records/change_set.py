@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping
 from itertools import repeat
 from typing import NamedTuple
 
+from psdb_base.errors import MongoError, is_interruption
 from psdb_base.paced_sort import paced_sorted
 from psdb_base.pausing import chunks, pace, paced, pausable
 from psdb_base.values import Document
@@ -80,22 +81,22 @@ class _IndexChanges:
                 tree.merge(chunk)
 
     @property
-    def _is_unique(self) -> bool:
+    def is_unique(self) -> bool:
         return self.index.unique or self.index.prepare_unique
 
     @property
     def unique_count(self) -> int:
-        return self._added.count if self._is_unique else 0
+        return self._added.count if self.is_unique else 0
 
     def unique_keys(self) -> Iterator[bytes]:
         """Iterate over the added keys if the index requires them to be unique."""
-        return (entry[:-8] for entry in (self._added if self._is_unique else ()))
+        return (entry[:-8] for entry in (self._added if self.is_unique else ()))
 
     @pausable
     def duplicate(self) -> bytes | None:
         """Return an added unique key that is taken. A repeated call checks only newer entries."""
         index, checked = self.index, self._checked
-        if not (self._is_unique and index.ready):
+        if not (self.is_unique and index.ready):
             return None
         recent = index.recent = [] if index.recent is None else index.recent
         end, keys = len(recent), self.unique_keys()
@@ -157,8 +158,7 @@ class CollectionChanges:
     @pausable
     def add(self, rid: int, old: Document | None, new: Version | None) -> None:
         c, steps = self.collection, self._steps
-        for changes in self._indexes:
-            changes.note(rid, old, None if new is None else new.document)
+        self._note_keys(rid, old, None if new is None else new.document)
         self.rids.append(rid)
         if new is None:
             assert old is not None
@@ -184,6 +184,20 @@ class CollectionChanges:
         inserts.unsaved.append(new.line or record)
         inserts.applied.append((c, record, None))
         inserts.size += len(new.raw)
+
+    @pausable
+    def _note_keys(self, rid: int, old: Document | None, new: Document | None) -> None:
+        """Compute the index changes, leaving it to the ordinary path to choose among errors."""
+        c = self.collection
+        for at, changes in enumerate(self._indexes):
+            try:
+                changes.note(rid, old, new)
+            except MongoError as error:
+                is_id_taken = old is None and new is not None and c.key_of(new, rid) in c.ids
+                may_be_duplicate = is_id_taken or any(e.is_unique for e in self._indexes[:at])
+                if may_be_duplicate and not is_interruption(error):
+                    raise NotPlannableError from error
+                raise
 
     @pausable
     def finish(self) -> None:

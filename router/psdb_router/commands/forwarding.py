@@ -60,7 +60,7 @@ class Route(Command, frozen=True):
 
     Attributes:
         custom: A handler that runs first; it returns NotImplemented to fall back to forwarding.
-        sharded: The handler for a sharded collection; if None, the primary shard runs the command.
+        sharded: The handler for a sharded collection; if None, the command fails on one.
         collated: Whether `sharded` receives the collection's default collation in the command.
         creates: Whether the command creates a missing database.
         opens_cursor: Whether the reply may open a cursor that the router must register.
@@ -202,12 +202,14 @@ async def _by_target(request: Request[Router], route: Route, name: str) -> Any:
     if route.alters_metadata and isinstance(target, Target):
         target = target.moved or target
     if isinstance(target, ChunkMap):
-        if route.sharded is not None:
-            if route.collated and target.collation and not request.body.get("collation"):
-                body = {**request.body, "collation": target.collation}
-                request = replace(request, body=body)
-            return await route.sharded(request, target)
-        target = await router.routing.primary_target(request.db, create=False)
+        if route.sharded is None:
+            raise MongoError(
+                Code.ILLEGAL_OPERATION,
+                f"can't do command: {route.name} on sharded collection: {target.ns}",
+            )
+        if route.collated and target.collation and not request.body.get("collation"):
+            request = replace(request, body={**request.body, "collation": target.collation})
+        return await route.sharded(request, target)
     try:
         return await router.forwarder.forward(
             request, target.channel, target.routed, opens_cursor=route.opens_cursor

@@ -5,7 +5,15 @@ from __future__ import annotations
 from typing import Final
 
 from psdb_router.commands.forwarding import Route
-from psdb_router.commands.routed import aggregate, catalog, cursors, reads, search_indexes, writes
+from psdb_router.commands.routed import (
+    aggregate,
+    catalog,
+    cursors,
+    gridfs,
+    reads,
+    search_indexes,
+    writes,
+)
 from psdb_router.commands.routed.bulk_write import bulk_write
 from psdb_router.commands.routed.find_and_modify import find_and_modify
 
@@ -33,8 +41,15 @@ COMMANDS: Final = (
         "collMod", sharded=catalog.coll_mod, write_concern=True, api_v1=True, alters_metadata=True
     ),
     Route("collStats", custom=catalog.coll_stats, sharded=catalog.coll_stats_sharded),
-    Route("convertToCapped", alters_metadata=True, sharded=catalog.refuse, write_concern=True),
-    Route("count", sharded=reads.count, collated=True, read_concern=True, api_v1=True),
+    Route("convertToCapped", alters_metadata=True, write_concern=True),
+    Route(
+        "count",
+        custom=reads.count_unsharded,
+        sharded=reads.count,
+        collated=True,
+        read_concern=True,
+        api_v1=True,
+    ),
     Route("create", sharded=catalog.on_any_shard, creates=True, write_concern=True, api_v1=True),
     Route(
         "createIndexes",
@@ -82,7 +97,7 @@ COMMANDS: Final = (
     ),
     Route("dropSearchIndex", sharded=search_indexes.change, alters_metadata=True),
     Route("explain", custom=catalog.explain, database_level=True, api_v1=True),
-    Route("filemd5"),
+    Route("filemd5", custom=gridfs.file_md5, database_level=True),
     Route(
         "find", sharded=reads.find, collated=True, opens_cursor=True, read_concern=True, api_v1=True
     ),
@@ -116,10 +131,10 @@ COMMANDS: Final = (
         read_concern=True,
         write_concern=True,
     ),
-    Route("planCacheClear", sharded=catalog.on_all),
-    Route("planCacheClearFilters", sharded=catalog.on_all),
-    Route("planCacheListFilters", sharded=catalog.on_all),
-    Route("planCacheSetFilter", sharded=catalog.on_all),
+    Route("planCacheClear", custom=catalog.plan_cache, sharded=catalog.plan_cache_sharded),
+    Route("planCacheClearFilters", custom=catalog.plan_cache, sharded=catalog.plan_cache_sharded),
+    Route("planCacheListFilters", custom=catalog.plan_cache, sharded=catalog.plan_cache_sharded),
+    Route("planCacheSetFilter", custom=catalog.plan_cache, sharded=catalog.plan_cache_sharded),
     Route(
         "renameCollection",
         custom=catalog.rename_collection,
@@ -137,6 +152,6 @@ COMMANDS: Final = (
         retryable=True,
     ),
     Route("updateSearchIndex", sharded=search_indexes.change, alters_metadata=True),
-    Route("validate", sharded=catalog.validate_sharded),
+    Route("validate", custom=catalog.validate, sharded=catalog.validate_sharded),
 )
 ROUTES: Final[dict[str, Route]] = {row.name: row for row in COMMANDS}

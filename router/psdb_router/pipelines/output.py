@@ -19,6 +19,7 @@ from psdb_query.stages.output import (
     MergeTarget,
     OutTarget,
     merge_update_error,
+    no_unique_index,
 )
 from psdb_query.stages.ports import Batch
 from psdb_router.catalog.chunk_map import ChunkMap
@@ -123,7 +124,6 @@ class PipelineOutput:
         db, name, on = target.database, target.collection, target.on
         placement = await self._routing.find(db, name, create=True)
         names = placement.pattern.names if isinstance(placement, ChunkMap) else ()
-        is_sharded = isinstance(placement, ChunkMap) and not placement.row.get("unsplittable")
         default_key = tuple(dict.fromkeys(("_id", *names)))
         specs = await self._indexes.of(db, name)
         matching = [
@@ -131,18 +131,18 @@ class PipelineOutput:
             for spec in specs
             if Collation.parse(spec.get("collation", SIMPLE)) == target.collation
         ]
-        if on is None or sorted(on) == sorted(default_key):
+        if on is None or on == default_key == ("_id",):
             # The `_id` index has the collection's default collation.
             if not specs or any(list(spec["key"]) == ["_id"] for spec in matching):
                 return MergeKey(default_key)
         else:
             for spec in matching:
                 # Each shard enforces the uniqueness of `_id` for its own documents only.
-                unique = spec.get("unique") or (spec["name"] == "_id_" and not is_sharded)
+                unique = spec.get("unique") or (spec["name"] == "_id_" and default_key == ("_id",))
                 is_complete = "partialFilterExpression" not in spec
                 if unique and is_complete and sorted(spec["key"]) == sorted(on):
                     return MergeKey(on, bool(spec.get("sparse")))
-        raise MongoError(51190, "Cannot find index to verify that join fields will be unique")
+        raise no_unique_index(through_router=True)
 
     async def merge(
         self, target: MergeTarget, key: MergeKey, batch: Batch, env: Env

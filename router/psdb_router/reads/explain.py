@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from psdb_base.limits import MONGODB_VERSION
 from psdb_base.values import Document
+from psdb_server.arguments.numbers import sum_of, with_whole
 
 _TIMES = ("$clusterTime", "operationTime", "ok")
 
@@ -120,11 +121,15 @@ def merged(
             name: sum(part["executionStats"].get(name, 0) for part in parts.values())
             for name in names
         }
+        amounts = _amounts(command) if many else {}
+        left = max(0, totals["nReturned"] - amounts.get("skipAmount", 0))
+        totals["nReturned"] = min(left, amounts.get("limitAmount", left))
         result["executionStats"] = {
             **totals,
             "executionStages": {
                 "stage": stage,
                 **totals,
+                **amounts,
                 "shards": [
                     {"shardName": shard, **part["executionStats"]} for shard, part in parts.items()
                 ],
@@ -132,5 +137,31 @@ def merged(
             **_all_plans({shard: part["executionStats"] for shard, part in parts.items()}),
         }
     result["serverInfo"] = server_info(host)
-    result["command"] = command
-    return result
+    return result | shared_fields(parts) | {"command": command}
+
+
+def shared_fields(parts: dict[str, Document]) -> Document:
+    """Return the fields that a router repeats from the reply of its first shard."""
+    first = next(iter(parts.values()))
+    return {name: first[name] for name in ("queryShapeHash", "serverParameters") if name in first}
+
+
+def for_shards(command: Document) -> Document:
+    """Return the command that each of several shards explains. The router applies a `skip`."""
+    amounts = _amounts(command)
+    if "skipAmount" not in amounts:
+        return command
+    limit = amounts.get("limitAmount")
+    return (
+        command | {"skip": 0} | ({"limit": sum_of(limit, amounts["skipAmount"])} if limit else {})
+    )
+
+
+def _amounts(command: Document) -> Document:
+    """Return the `limitAmount` and the `skipAmount` of a `find`, if it has valid ones."""
+    given = with_whole(command, "limit", "skip") if "find" in command else {}
+    return {
+        f"{name}Amount": given[name]
+        for name in ("limit", "skip")
+        if type(given.get(name)) is int and given[name] > 0
+    }

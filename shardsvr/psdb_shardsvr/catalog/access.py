@@ -17,8 +17,14 @@ from psdb_server.auth.grants import Access
 from psdb_server.dispatch.operations import Operation
 from psdb_server.parameters import Parameters
 from psdb_server.sessions.transactions import WRITES
-from psdb_shardsvr.catalog.collections import check_writable_name, not_on_view, private_collection
+from psdb_shardsvr.catalog.collections import (
+    VIEWS,
+    check_writable_name,
+    not_on_view,
+    private_collection,
+)
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
+from psdb_shardsvr.catalog.system_views import READERS, system_views
 from psdb_shardsvr.concurrency.write_timeout import waiting
 from psdb_shardsvr.core.storage import Storage
 from psdb_store.records.collection import Collection
@@ -91,6 +97,8 @@ class CollectionAccess:
     def get(self, op: Operation, db: str, name: str) -> Collection | None:
         """Return the collection that a name refers to for an operation, or None."""
         found = self.latest(op, db, name)
+        if name == VIEWS and op.name in READERS:
+            return system_views(db, self._storage.collections(db))
         if op.snapshot is None:
             return found
         if op.name in WRITES or op.name == "bulkWrite":
@@ -116,7 +124,9 @@ class CollectionAccess:
         Virtual and unreplicated collections have no committed state, so they show the latest one.
         """
         self.check_granted(op, collection.db, collection.name, Access.READ)
-        if self._storage.holder(collection.db, collection.name) is not self._storage:
+        if self._storage.holder(collection.db, collection.name) is not self._storage or (
+            collection.name == VIEWS
+        ):
             return collection
         if op.snapshot is not None:
             self._snapshots.check_ownership(collection, op.snapshot.view.at)

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.values import Document
+from psdb_query.filters import Filter
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_store.records.collection import Collection
@@ -13,6 +14,7 @@ from psdb_store.transactions.transaction import Transaction
 
 VIEW_DEPTH_MAX: Final = 20
 PROFILE: Final = "system.profile"
+VIEWS: Final = "system.views"
 
 
 def not_on_view(collection: Collection) -> MongoError:
@@ -29,6 +31,14 @@ def dropped(collection: Collection) -> MongoError:
     )
 
 
+def check_no_text(chosen: Filter, ns: str) -> None:
+    """Raise IndexNotFound (27) for `$text` on a collection that does not exist."""
+    if chosen.text:
+        raise MongoError(
+            Code.INDEX_NOT_FOUND, f"text index required for $text query (no such collection '{ns}')"
+        )
+
+
 def view_collation_error(view: Collection) -> MongoError:
     """Return the error for a pipeline whose collation differs from that of a view it reads."""
     return MongoError(
@@ -38,7 +48,7 @@ def view_collation_error(view: Collection) -> MongoError:
 
 def check_writable_name(db: str, name: str) -> None:
     """Raise InvalidNamespace (73) for a collection that only the server may write."""
-    if name == PROFILE:
+    if name in (PROFILE, VIEWS):
         raise MongoError(Code.INVALID_NAMESPACE, f"cannot write to '{db}.{name}'")
 
 

@@ -7,7 +7,7 @@ from typing import Final
 from psdb_base.errors import Code, MongoError
 from psdb_server.arguments.namespaces import BUCKETS, check_collection_name
 from psdb_server.dispatch.command import Request
-from psdb_shardsvr.catalog.collections import not_on_view
+from psdb_shardsvr.catalog.collections import VIEWS, check_writable_name, not_on_view
 from psdb_shardsvr.member import Member
 from psdb_store.records.collection import Collection
 
@@ -29,6 +29,8 @@ def name_of(request: Request[Member]) -> str:
         raise MongoError(
             Code.INVALID_NAMESPACE, f"Invalid collection name specified '{request.db}.{name}'"
         )
+    if name == VIEWS and request.command.retryable:
+        check_writable_name(request.db, name)
     if "collectionUUID" in request.args and request.command.name not in _UUID_PER_STATEMENT:
         request.node.collections.check_uuid(
             request.op, request.db, name, request.args.get("collectionUUID")

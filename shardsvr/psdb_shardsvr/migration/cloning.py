@@ -20,10 +20,7 @@ def shard_index(collection: Collection, pattern: KeyPattern) -> Index | None:
     """Return an index that orders documents by the shard key, or None."""
     for index in collection.indexes.values():
         if (
-            pattern.is_prefix_of(index.key_pattern)
-            and index.partial is None
-            and not index.sparse
-            and "collation" not in index.spec
+            pattern.is_supported_by(index.spec)
             and "collation" not in collection.options
             and all(index.key_pattern[name] != -1 for name in pattern.names)
             and not index.multikey

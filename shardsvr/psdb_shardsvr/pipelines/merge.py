@@ -20,7 +20,13 @@ from psdb_base.pausing import LARGE_BYTES, Pause, pausable, raise_if_interrupted
 from psdb_base.values import SCALAR_TYPES
 from psdb_query.context import Env
 from psdb_query.filters import compile_filter
-from psdb_query.stages.output import MergeKey, MergeStatement, MergeTarget, merge_update_error
+from psdb_query.stages.output import (
+    MergeKey,
+    MergeStatement,
+    MergeTarget,
+    merge_update_error,
+    no_unique_index,
+)
 from psdb_query.stages.ports import Batch
 from psdb_query.updates import Update, compile_update
 from psdb_query.updates.templates import UpdateTemplates
@@ -67,7 +73,7 @@ class MergeExecutor(Struct):
     clock: HybridClock
     random: Random
 
-    def merge_key(self, op: Operation, target: MergeTarget) -> MergeKey:
+    def merge_key(self, op: Operation, target: MergeTarget, *, through_router: bool) -> MergeKey:
         """Return the key that `$merge` matches on, which a unique index must cover."""
         collection = self._check_target(op, target.database, target.collection)
         if collection is not None and collection.is_timeseries:
@@ -85,7 +91,7 @@ class MergeExecutor(Struct):
                 and same_collation(index.collation, target.collation)
             ):
                 return MergeKey(on, index.sparse)
-        raise MongoError(51183, "Cannot find index to verify that join fields will be unique")
+        raise no_unique_index(through_router=through_router)
 
     @pausable
     async def merge(

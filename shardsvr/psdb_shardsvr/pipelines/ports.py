@@ -102,6 +102,7 @@ class Ports:
     Attributes:
         op: The current operation, which the cursor replaces for each `getMore`.
         validates: Written documents must satisfy the target's validator.
+        through_router: The command was sent by a router.
     """
 
     def __init__(
@@ -115,6 +116,7 @@ class Ports:
         open_search: OpenSearch,
         *,
         validates: bool,
+        through_router: bool,
     ) -> None:
         self.runner = runner
         self.op = op
@@ -123,6 +125,7 @@ class Ports:
         self.scripts: Scripts | None = None
         self.scope = scope
         self.validates = validates
+        self.through_router = through_router
         self._source_rows = source_rows
         self._open_search = open_search
 
@@ -209,7 +212,7 @@ class Ports:
 
     async def merge_key(self, target: Any) -> Any:
         """Return the key that `$merge` matches on; see `psdb_shardsvr.pipelines.merge`."""
-        return self.runner.merges.merge_key(self.op, target)
+        return self.runner.merges.merge_key(self.op, target, through_router=self.through_router)
 
     async def merge(self, target: Any, key: Any, batch: Batch, env: Env) -> MongoError | None:
         """Write a batch into a collection; see `psdb_shardsvr.pipelines.merge`."""

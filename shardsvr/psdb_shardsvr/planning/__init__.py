@@ -7,7 +7,6 @@ nodes open. `explain` and `summary` report on plans. `lookups` reuses the plans 
 without any of these steps.
 """
 
-from psdb_shardsvr.planning.access_paths.hints import split_natural
 from psdb_shardsvr.planning.execution import Execution
 from psdb_shardsvr.planning.javascript import AnyExecution, next_records
 from psdb_shardsvr.planning.plan import Plan
@@ -26,5 +25,4 @@ __all__ = [
     "fast_count_plan",
     "next_records",
     "plan_query",
-    "split_natural",
 ]

@@ -16,6 +16,9 @@ declare_pure(__name__)
 
 def filter_document(node: tree.Node) -> Document:
     """Return a node as a filter in MongoDB's canonical form, such as `{a: {$eq: 1}}`."""
+    if type(node) is tree.And and any(type(part) is tree.Guard for part in node.children):
+        # The shard filter is shown as a stage of its own.
+        node = tree.And(tuple(part for part in node.children if type(part) is not tree.Guard))
     return _serialize(normalize_filter(node))
 
 

@@ -19,8 +19,6 @@ from psdb_query.bounds.index import IndexBounds, IndexField, Predicates, index_b
 from psdb_query.bounds.intervals import FieldBounds
 from psdb_query.bounds.ranges import FieldEncoding, KeyRanges, key_ranges
 from psdb_query.context import Collation
-from psdb_query.numeric import as_integer
-from psdb_server.arguments.numbers import is_number
 from psdb_shardsvr.planning import nodes
 from psdb_shardsvr.planning.eligibility import is_eligible
 from psdb_shardsvr.planning.implication import implies
@@ -283,19 +281,3 @@ def same_pattern(left: dict[str, Any], right: Any) -> bool:
         and list(left) == list(right)
         and all(order.equal(left[name], right[name]) for name in left)
     )
-
-
-def natural_direction(order: Any, option: str = "hint") -> int | None:
-    """Return 1 or -1 for `{$natural: ...}`, and None for any other hint or sort.
-
-    Raises BadValue (2) if the value is anything else or the document has other fields.
-    """
-    if type(order) is not dict or "$natural" not in order:
-        return None
-    value = order["$natural"]
-    direction = as_integer(value) if is_number(value) else None
-    if len(order) > 1 or direction not in (1, -1):
-        raise MongoError(
-            Code.BAD_VALUE, f"$natural {option} cannot be set to a value other than -1 or 1."
-        )
-    return direction

@@ -67,7 +67,8 @@ def _selector(query: Query, *, needed: bool = True) -> Selector | None:
 @pausable
 def filter_field(residual: tree.Node | None) -> Document:
     """Return the `filter` field of `explain` for a residual filter, if there is one."""
-    return {} if residual is None else {"filter": filter_document(residual)}
+    shown = {} if residual is None else filter_document(residual)
+    return {"filter": shown} if shown else {}
 
 
 class Eof(Node, Struct, frozen=True):

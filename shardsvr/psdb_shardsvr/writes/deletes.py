@@ -84,7 +84,6 @@ class DeleteExecutor:
     async def execute(
         self,
         request: Request,
-        name: str,
         selection: Selection,
         *,
         multi: bool,
@@ -96,7 +95,7 @@ class DeleteExecutor:
 
         Return the number of deleted documents and, with `keep_image`, the deleted document.
         """
-        collection = await self._selector.writable(request, name)
+        collection = await self._selector.writable(request, selection)
         if collection is None:
             return 0, None
         if multi:
@@ -105,14 +104,11 @@ class DeleteExecutor:
                 collection.ns, lambda: self._delete_many(request, collection, selection, writer)
             )
             return count, None
-        return await self._delete_first(
-            request, name, selection, writer, index, keep_image=keep_image
-        )
+        return await self._delete_first(request, selection, writer, index, keep_image=keep_image)
 
     async def _delete_first(
         self,
         request: Request,
-        name: str,
         selection: Selection,
         writer: Writer,
         index: int,
@@ -122,7 +118,7 @@ class DeleteExecutor:
         """Delete the first match, waiting for any transaction that has a write intent on it."""
         large = None
         while True:
-            collection = await self._selector.writable(request, name)
+            collection = await self._selector.writable(request, selection)
             if collection is None:
                 return 0, None
             record = await self._selector.first_match(request, collection, selection)

@@ -17,12 +17,18 @@ from psdb_base.pausing import pausable
 from psdb_base.values import MISSING, Document, RawRegex
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import Filter, compile_filter
+from psdb_server.arguments.natural_order import split_natural
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog.access import CollectionAccess
-from psdb_shardsvr.catalog.collections import check_writable_name, dropped, not_on_view
+from psdb_shardsvr.catalog.collections import (
+    check_no_text,
+    check_writable_name,
+    dropped,
+    not_on_view,
+)
 from psdb_shardsvr.core.query_contexts import QueryContexts
-from psdb_shardsvr.planning import AnyExecution, Query, next_records, plan_query, split_natural
+from psdb_shardsvr.planning import AnyExecution, Query, next_records, plan_query
 from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
 from psdb_shardsvr.writes import units
@@ -184,14 +190,14 @@ class DocumentSelector:
         Args:
             name: The collection's name.
             spec: The filter.
-            collation: None means the collection's default collation.
+            collation: None or an empty document means the collection's default collation.
             variables: The names of additional variables that the update's expressions can use.
             multi: The statement applies to all matching documents.
             for_update: Leave the filter's errors to `compile_update_statement`, because MongoDB
                 reports those of the update first.
         """
         request.op.write_time = None  # this statement reads what is newer than the earlier ones
-        if collation is None:
+        if not collation:
             collection = self._collections.get(request.op, request.db, name)
             collation = None if collection is None else collection.options.get("collation")
         context = self._contexts.context(
@@ -213,10 +219,12 @@ class DocumentSelector:
             selection.check()
         return selection
 
-    async def writable(self, request: Request, name: str) -> Collection | None:
-        """Return a collection once it is ready for writing, or None if it does not exist."""
-        check_writable_name(request.db, name)
-        collection = await self._collections.ready(request.op, request.db, name)
+    async def writable(self, request: Request, selection: Selection) -> Collection | None:
+        """Return a statement's collection once it is writable, or None if it does not exist."""
+        check_writable_name(request.db, selection.name)
+        collection = await self._collections.ready(request.op, request.db, selection.name)
+        if collection is None:
+            check_no_text(selection.filter, f"{request.db}.{selection.name}")
         if collection is not None and collection.is_view:
             raise not_on_view(collection)
         return collection

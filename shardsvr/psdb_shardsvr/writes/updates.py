@@ -428,7 +428,7 @@ class UpdateExecutor:
         if upsert:
             collection: Collection | None = await self._collections.for_write(op, db, name)
         else:
-            collection = await self._selector.writable(request, name)
+            collection = await self._selector.writable(request, selection)
         result = UpdateResult()
         if collection is not None and collection.is_timeseries:
             timeseries.check_update(collection, selection.spec, update, multi=multi, upsert=upsert)

@@ -47,7 +47,7 @@ class WideReplacements:
         update = compile_update_statement({**statement, "u": wide.id_field}, selection)
         if statement.get("upsert"):
             await self._collections.for_write(request.op, request.db, name)
-        c = await self._selector.writable(request, name)
+        c = await self._selector.writable(request, selection)
         if c is None or not wide_writes.accepts(request.op, c):
             return None
         record = await self._selector.first_match(request, c, selection)

@@ -32,6 +32,7 @@ class Lookup(ColumnStage[LookupStage]):
             keys, inputs = pruned(batch, self.stage.reads)
             groups, first = distinct_rows(inputs, len(batch))
             matches = await _matches(join, keys.take(first), run)
+            self.stage.check_sizes(matches)
             lengths = np.fromiter(map(len, matches), np.int64)
             if lengths.sum() <= ELEMENTS_MAX:
                 found = arrays(lengths, batch_of(list(chain.from_iterable(matches))))

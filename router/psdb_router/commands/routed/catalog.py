@@ -5,32 +5,26 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
 from bson.int64 import Int64
 
-from psdb_base import bson_codec, order
+from psdb_base import order
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_keys import KeyPattern
 from psdb_base.values import Document
 from psdb_query.describe import text_of
 from psdb_query.filters.operands import is_true
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import rename_tracked
-from psdb_router.catalog.routing_table import (
-    CONFIG_DATABASES,
-    STALE_CODES,
-    Target,
-    on_primary_shard,
-)
+from psdb_router.catalog.routing_table import CONFIG_DATABASES, STALE_CODES, on_primary_shard
 from psdb_router.catalog.targeting import shards_for
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
-from psdb_router.servers.messages import without_times
+from psdb_router.servers.messages import STATEMENT_FIELDS, without_times
 from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.arguments.numbers import shortest
 from psdb_server.dispatch.command import Request
-from psdb_wire.frames import BODY_AT
 
 
 async def run_on_shards(
@@ -101,14 +95,6 @@ async def on_all(
     return {**next(iter(parts.values())), "raw": _as_replies(raw)}
 
 
-async def refuse(request: Request[Router], chunk_map: ChunkMap) -> Any:
-    """Raise IllegalOperation (20) for a command that sharded collections do not support."""
-    raise MongoError(
-        Code.ILLEGAL_OPERATION,
-        f"can't do command: {request.command.name} on sharded collection: {chunk_map.ns}",
-    )
-
-
 async def on_any_shard(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Forward a command to one shard, because all would give the same answer."""
     return await request.node.forwarder.forward_to(
@@ -139,16 +125,20 @@ async def create_indexes(request: Request[Router], chunk_map: ChunkMap) -> Any:
 
 
 async def coll_mod(request: Request[Router], chunk_map: ChunkMap) -> Any:
-    """Run `collMod` on all shards, unless it requests uniqueness that they cannot enforce."""
+    """Run `collMod` on all shards, unless the change to an index conflicts with the shard key."""
     change = request.body.get("index")
-    if type(change) is dict and is_true(change.get("prepareUnique", False)):
-        for spec in await _listed(request, chunk_map):
-            if spec["name"] == change.get("name") or order.equal(
-                spec["key"], change.get("keyPattern")
-            ):
-                _check_unique(
-                    chunk_map, spec, Code.INVALID_OPTIONS, "cannot set 'prepareUnique' for index"
-                )
+    if type(change) is dict and not change.keys().isdisjoint(("hidden", "prepareUnique")):
+        specs = await _listed(request, chunk_map)
+        changed = _named(specs, [change.get("name"), change.get("keyPattern")])
+        for spec in changed if is_true(change.get("prepareUnique", False)) else ():
+            _check_unique(
+                chunk_map, spec, Code.INVALID_OPTIONS, "cannot set 'prepareUnique' for index"
+            )
+        if is_true(change.get("hidden", False)) and _are_needed(chunk_map, changed, specs):
+            raise MongoError(
+                Code.INVALID_OPTIONS,
+                "Can't hide the only compatible index for this collection's shard key",
+            )
     return await on_all(request, chunk_map)
 
 
@@ -193,34 +183,41 @@ async def _rollback(request: Request[Router], chunk_map: ChunkMap, shards: list[
 
 async def drop_indexes(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Drop indexes on all shards, except the last index that supports the shard key."""
-    if chunk_map.row.get("unsplittable"):
-        return await on_all(request, chunk_map)
     specs = await _listed(request, chunk_map)
     target = request.body.get("index")
     command: Document | None = None
     if target == "*":
-        names = [
-            s["name"] for s in specs if s["name"] != "_id_" and not _serves(chunk_map.pattern, s)
-        ]
-        command = {request.command.name: request.target, "index": names}
-    else:
-        wanted = target if type(target) is list else [target]
-        remaining = [s for s in specs if s["name"] not in wanted and s["key"] not in wanted]
-        if not any(_serves(chunk_map.pattern, spec) for spec in remaining):
-            raise MongoError(
-                Code.CANNOT_DROP_SHARD_KEY_INDEX,
-                "Cannot drop the only compatible index for this collection's shard key",
-            )
+        if kept := _supporting(chunk_map, specs):
+            names = [spec["name"] for spec in specs if spec["name"] != "_id_" and spec not in kept]
+            command = {request.command.name: request.target, "index": names}
+    elif _are_needed(chunk_map, _named(specs, target if type(target) is list else [target]), specs):
+        raise MongoError(
+            Code.CANNOT_DROP_SHARD_KEY_INDEX,
+            "Cannot drop the only compatible index for this collection's shard key",
+        )
     return await on_all(request, chunk_map, command)
 
 
-def _serves(pattern: KeyPattern, spec: Document) -> bool:
-    return (
-        pattern.is_prefix_of(spec["key"])
-        and not spec.get("sparse")
-        and not spec.get("hidden")
-        and "partialFilterExpression" not in spec
-    )
+def _named(specs: list[Document], wanted: list[Any]) -> list[Document]:
+    """Return the indexes that have one of these names or key patterns."""
+    return [
+        spec
+        for spec in specs
+        if spec["name"] in wanted or any(order.equal(spec["key"], each) for each in wanted)
+    ]
+
+
+def _supporting(chunk_map: ChunkMap, specs: list[Document]) -> list[Document]:
+    """Return the indexes of which the shard key needs one. A hashed key needs none."""
+    if chunk_map.row.get("unsplittable") or chunk_map.pattern.hashed is not None:
+        return []
+    return list(filter(chunk_map.pattern.is_supported_by, specs))
+
+
+def _are_needed(chunk_map: ChunkMap, removed: list[Document], specs: list[Document]) -> bool:
+    """Return whether the shard key would lose its last index. `_id_` is refused by the shards."""
+    supporting = _supporting(chunk_map, specs)
+    return bool(supporting) and all(s in removed and s["name"] != "_id_" for s in supporting)
 
 
 async def drop_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:
@@ -307,6 +304,22 @@ async def rename_collection(request: Request[Router]) -> Any:
         router.routing.forget_dropped(source)
 
 
+async def plan_cache(request: Request[Router]) -> Any:
+    """Run a plan cache command on an unsharded collection."""
+    return await rewritten(request, lambda shard, part: part | _as_replies({shard: part}))
+
+
+async def plan_cache_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:
+    """Run a plan cache command on each shard. The reply has a field for each of them."""
+    parts = await run_on_shards(request, chunk_map)
+    return next(iter(parts.values())) | _as_replies(parts)
+
+
+async def validate(request: Request[Router]) -> Any:
+    """Validate an unsharded collection."""
+    return await rewritten(request, lambda shard, part: part | {"raw": _as_replies({shard: part})})
+
+
 async def validate_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Validate a collection on each of its shards and combine the results."""
     parts = await run_on_shards(request, chunk_map)
@@ -325,19 +338,15 @@ async def validate_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any
 
 async def coll_stats(request: Request[Router]) -> Any:
     """Return the statistics of an unsharded collection, with the name of its shard."""
-    name = request.target
-    placement = await request.node.routing.find(request.db, name if type(name) is str else "")
-    if isinstance(placement, ChunkMap):
-        return NotImplemented
-    return await _forward_and_rewrite(
+    return await rewritten(
         request,
-        placement,
-        lambda document: {
+        lambda shard, part: {
             "sharded": False,
-            "primary": placement.shard,
-            **without_times(document),
+            "primary": shard,
+            "maxSize": Int64(0),
+            **part,
             "nchunks": 1,
-            "shards": _as_replies({placement.shard: without_times(document)}),
+            "shards": _as_replies({shard: part}),
         },
     )
 
@@ -347,16 +356,18 @@ def _as_replies(parts: dict[str, Document]) -> dict[str, Document]:
     return {shard: {**part, "ok": 1.0} for shard, part in parts.items()}
 
 
-async def _forward_and_rewrite(
-    request: Request[Router], placement: Target, rewrite: Callable[[Document], Document]
-) -> Any:
-    """Forward a command and rewrite a successful reply; return an error reply unchanged."""
-    reply = await request.node.forwarder.forward(request, placement.channel, placement.routed)
-    assert reply is not None, "the command expects a reply"
-    document = bson_codec.decode(reply[BODY_AT:])
-    if document.get("ok") != 1.0:
-        return reply
-    return rewrite(document)
+async def rewritten(request: Request[Router], rewrite: Callable[[str, Document], Document]) -> Any:
+    """Forward a command on an unsharded collection, and pass the shard and its reply to `rewrite`.
+
+    This is a route's `custom` handler, so it returns NotImplemented for a sharded collection.
+    """
+    name = request.target
+    placement = await request.node.routing.find(request.db, name if type(name) is str else "")
+    if isinstance(placement, ChunkMap):
+        return NotImplemented
+    return await request.node.forwarder.forward_and_rewrite(
+        request, placement, partial(rewrite, placement.shard)
+    )
 
 
 _SUMMED: Final = (
@@ -384,6 +395,7 @@ async def coll_stats_sharded(request: Request[Router], chunk_map: ChunkMap) -> A
         "capped": False,
         "ns": chunk_map.ns,
         **sums,
+        "maxSize": Int64(0),
         "nindexes": first.get("nindexes", 0),
         "indexSizes": indexes,
         "scaleFactor": first.get("scaleFactor", 1),
@@ -392,7 +404,7 @@ async def coll_stats_sharded(request: Request[Router], chunk_map: ChunkMap) -> A
     }
     if sums.get("count"):
         scale = int(first.get("scaleFactor", 1))
-        result["avgObjSize"] = float(int(sums["size"]) * scale / int(sums["count"]))
+        result["avgObjSize"] = float(int(sums["size"]) * scale // int(sums["count"]))
     return result
 
 
@@ -456,7 +468,7 @@ async def data_size(request: Request[Router]) -> Any:
 
 async def explain(request: Request[Router]) -> Any:
     """Explain a command in the format of mongos; a single-shard pipeline's is not rewritten."""
-    from psdb_router.reads.explain import merged, single_shard_explain
+    from psdb_router.reads.explain import for_shards, merged, single_shard_explain
 
     router, body, db, inner = request.node, request.body, request.db, request.target
     name = next(iter(inner.values()), None) if type(inner) is dict else None
@@ -464,22 +476,24 @@ async def explain(request: Request[Router]) -> Any:
     verbosity = body.get("verbosity", "allPlansExecution")
     if isinstance(placement, ChunkMap) and type(inner) is dict:
         kind = next(iter(inner))
+        if placement.collation and not inner.get("collation") and kind not in STATEMENT_FIELDS:
+            inner = {**inner, "collation": placement.collation}
         passthrough = Passthrough(request.connection, {**body, **inner, "$db": db}, request.op)
         if kind == "aggregate" and type(inner.get("pipeline")) is list:
             from psdb_router.commands.routed import split_pipelines
 
             return await split_pipelines.explain(router, passthrough, placement, verbosity)
         shards = shards_for(router.contexts, placement, _filter_of(inner), passthrough.body)
-        parts = await run_on_shards(request, placement, shards=shards)
+        command = Passthrough.of(request).command_fields()
+        command["explain"] = for_shards(inner) if len(shards) > 1 else inner
+        parts = await run_on_shards(request, placement, command, shards)
         hosts = {shard: router.routing.host_of(shard) for shard in shards}
         return merged(parts, hosts, router.host, inner)
     assert not isinstance(placement, ChunkMap)
     if placement.is_foreign or (type(inner) is dict and next(iter(inner), None) == "aggregate"):
         return await router.forwarder.forward(request, placement.channel, placement.routed)
-    return await _forward_and_rewrite(
-        request,
-        placement,
-        lambda document: single_shard_explain(document, placement.shard, router.host),
+    return await router.forwarder.forward_and_rewrite(
+        request, placement, lambda part: single_shard_explain(part, placement.shard, router.host)
     )
 
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import Any
 
-from bson.int64 import Int64
 from msgspec.structs import replace
 
 from psdb_base import order
@@ -14,12 +14,13 @@ from psdb_base.limits import FIRST_BATCH_COUNT
 from psdb_base.values import Document
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.targeting import shards_for
+from psdb_router.commands.routed.catalog import rewritten
 from psdb_router.passthrough import Passthrough
 from psdb_router.reads.batches import first_batch, snapshot_time
 from psdb_router.reads.find_split import split_find
 from psdb_router.reads.merged_cursors import MergedSource, open_shard_cursors
 from psdb_router.server import Router
-from psdb_server.arguments.numbers import count_limit, sum_of, with_whole
+from psdb_server.arguments.numbers import count_limit, shortest, sum_of, with_whole
 from psdb_server.dispatch.command import Request
 from psdb_server.sessions.transactions import not_supported
 
@@ -28,8 +29,8 @@ async def find(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Forward a `find` that targets one shard; otherwise open a merged cursor."""
     router, body = request.node, with_whole(request.body, "skip", "limit", "batchSize")
     shards = shards_for(router.contexts, chunk_map, body.get("filter", {}), body)
-    partial = body.get("allowPartialResults") is True
-    if (len(shards) == 1 and not partial) or not _well_formed(body):
+    is_partial = body.get("allowPartialResults") is True
+    if (len(shards) == 1 and not is_partial) or not _well_formed(body):
         return await router.forwarder.forward_to(request, shards[0], chunk_map, opens_cursor=True)
     if body.get("tailable"):
         raise MongoError(Code.BAD_VALUE, "tailable cursor requested on a sharded collection")
@@ -40,7 +41,7 @@ async def find(request: Request[Router], chunk_map: ChunkMap) -> Any:
         request.db,
         command,
         await router.routing.endpoints(chunk_map, shards),
-        partial=partial,
+        partial=is_partial,
     )
     source = MergedSource(
         streams,
@@ -48,7 +49,7 @@ async def find(request: Request[Router], chunk_map: ChunkMap) -> Any:
         skip=int(body.get("skip", 0)),
         limit=int(body.get("limit", 0)),
         shape=shape,
-        partial=partial,
+        partial=is_partial,
     )
     source.missing = missing
     if missing and request.op.deadline is not None:
@@ -74,11 +75,22 @@ def _well_formed(body: Document) -> bool:
     return all(type(body.get(name, {})) is dict for name in ("filter", "sort", "projection"))
 
 
+async def count_unsharded(request: Request[Router]) -> Any:
+    """Count on the shard of an unsharded collection, and name that shard."""
+    return await rewritten(request, partial(_with_shard, request.body))
+
+
+def _with_shard(body: Document, shard: str, reply: Document) -> Document:
+    """Add `shards`, in which a shard's count includes the documents that `skip` has discarded."""
+    skipped = int(with_whole(body, "skip").get("skip") or 0) if reply["n"] else 0
+    return reply | {"shards": {shard: shortest(reply["n"] + skipped)}}
+
+
 async def count(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Sum the shards' counts, then apply `skip` and `limit`."""
     router, body = request.node, with_whole(request.body, "skip")
     shards = shards_for(router.contexts, chunk_map, body.get("query", {}), body)
-    if len(shards) == 1 or not _countable(body):
+    if not _countable(body):
         return await router.forwarder.forward_to(request, shards[0], chunk_map)
     limit, skip = count_limit(body), int(body.get("skip", 0))
     passthrough = Passthrough.of(request)
@@ -86,10 +98,9 @@ async def count(request: Request[Router], chunk_map: ChunkMap) -> Any:
     if limit:
         command["limit"] = sum_of(limit, skip)
     parts = await _on_each(passthrough, request, command, chunk_map, shards)
-    total = max(0, sum(int(part["n"]) for part in parts) - skip)
-    if limit:
-        total = min(total, limit)
-    return {"n": total if total < 2**31 else Int64(total)}
+    counts = {shard: part["n"] for shard, part in zip(shards, parts, strict=True)}
+    total = max(0, sum(counts.values()) - skip)
+    return {"n": shortest(min(total, limit) if limit else total), "shards": counts}
 
 
 def _countable(body: Document) -> bool:

@@ -21,7 +21,7 @@ from psdb_router.pipelines.execution import (
     target_shards,
 )
 from psdb_router.reads.batches import first_batch
-from psdb_router.reads.explain import server_info
+from psdb_router.reads.explain import server_info, shared_fields
 from psdb_router.server import Router
 from psdb_router.servers.messages import without_times
 from psdb_server.dispatch.command import Request
@@ -106,5 +106,6 @@ async def explain(
         "splitPipeline": split.explain(),
         "shards": parts,
         "serverInfo": server_info(router.host),
+        **shared_fields(parts),
         "command": {name: value for name, value in body.items() if name != "lsid"},
     }

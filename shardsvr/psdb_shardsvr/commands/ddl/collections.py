@@ -21,7 +21,8 @@ from psdb_server.dispatch.command import Command, RawReply, Reply, Request
 from psdb_server.dispatch.replies import cursor_elements
 from psdb_server.sessions.cursors import BatchSource, Cursor, batch_size_of
 from psdb_shardsvr.catalog import timeseries
-from psdb_shardsvr.catalog.collections import PROFILE, VIEW_DEPTH_MAX, dropped
+from psdb_shardsvr.catalog.collections import PROFILE, VIEW_DEPTH_MAX, VIEWS, dropped
+from psdb_shardsvr.catalog.system_views import system_views
 from psdb_shardsvr.commands.ddl import in_transactions
 from psdb_shardsvr.commands.ddl.collection_options import (
     COLL_MOD_FIELDS,
@@ -130,7 +131,7 @@ async def drop(request: Request[Member]) -> Reply:
     member = request.node
     collection = find_collection(request)
     if collection is None:
-        return {}
+        return await _drop_views(request) if request.target == VIEWS else {}
     if collection.name == PROFILE and member.profiler.level(request.db).level:
         raise MongoError(
             Code.ILLEGAL_OPERATION, "turn off profiling before dropping system.profile collection"
@@ -146,6 +147,22 @@ async def drop(request: Request[Member]) -> Reply:
         raise
     await member.cursors.fail(collection.ns, dropped(collection))
     return reply
+
+
+async def _drop_views(request: Request[Member]) -> Reply:
+    """Drop `system.views`, and with it all views of the database."""
+    member, ns = request.node, f"{request.db}.{VIEWS}"
+    found = member.storage.collections(request.db)
+    if any(collection.is_timeseries for collection in found):
+        raise MongoError(
+            Code.COMMAND_FAILED,
+            f"cannot drop collection {ns} when time-series collections are present",
+        )
+    views = [collection for collection in found if collection.is_view]
+    for view in views:
+        if not view.dropped:
+            await member.catalog.change(member.engine.drop_collection(view), request.op)
+    return {"nIndexesWas": 1, "ns": ns} if views else {}
 
 
 async def drop_database(request: Request[Member]) -> Reply:
@@ -315,15 +332,8 @@ async def list_collections(request: Request[Member]) -> Reply:
         for collection in sorted(found, key=lambda c: c.name)
     ]
     rows += [timeseries.describe(collection) for collection in found if collection.is_timeseries]
-    if any(collection.is_view or collection.is_timeseries for collection in found):
-        rows.append(
-            {
-                "name": "system.views",
-                "type": "collection",
-                "options": {},
-                "info": {"readOnly": False},
-            }
-        )
+    if (views := system_views(request.db, found)) is not None:
+        rows.append(describe_collection(views, name_only=name_only))
     if name_only:
         rows = [{"name": row["name"], "type": row["type"]} for row in rows]
     rows = list(filter(is_chosen, rows))

@@ -138,7 +138,10 @@ async def _create_in(request: Request[Member], collection: Collection, *, existe
     _check_inherited(collection, specs)
     checked = [
         specifications.check(
-            spec, collection.options.get("collation"), ignore_unknown=ignore_unknown
+            spec,
+            collection.options.get("collation"),
+            ignore_unknown=ignore_unknown,
+            time_series=collection.is_timeseries,
         )
         for spec in specs
     ]

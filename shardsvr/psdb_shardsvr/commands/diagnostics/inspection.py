@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import hashlib
+from collections.abc import AsyncIterator
 from typing import Any, Final
-
-from bson.binary import Binary
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
@@ -18,6 +16,7 @@ from psdb_server.arguments.namespaces import check_collection_name
 from psdb_server.arguments.numbers import truncated
 from psdb_server.commands.settings_fields import METADATA
 from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.execution.gridfs import CHUNK_ORDER, chunks_collection, digest_of
 from psdb_shardsvr.commands.ddl.indexes import check_quorum
 from psdb_shardsvr.commands.targets import existing_collection
 from psdb_shardsvr.member import Member
@@ -32,48 +31,25 @@ _QUORUM_MAX: Final = 50
 
 async def file_md5(request: Request[Member]) -> Reply:
     """Return the MD5 hash of a GridFS file's chunks, in order."""
-    if request.args.get("partialOk") or "md5state" in request.args:
-        raise MongoError(
-            Code.NOT_IMPLEMENTED, "filemd5 with partialOk is not supported by PSDB yet"
-        )
+    return await digest_of(_chunks(request, chunks_collection(request.db, request.args)))
+
+
+async def _chunks(request: Request[Member], name: str) -> AsyncIterator[list[Document]]:
     member = request.node
-    root = request.args.get("root", "fs")
-    if type(root) is not str:
-        raise MongoError(Code.INVALID_NAMESPACE, "'root' must be of type String")
-    name = check_collection_name(request.db, f"{root}.chunks")
-    digest = hashlib.md5(usedforsecurity=False)
-    count = 0
+    if request.message.routed or request.generic.routed:
+        member.versions.require_unsharded(f"{request.db}.{name}")
     collection = member.collections.latest(request.op, request.db, name)
-    if collection is not None:
-        context = member.contexts.context()
-        plan = plan_query(
-            Query(
-                collection,
-                compile_filter({"files_id": request.target}, context),
-                member.contexts.env(),
-                sort=compile_sort({"files_id": 1, "n": 1}, context),
-            )
-        )
-        execution = plan.open()
-        while not execution.done:
-            for record in execution.next_batch(YIELD_DOCUMENTS):
-                digest.update(_data(record.document(), count))
-                count += 1
-            await request.op.checkpoint(YIELD_DOCUMENTS)
-    return {"numChunks": count, "md5": digest.hexdigest()}
-
-
-def _data(chunk: Document, number: int) -> bytes:
-    """Return a chunk's data. Raises if the chunk is out of sequence."""
-    found = chunk.get("n")
-    if not is_number(found) or found != number:
-        raise MongoError(
-            Code.OPERATION_FAILED, f"chunks out of order: should have chunk: {number} have:{found}"
-        )
-    data: Any = chunk.get("data")
-    if type(data) is not Binary and type(data) is not bytes:
-        raise MongoError(50849, f"The element 'data' of chunk {number} is not binary data")
-    return bytes(data)
+    if collection is None:
+        return
+    context = member.contexts.context()
+    chosen = compile_filter({"files_id": request.target}, context)
+    query = Query(
+        collection, chosen, member.contexts.env(), sort=compile_sort(CHUNK_ORDER, context)
+    )
+    execution = plan_query(query).open()
+    while not execution.done:
+        yield [record.document() for record in execution.next_batch(YIELD_DOCUMENTS)]
+        await request.op.checkpoint(YIELD_DOCUMENTS)
 
 
 async def lock_info(request: Request[Member]) -> Reply:

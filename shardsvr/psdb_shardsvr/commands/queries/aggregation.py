@@ -20,7 +20,7 @@ from psdb_query.stages.transactions import check_in_transaction
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
 from psdb_server.sessions.cursors import BatchSource
-from psdb_shardsvr.catalog.collections import VIEW_DEPTH_MAX, view_collation_error
+from psdb_shardsvr.catalog.collections import VIEW_DEPTH_MAX, check_no_text, view_collation_error
 from psdb_shardsvr.commands.queries.pipeline_ports import ports_for
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.pipelines.encoding import encode_batches
@@ -64,7 +64,7 @@ class Aggregation:
         collection = (
             member.collections.get(request.op, request.db, name) if name is not None else None
         )
-        collation = args.get("collation")
+        collation = args.get("collation") or None
         given, compiled_name = spec, name
         if collection is not None and collection.is_view and not _reads_statistics(spec):
             of_view = collection
@@ -113,6 +113,8 @@ class Aggregation:
             _check_score(self.pipeline)
             if self.pipeline.foreign:
                 _check_joined_collations(request, given, context.collation)
+        if collection is None and (match := self.pipeline.leading().match) is not None:
+            check_no_text(match.filter, f"{request.db}.{name}")
         scope = member.versions.scope(request, name) if name is not None else None
         self.ports = ports_for(
             request, name, scope, validates=not args.get("bypassDocumentValidation", False)

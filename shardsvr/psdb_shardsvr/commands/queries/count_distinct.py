@@ -11,20 +11,20 @@ from psdb_base.errors import MongoError
 from psdb_base.limits import DOCUMENT_BYTES_MAX, YIELD_DOCUMENTS
 from psdb_base.paced_sort import paced_sorted
 from psdb_base.pausing import BYTES_PER_STEP, pace, paced, pausable
-from psdb_base.values import Document
 from psdb_query.filters import compile_filter
 from psdb_query.filters.restricted import reject_near
+from psdb_server.arguments.natural_order import natural_direction
 from psdb_server.arguments.numbers import count_limit
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
 from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.replies import document_elements
+from psdb_shardsvr.catalog.collections import check_no_text
 from psdb_shardsvr.catalog.query_settings import apply_query_settings
 from psdb_shardsvr.commands.targets import find_collection
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.pipelines.column_source import ColumnSource
 from psdb_shardsvr.planning import Plan, Query, next_records, plan_query
 from psdb_shardsvr.planning.distinct_values import values_at
-from psdb_shardsvr.planning.indexes import natural_direction
 from psdb_shardsvr.planning.nodes import reads_index_keys
 from psdb_shardsvr.reads import buckets
 from psdb_shardsvr.replication.oplog.local_collections import is_log
@@ -76,9 +76,7 @@ async def count(request: Request[Member]) -> Reply:
         compile_filter(args.get("query", {}), request.node.contexts.context(scripts=True))
         return {"n": 0}
     if collection.is_view or is_log(collection):
-        from psdb_shardsvr.commands.queries import views
-
-        return _of_view(collection, {"n": await views.count(request, collection)})
+        return await _on_view(request, collection)
     if is_whole(request):
         request.op.counted = True
         total = request.node.collections.state_of(request.op, collection).count
@@ -122,10 +120,11 @@ async def distinct(request: Request[Member]) -> Reply:
     apply_query_settings(request.node.settings, request)
     collection = find_collection(request)
     if collection is None:
-        compile_filter(args.get("query", {}), request.node.contexts.context(scripts=True))
+        context = request.node.contexts.context(scripts=True)
+        check_no_text(compile_filter(args.get("query", {}), context), request.op.ns)
         return {"values": []}
     if collection.is_view or is_log(collection):
-        return _of_view(collection, {"values": await _distinct_on_view(request, collection)})
+        return await _on_view(request, collection)
     collation = args.get("collation") or collection.options.get("collation")
     context = request.node.contexts.context(collation)
     plan = query_plan(request, collection)
@@ -169,22 +168,12 @@ async def _collect_columns(
             found.setdefault(order.key(value), value)
 
 
-def _of_view(view: Collection, reply: Document) -> Reply:
-    """Return the reply, with `ok` as an integer for a view, as MongoDB does."""
-    if not view.is_view:
-        return reply
-    return RawReply(document_elements({**reply, "ok": 1}), has_ok=True)
-
-
-@pausable
-async def _distinct_on_view(request: Request[Member], view: Collection) -> list[Any]:
+async def _on_view(request: Request[Member], view: Collection) -> Reply:
+    """Run the command as a pipeline. For a view, `ok` is an integer, as in MongoDB."""
     from psdb_shardsvr.commands.queries import views
 
-    found: dict[bytes, Any] = {}
-    collation = request.node.contexts.context(view.options.get("collation")).collation
-    documents = await views.matching(request, view)
-    _collect(found, documents, request.args["key"], collation)
-    return _in_order(found)
+    reply = await views.answer(request, view)
+    return RawReply(document_elements({**reply, "ok": 1}), has_ok=True) if view.is_view else reply
 
 
 @pausable

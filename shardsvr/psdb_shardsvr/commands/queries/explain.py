@@ -15,6 +15,7 @@ from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH, hash_of, shape_of_comma
 from psdb_server.arguments.numbers import count_limit
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.nested import explained_request
+from psdb_server.execution.view_reads import as_aggregate
 from psdb_shardsvr.catalog.query_settings import KINDS, apply_query_settings
 from psdb_shardsvr.commands.queries import count_distinct, explain_writes, find
 from psdb_shardsvr.commands.queries.aggregation import Aggregation
@@ -69,8 +70,8 @@ async def _explain_plan(
         )
         document = _nothing(request, verbosity)
     elif collection.is_view:
-        spec: list[Any] = [{"$match": request.args.get("filter", request.args.get("query", {}))}]
-        nested = replace(request, args={"pipeline": spec, "cursor": {}})
+        translated = as_aggregate(request.command.name, request.args, collection.ns)
+        nested = replace(request, args=translated)
         return await explain_aggregate(nested, nested.args, verbosity)
     else:
         with bypass_plan_cache():

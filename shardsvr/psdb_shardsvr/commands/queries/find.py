@@ -15,14 +15,16 @@ from psdb_query.context import CompileContext, Env
 from psdb_query.filters import compile_filter
 from psdb_query.filters.restricted import reject_near
 from psdb_query.projection import Projection, compile_projection
+from psdb_server.arguments.natural_order import split_natural
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
 from psdb_server.dispatch.operations import Operation
 from psdb_server.sessions.cursors import Cursor
+from psdb_shardsvr.catalog.collections import check_no_text
 from psdb_shardsvr.catalog.query_settings import apply_query_settings
 from psdb_shardsvr.commands.queries.pipeline_ports import ports_for
 from psdb_shardsvr.commands.targets import find_collection
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.planning import Query, SortOverflowError, next_records, plan_query, split_natural
+from psdb_shardsvr.planning import Query, SortOverflowError, next_records, plan_query
 from psdb_shardsvr.reads import buckets
 from psdb_shardsvr.reads.field_copying import FieldCopier
 from psdb_shardsvr.reads.oplog import LogScan, OplogSource, direction_of
@@ -210,7 +212,7 @@ def compile_find(request: Request[Member], collection: Collection | None) -> tup
     member = request.node
     let = args.get("let")
     collation = args.get("collation")
-    if collation is None and collection is not None:
+    if not collation and collection is not None:
         collation = collection.options.get("collation")
     context: CompileContext = member.contexts.context(
         collation, let, api_strict=request.generic.api_strict, scripts=True
@@ -238,7 +240,7 @@ def compile_find(request: Request[Member], collection: Collection | None) -> tup
 
 @pausable
 def _compile_only(request: Request[Member]) -> None:
-    compile_find(request, None)
+    check_no_text(compile_find(request, None)[2], request.op.ns)
 
 
 @pausable

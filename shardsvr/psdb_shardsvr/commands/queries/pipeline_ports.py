@@ -32,6 +32,7 @@ def ports_for(
         rows,
         partial(_open_search, member),
         validates=validates,
+        through_router=bool(request.message.routed or request.generic.routed),
     )
 
 

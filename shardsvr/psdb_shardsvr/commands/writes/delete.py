@@ -118,7 +118,7 @@ async def run_statement(
         multi=limit == 0,
     )
     deleted, _image = await request.node.deletes.execute(
-        request, name, selection, multi=limit == 0, writer=writer, index=index
+        request, selection, multi=limit == 0, writer=writer, index=index
     )
     request.node.operations.counters.deleted(deleted)
     return deleted

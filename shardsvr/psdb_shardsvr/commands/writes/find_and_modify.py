@@ -69,7 +69,7 @@ async def find_and_modify(request: Request[Member]) -> Reply:
     if earlier is None and collection is not None and collection.is_timeseries:
         timeseries.check_find_and_modify(args, retryable=writer.retryable)
     if update is None:
-        return _marked(await _remove(request, name, selection, project, writer, earlier), writer)
+        return _marked(await _remove(request, selection, project, writer, earlier), writer)
     if earlier is not None:
         result = updates.update_from_record(earlier)
     else:
@@ -153,7 +153,6 @@ def _update_reply(result: UpdateResult, project: Any, *, want_new: bool) -> Docu
 
 async def _remove(
     request: Request[Member],
-    name: str,
     selection: Selection,
     project: Any,
     writer: Writer,
@@ -164,7 +163,7 @@ async def _remove(
     else:
         with error_context(_EXECUTION, but=INTERRUPTION_CODES):
             count, image = await request.node.deletes.execute(
-                request, name, selection, multi=False, writer=writer, index=0, keep_image=True
+                request, selection, multi=False, writer=writer, index=0, keep_image=True
             )
         request.node.operations.counters.deleted(count)
     return {"lastErrorObject": {"n": count}, "value": project(image)}

@@ -15,6 +15,7 @@ from psdb_query.bounds.intervals import FieldBounds
 from psdb_query.bounds.ranges import KeyRanges
 from psdb_query.filters import tree
 from psdb_query.filters.normalization import fold_constants
+from psdb_server.arguments.natural_order import natural_direction
 from psdb_shardsvr.planning import nodes
 from psdb_shardsvr.planning.access_paths import enumeration, index_only, wildcard
 from psdb_shardsvr.planning.access_paths.enumeration import Candidate
@@ -24,7 +25,6 @@ from psdb_shardsvr.planning.indexes import (
     access_of,
     hinted_index,
     layout_of,
-    natural_direction,
     same_collation,
 )
 from psdb_shardsvr.planning.query import Query
@@ -78,24 +78,6 @@ def candidates(query: Query, predicates: Predicates) -> list[Candidate] | None:
 
 def _scan_candidate(access: Access, predicates: Predicates) -> Candidate:
     return Candidate(enumeration.with_fetch(access, access.scan(), predicates), access=access)
-
-
-def split_natural(sort: Document | None, hint: Any) -> tuple[Document | None, Any]:
-    """Return the sort and the hint, converting a `$natural` sort to the equivalent hint.
-
-    Raises BadValue (2) if the existing hint conflicts with that sort.
-    """
-    direction = natural_direction(sort, "sort")
-    if direction is None:
-        return sort, hint
-    hinted = natural_direction(hint)
-    if hint and hinted is None:
-        raise MongoError(Code.BAD_VALUE, "index hint not allowed with $natural sort order")
-    if hinted is not None and hinted != direction:
-        raise MongoError(
-            Code.BAD_VALUE, "$natural hint must be in the same direction as $natural sort order"
-        )
-    return None, {"$natural": direction}
 
 
 def _min_max_candidate(query: Query, index: Index, predicates: Predicates) -> Candidate:

@@ -11,6 +11,7 @@ from psdb_base.pausing import pausable
 from psdb_query.bounds.index import Predicates
 from psdb_query.describe import text_of
 from psdb_query.filters import tree
+from psdb_server.arguments.natural_order import natural_direction
 from psdb_shardsvr.planning import nodes
 from psdb_shardsvr.planning.access_paths import enumeration
 from psdb_shardsvr.planning.access_paths.enumeration import Candidate
@@ -18,7 +19,6 @@ from psdb_shardsvr.planning.indexes import (
     Access,
     access_of,
     is_identified_by,
-    natural_direction,
     satisfies_partial_filter,
     usable_indexes,
 )

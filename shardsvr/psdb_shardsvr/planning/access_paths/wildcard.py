@@ -60,7 +60,7 @@ def accesses(query: Query, index: Index, predicates: Predicates) -> Iterator[Acc
     is_served = False
     for path in predicates.by_path:
         root = _without_positions(path)
-        field = IndexField(path, mask=int(index.multikey))
+        field = _queried_field(index, path)
         if not is_eligible(predicates, index, field, same_collation=same):
             continue
         if path not in names and root and covers(index.spec, names[wildcard_position], root):
@@ -113,6 +113,13 @@ def _layout(index: Index) -> tuple[list[str], int]:
     return names, next(n for n, name in enumerate(names) if name == "$**" or name.endswith(".$**"))
 
 
+def _queried_field(index: Index, path: str) -> IndexField:
+    """Return a path under the wildcard, as multikey if it has had an array at any level."""
+    parts = path.split(".")
+    has_array = any(".".join(parts[: n + 1]) in index.array_paths for n in range(len(parts)))
+    return IndexField(path, (1 << len(parts)) - 1 if has_array else 0)
+
+
 def _without_positions(path: str) -> str:
     """Truncate a path before its first component that could be an array position."""
     parts = path.split(".")
@@ -138,8 +145,7 @@ def _access(
         )
         for n, name in enumerate(names)
     ]
-    if index.multikey:
-        fields[wildcard_position] = IndexField(path, (1 << (path.count(".") + 1)) - 1)
+    fields[wildcard_position] = _queried_field(index, path)
     found = index_bounds(predicates, fields, index.collation)
     if not same:
         found = without_collated_bounds(found)
