@@ -98,6 +98,7 @@ class CompileContext(Struct, frozen=True):
         skip_scans: Whether the planner may use an index whose first field is unconstrained.
         report_scan: Receives the namespace and query of each collection scan, on a test server.
         vectorized: Whether scans of large collections may use columns.
+        note_vectorized: Called when a scan starts to use columns.
     """
 
     collation: Collation | None = None
@@ -114,6 +115,7 @@ class CompileContext(Struct, frozen=True):
     skip_scans: bool = False
     report_scan: Callable[[Document], None] | None = None
     vectorized: bool = True
+    note_vectorized: Callable[[], None] = lambda: None
 
     def binding(self, *names: str) -> CompileContext:
         """Return a copy of this context with additional variables in scope."""

@@ -36,6 +36,7 @@ from psdb_server.dispatch.operations import Operation, Operations
 from psdb_server.dispatch.parse_cache import ParseCache
 from psdb_server.dispatch.templates import FastPath, RequestTemplate
 from psdb_server.failpoints.registry import FailPoints
+from psdb_server.optimizations import Optimizations
 from psdb_server.parameters import COMPONENTS, LOG_LEVEL, Parameters, settings_at_start
 from psdb_server.sessions.cursors import Cursors
 from psdb_server.sessions.logical import LogicalSessions
@@ -92,10 +93,11 @@ class Node:
         self.clock = HybridClock(world.clock)
         self.clock.tick()  # clients must never see the null time
         self.parameters = Parameters(settings_at_start(options))
+        self.optimizations = Optimizations(self.parameters.values)
         self.parameters.values |= _security_modes(world)
         verbosity.apply(self.parameters[COMPONENTS], world.log)
         self.logs_all = self.log.wants(1)
-        self.operations = Operations(world.clock)
+        self.operations = Operations(world.clock, self.optimizations)
         self.slow_queries = SlowQueries()
         self.cursors = Cursors(world.clock, world.random)
         self.sessions = LogicalSessions(world.clock, self.parameters["maxSessions"])

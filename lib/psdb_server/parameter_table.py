@@ -67,6 +67,7 @@ PARAMETERS: Final[dict[str, Parameter]] = {
     "diagnosticDataCollectionFileSizeMB": Parameter(10, "int", least=1, idle=_NO_FTDC),
     "diagnosticDataCollectionPeriodMillis": Parameter(1000, "int", least=100, idle=_NO_FTDC),
     "disableJavaScriptJIT": Parameter(True, "bool", idle="the JavaScript engine has no JIT"),
+    "disabledOptimizations": Parameter([], "optimizations"),
     "enableFlowControl": Parameter(True, "bool", idle=_NO_LAG),
     "enableIndexSkipScans": Parameter(False, "bool"),
     "enableLocalhostAuthBypass": Parameter(True, "bool", at_runtime=False),

@@ -15,6 +15,7 @@ from psdb_query.describe import text_of, type_name
 from psdb_query.expressions.core import truthy
 from psdb_server.arguments.numbers import coerced, is_number
 from psdb_server.diagnostics import verbosity
+from psdb_server.optimizations import OPTIMIZATIONS
 from psdb_server.parameter_table import PARAMETERS, Parameter
 
 __all__ = ["PARAMETERS", "Parameter", "Parameters", "check_names"]
@@ -95,6 +96,14 @@ def _verbosity(name: str, value: Any, old: Any) -> Document:
     return verbosity.merged(old, value)
 
 
+def _optimizations(name: str, value: Any, _old: Any) -> list[str]:
+    if type(value) is not list or not all(type(n) is str and n in OPTIMIZATIONS for n in value):
+        raise MongoError(
+            Code.BAD_VALUE, f"{name} must be an array of these names: {', '.join(OPTIMIZATIONS)}"
+        )
+    return sorted(set(value))
+
+
 def _as_given(_name: str, value: Any, _old: Any) -> Any:
     return value
 
@@ -137,6 +146,7 @@ KINDS: Final[dict[str, Callable[[str, Any, Any], Any]]] = {
     "level": _level,
     "long": _long,
     "object": _as_given,
+    "optimizations": _optimizations,
     "string": _string,
     "tls mode": _tls_mode,
     "verbosity": _verbosity,
@@ -260,5 +270,6 @@ _TEXTS: Final[dict[str, Callable[[str], Any]]] = {
     "level": int,
     "long": int,
     "object": orjson.loads,
+    "optimizations": lambda text: text.split(",") if text else [],
     "verbosity": orjson.loads,
 }

@@ -7,8 +7,6 @@ from typing import Final
 
 from msgspec import Struct
 
-from psdb_base.limits import YIELD_DOCUMENTS
-
 _SEGMENT_BYTES_MIN: Final = 1024 * 1024
 
 
@@ -54,7 +52,7 @@ class StoreOptions(Struct, frozen=True):
     idle_seconds: float = 0.1
     pad_after_writes: int = 3
     pad_bytes: int = 64 * 1024
-    slice_documents: int = YIELD_DOCUMENTS
+    slice_documents: int = 256
     compact_garbage_bytes: int = 1024 * 1024
     uncommitted_bytes: int = 256 * 1024 * 1024
     recent_bytes: int = 4 * 1024 * 1024

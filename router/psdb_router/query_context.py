@@ -26,7 +26,7 @@ class QueryContexts:
         random: The source of `$rand` and `$sampleRate`.
         scripts: Creates a JavaScript engine for one operation; returns None if scripting is off.
         moment: Returns an operation's `$$NOW` and `$$CLUSTER_TIME`.
-        is_vectorized: Returns the parameter `enableVectorizedExecution`.
+        is_vectorized: Returns whether vectorized execution is enabled.
 
     """
 

@@ -84,10 +84,7 @@ class Router(Node):
         self.routing = routing = self.routing_table(config, connect, self._foreign_database)
         self.accounts = RoutedAccounts(config, world.clock, self.parameters)
         self.contexts = QueryContexts(
-            world.random,
-            self.scripts,
-            self.moment,
-            lambda: self.parameters["enableVectorizedExecution"],
+            world.random, self.scripts, self.moment, lambda: self.optimizations.vectorizes
         )
         self.owners = CursorOwners(world.clock)
         self.forwarder = Forwarder(routing, self.owners)

@@ -135,7 +135,12 @@ class Member(Node):
         self.identity = ShardIdentity(self.storage, is_config_server=self.is_config_server)
         self.peers = ClusterPeers(self.clock, self.identity)
         self.contexts = QueryContexts(
-            world.random, self.scripts, self.moment, self.parameters, world.scan_report
+            world.random,
+            self.scripts,
+            self.moment,
+            self.parameters,
+            self.optimizations,
+            world.scan_report,
         )
         self.catalog = LocalCatalog(self.storage, self.tasks)
         self.validators = Validators(world.log)

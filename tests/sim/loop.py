@@ -113,6 +113,8 @@ class SimLoop(asyncio.BaseEventLoop):
         seconds_max: The corresponding limit in virtual seconds.
         expected: The checksums of an earlier run with the same seed, compared step by step.
         shuffles: Whether ready callbacks are shuffled. Otherwise they run in FIFO order.
+        iteration_seconds: The average time that an iteration takes. With 0, a task that only yields
+            finishes before any message arrives.
 
     Attributes:
         steps: The number of callbacks run so far.
@@ -128,6 +130,7 @@ class SimLoop(asyncio.BaseEventLoop):
         seconds_max: float = 3600.0,
         expected: array[int] | None = None,
         shuffles: bool = True,
+        iteration_seconds: float = 0.0,
     ) -> None:
         super().__init__()
         self._clock_resolution = _EDGE_SECONDS
@@ -139,6 +142,7 @@ class SimLoop(asyncio.BaseEventLoop):
         self._seconds_end = START_SECONDS + seconds_max
         self._expected = expected
         self._shuffles = shuffles
+        self.iteration_seconds = iteration_seconds
         self._over = False
         self._outside = Owner("outside")
         self._owners: list[Owner] = [self._outside]
@@ -215,6 +219,8 @@ class SimLoop(asyncio.BaseEventLoop):
         self._ready = type(ready)()
         if not ready:
             self._jump()
+        elif self.iteration_seconds:
+            self._now += 2 * self.iteration_seconds * self._random.random()
         timers, edge = self._timers, self._now + _EDGE_SECONDS
         while timers and timers[0][0] <= edge:
             handle = heapq.heappop(timers)[2]

@@ -500,6 +500,8 @@ class SimNetwork:
         )
         near.silent_seconds = silent_seconds
         fabric.soon(far, _accepted, far, listening.factory)
+        if fabric.loop.iteration_seconds:  # data must not arrive in the iteration of the accept
+            await asyncio.sleep(0)
         near.protocol = factory()
         near.protocol.connection_made(near)
         return near.protocol

@@ -19,6 +19,7 @@ from typing import Any
 
 from sim import replica_scenario, resharding, sharded
 from sim.ambushed_commits import AmbushedCommits
+from sim.interleavings.scenario import InterleavingScenario
 from sim.loop import START_SECONDS
 from sim.scenario import Scenario
 from sim.stream_consumers import StreamScenario
@@ -86,6 +87,7 @@ class Replayable:
 
 
 SCENARIOS = {
+    "interleavings": Replayable(InterleavingScenario, {}),
     "power-cut": Replayable(Scenario, POWER_CUT),
     "replica-sets": Replayable(
         replica_scenario.ReplicaScenario, REPLICA_SET, replica_scenario.SECONDS

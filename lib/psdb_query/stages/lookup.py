@@ -36,7 +36,7 @@ ARRAY_BYTES_MAX: Final = 100 * 1024 * 1024
 """The limit on the documents that are joined to one document, unless they are unwound."""
 _ALWAYS_FITTING: Final = ARRAY_BYTES_MAX // DOCUMENT_BYTES_MAX
 _ESTIMATE_MARGIN: Final = 8
-_BULK_UNWIND_MAX: Final = 4 * BATCH_DOCUMENTS
+_BULK_UNWIND_MAX: Final = 4096
 _FIELDS: Final[dict[str, tuple[str, ...]]] = {
     "as": ("string",),
     "foreignField": ("string",),

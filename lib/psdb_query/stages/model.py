@@ -229,11 +229,11 @@ async def empty() -> AsyncIterator[Batch]:
     yield []
 
 
-async def rechunk(documents: Batch, size: int = BATCH_DOCUMENTS) -> AsyncIterator[Batch]:
+async def rechunk(documents: Batch) -> AsyncIterator[Batch]:
     """Yield a list of documents in batches."""
     if type(documents) is MetaBatch:
-        for at in range(0, len(documents), size):
-            yield documents.cut(at, at + size)
+        for at in range(0, len(documents), BATCH_DOCUMENTS):
+            yield documents.cut(at, at + BATCH_DOCUMENTS)
         return
-    for at in range(0, len(documents), size):
-        yield documents[at : at + size]
+    for at in range(0, len(documents), BATCH_DOCUMENTS):
+        yield documents[at : at + BATCH_DOCUMENTS]

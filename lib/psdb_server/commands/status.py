@@ -97,7 +97,8 @@ def _load(node: Node) -> Document:
     load: Document = {
         "coreShare": round(share, 2),
         "processIsTheLimit": share >= _BUSY_SHARE,
-        "expressRequests": Int64(counters.fast_path),
+        "expressRequests": node.optimizations.uses()["fastPath"],
+        "optimizations": node.optimizations.uses(),
     }
     stalls = node.world.stalls
     if stalls is not None:

@@ -33,7 +33,6 @@ class Counters:
         docs: Documents examined by queries.
         sorts, collection_scans: Queries whose plan sorts in memory, and scans a collection.
         retried_commands, retried_statements: Retries that were answered from a session's record.
-        fast_path: Requests served by the fast path.
         cpu_sample: The last CPU sample: uptime, CPU seconds and the fraction of a core used.
     """
 
@@ -45,7 +44,7 @@ class Counters:
         self.statements: defaultdict[str, int] = defaultdict(int)
         self.documents: defaultdict[str, int] = defaultdict(int)
         self.errors: Counter[int] = Counter()
-        self.keys = self.docs = self.fast_path = 0
+        self.keys = self.docs = 0
         self.sorts = self.collection_scans = self.retried_commands = self.retried_statements = 0
         self.cpu_sample = (0.0, 0.0, 0.0)
 

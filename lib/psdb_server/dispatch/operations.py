@@ -39,6 +39,7 @@ if TYPE_CHECKING:
     import typing_extensions
 
     from psdb_server.auth.grants import Grants
+    from psdb_server.optimizations import Optimizations
     from psdb_wire.connection import Connection
     from psdb_world.ports import Clock
 
@@ -97,6 +98,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
 
     Attributes:
         opid: The id that `currentOp` reports and `killOp` accepts.
+        optimizations: Those of its node.
         grants: The access granted to its user, or None if it is unrestricted.
         off_loop: It is currently evaluating on a thread other than the event loop's.
         has_paused: It has yielded at a pause point, so its admission checks may be stale.
@@ -125,6 +127,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
 
     # Class-level defaults make construction cheap, and every command constructs an operation.
     ns: str
+    optimizations: Optimizations
     lsid: SessionId | None = None
     grants: Grants | None = None
     deadline: float | None = None
@@ -150,7 +153,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
     has_paused = False
     _keys = 0
     _docs = 0
-    _countdown = YIELD_DOCUMENTS
+    _documents = 0
     write_time: int | None = None
     _was_cut_short = False
     _steps = 0
@@ -228,9 +231,9 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
 
     async def checkpoint(self, documents: int) -> None:
         """Account for processed documents, and periodically yield and check for interruption."""
-        self._countdown -= documents
-        if self._countdown <= 0 or Pause.is_overdue:
-            self._countdown = YIELD_DOCUMENTS
+        self._documents += documents
+        if self._documents >= YIELD_DOCUMENTS or Pause.is_overdue:
+            self._documents = 0
             self.yields += 1
             self._steps = 0
             await asyncio.sleep(0)
@@ -385,7 +388,8 @@ class Operations:
             operations mostly wait for shards and do not call `check`.
     """
 
-    def __init__(self, clock: Clock) -> None:
+    def __init__(self, clock: Clock, optimizations: Optimizations) -> None:
+        self._optimizations = optimizations
         self._clock = clock
         self._next = 0
         self.cancels_on_kill = False
@@ -402,6 +406,7 @@ class Operations:
         """Register an operation without counting it."""
         self._next += 1
         op = Operation(self._next, self._clock, connection, name, db)
+        op.optimizations = self._optimizations
         self.running[self._next] = op
         return op
 

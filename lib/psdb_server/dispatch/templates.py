@@ -293,13 +293,17 @@ def try_fast_path(connection: Connection, raw: bytes, send: Send) -> Answer:
             and template.match(raw)
         ):
             node = template.node
-            if not node.fail_points.active and (account is None or template.is_still_authorized()):
+            if (
+                node.optimizations.allows("fastPath")
+                and not node.fail_points.active
+                and (account is None or template.is_still_authorized())
+            ):
                 fast_path = template.fast_path = template.fast_path or node.open_fast_path(
                     template, template.generic.routed
                 )
                 template.send = send
                 if fast_path is not None and (reply := fast_path(template, connection)) is not None:
-                    node.operations.counters.fast_path += 1
+                    node.optimizations.count("fastPath")
                     return reply
             connection.template_misses -= 1  # do not learn a duplicate of this template
             break

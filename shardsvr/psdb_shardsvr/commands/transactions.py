@@ -32,7 +32,10 @@ async def commit(request: Request[Member]) -> Reply:
         if work.made:
             await request.node.catalog.change(work.commit_with_collections(name, *session))
         else:
-            plan = await hosted(work.plan_commit()) if work.is_large else None
+            plan = None
+            if work.is_large and request.op.optimizations.allows("writePlans"):
+                request.op.optimizations.count("writePlans")
+                plan = await hosted(work.plan_commit())
             work.commit(name, *session, plan)
     return {}
 

@@ -16,6 +16,7 @@ from psdb_base.values import Document
 from psdb_query.context import Collation, CompileContext, Env, make_env
 from psdb_server.auth.grants import user_roles
 from psdb_server.dispatch.operations import Operation
+from psdb_server.optimizations import Optimizations
 from psdb_server.parameters import Parameters
 from psdb_world.ports import DiskFile, Random
 
@@ -50,10 +51,13 @@ class QueryContexts:
         scripts: Callable[[], Scripts | None],
         moment: Callable[[Operation | None], tuple[DatetimeMS, Timestamp]],
         parameters: Parameters,
+        optimizations: Optimizations,
         scan_report: DiskFile | None = None,
     ) -> None:
         self._report_scan = None if scan_report is None else partial(_append_line, scan_report)
         self._parameters = parameters
+        self.optimizations = optimizations
+        self._note_vectorized = partial(optimizations.count, "vectorized")
         self._random = random
         self._scripts = scripts
         self._moment = moment
@@ -78,7 +82,8 @@ class QueryContexts:
             table_scans=not self._parameters["notablescan"],
             skip_scans=self._parameters["enableIndexSkipScans"],
             report_scan=self._report_scan,
-            vectorized=self._parameters["enableVectorizedExecution"],
+            vectorized=self.optimizations.vectorizes,
+            note_vectorized=self._note_vectorized,
         )
 
     @pausable

@@ -32,7 +32,7 @@ from psdb_shardsvr.core.metadata_epoch import MetadataEpoch
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.maintenance.accounting import account
 from psdb_shardsvr.middleware.no_op import DeclaredStack
-from psdb_shardsvr.planning.lookups import SORTED_BYTES_MAX, BoundLookup, Order, bind_lookup
+from psdb_shardsvr.planning.lookups import BoundLookup, Order, bind_lookup
 from psdb_shardsvr.replication import replicated_writes
 from psdb_shardsvr.replication.replica_set import ReplicaSet
 from psdb_shardsvr.sharding.ownership import Ownership
@@ -44,8 +44,8 @@ from psdb_store.records.collection import Collection
 from psdb_wire.connection import SENT, Connection
 from psdb_wire.frames import BODY_AT, OP_MSG, Message
 
-_SORT_MEMORY_BYTES_MIN: Final = 16 * SORTED_BYTES_MAX
-"""With a lower limit, the general path might have to spill or fail."""
+_SORT_MEMORY_BYTES_MIN: Final = 1024 * 1024
+"""Far above what a lookup sorts. With a lower limit, the general path might spill or fail."""
 _LOOKUP_MICROS_MAX: Final = 4_000
 """A generous bound on the duration of an index lookup."""
 
@@ -130,7 +130,9 @@ class FastPathCommand:
 
     def lookup(self, collection: Collection, spec: Any, wanted: Order = ()) -> BoundLookup | None:
         """Return a filter's index lookup, unless the log is likely to need its plan."""
-        lookup = None if self.may_log_plan else bind_lookup(collection, spec, wanted)
+        if self.may_log_plan:
+            return None
+        lookup = bind_lookup(self.context.node.optimizations, collection, spec, wanted)
         if wanted and lookup is not None and lookup.sorts:
             allowed = self.context.node.parameters["internalQueryMaxBlockingSortMemoryUsageBytes"]
             return lookup if allowed >= _SORT_MEMORY_BYTES_MIN else None

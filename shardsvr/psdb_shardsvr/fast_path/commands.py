@@ -87,6 +87,9 @@ class Insert(FastPathCommand):
         return _N_IS_ONE
 
     def _insert_batch(self, collection: Collection, template: RequestTemplate) -> bytes | None:
+        optimizations = self.context.node.optimizations
+        if not optimizations.allows("bulkInsert"):
+            return None
         ((_, raws),) = parse(template.raw).sequences
         plain = documents.try_plain_documents(raws) if len(raws) <= DOCUMENTS_MAX else None
         if plain is None or not self.is_unsharded:
@@ -96,6 +99,7 @@ class Insert(FastPathCommand):
                 return None
             unit.statements(range(len(raws)), {"n": 1})
             unit.commit(template.lsid, template.txn_number)
+        optimizations.count("bulkInsert")
         self.statements = len(raws)
         return document_elements({"n": len(raws)})
 
@@ -259,7 +263,9 @@ class Delete(FastPathCommand):
                 unit.delete(collection, records[0])
                 acknowledge = partial(self.acknowledge, template, _N_IS_ONE)
                 unit.commit_statement(_session(template, _ONE), self.wall_ms(), acknowledge)
-            elif unit.delete_all(collection, records):
+            elif self.context.node.optimizations.allows("updateBatches") and unit.delete_all(
+                collection, records
+            ):
                 unit.commit()
             else:
                 return False

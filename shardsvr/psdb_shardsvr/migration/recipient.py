@@ -146,6 +146,11 @@ async def make_collection(
             storage.engine.create_collection(db, name, options, bytes(uuid), "migration")
         )
     for spec in indexes:
+        known = collection.indexes.get(spec["name"])
+        flags = {name: bool(spec.get(name)) for name in ("hidden", "prepareUnique")}
+        # A shard without chunks has missed the `collMod` commands.
+        if known is not None and any(bool(known.spec.get(n)) != flags[n] for n in flags):
+            await catalog.change(storage.engine.set_index_options(collection, known.name, flags))
         await catalog.change(storage.engine.create_index(collection, spec))
     if search_indexes is not None:
         await catalog.change(storage.engine.adopt_search_indexes(collection, search_indexes))

@@ -84,6 +84,7 @@ class ColumnSource:
                     yield batch
                 await current_op().checkpoint(YIELD_DOCUMENTS)
             return
+        self._query.filter.context.note_vectorized()
         reader = ColumnReader(self._query.state)
         while not execution.done:
             await self._gather(current_op(), _BATCH_ROWS)

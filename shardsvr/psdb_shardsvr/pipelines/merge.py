@@ -194,6 +194,7 @@ class _Shared:
         validates: bool,
     ) -> None:
         self.executor = executor
+        self.optimizations = op.optimizations
         self.env = env
         self.validates = validates
         self.writer = Writer(executor.storage.engine, op, _BY)
@@ -393,7 +394,7 @@ def _first_match(
     elif shared.collation is None and not collection.options:
         if is_by_id(spec):
             return collection.by_id(collection.id_key(spec["_id"]))
-        lookup = bind_lookup(collection, spec)
+        lookup = bind_lookup(shared.optimizations, collection, spec)
         if lookup is not None and (records := lookup.records(1)) is not None:
             lookup.count_access()
             return records[0] if records else None

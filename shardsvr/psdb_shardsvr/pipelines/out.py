@@ -119,12 +119,14 @@ class OutExecutor:
             unit = self.storage.engine.unit(_BY)
             try:
                 done = 0
-                for piece in () if collection.options else cache_sized(raws, sum(map(len, raws))):
+                is_plain = not collection.options and op.optimizations.allows("bulkInsert")
+                for piece in cache_sized(raws, sum(map(len, raws))) if is_plain else ():
                     plain = documents.try_plain_documents(
                         piece, encoded_from[done : done + len(piece)]
                     )
                     if plain is None or not unit.insert_all(collection, piece, *plain):
                         break
+                    op.optimizations.count("bulkInsert")
                     done += len(piece)
                 for encoded in raws[done:]:
                     raw, whole = self.preparer.prepare_insert(encoded)

@@ -12,6 +12,7 @@ from psdb_query.context import CompileContext
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.stages.match import MatchStage, make_match
 from psdb_query.stages.pipeline import Pipeline
+from psdb_server.optimizations import Optimizations
 from psdb_shardsvr.planning.lookups import filter_shape, has_only_constants
 
 _ENTRIES_MAX: Final = 256
@@ -26,7 +27,8 @@ _SHARED_STAGES: Final = frozenset(
 
 
 class PipelineCache:
-    def __init__(self) -> None:
+    def __init__(self, optimizations: Optimizations) -> None:
+        self._optimizations = optimizations
         self._pipelines: dict[tuple[Any, ...], Pipeline] = {}
 
     @pausable
@@ -35,12 +37,13 @@ class PipelineCache:
     ) -> Pipeline:
         """Compile a pipeline, reusing all but its first stage if possible."""
         shape = _shape(spec) if context.collation is None and not context.variables else None
-        if shape is None:
+        if shape is None or not self._optimizations.allows("pipelineCache"):
             return compile_pipeline(spec, context, database=db, collection=name, place=place)
         settings = replace(context, clock=None, javascript=None)  # these two are new each time
         key = (*shape, db, name, place, settings, context.javascript is None)
         known = self._pipelines.get(key)
         if known is not None:
+            self._optimizations.count("pipelineCache")
             match = make_match(spec[0]["$match"], known.context)
             return replace(known, stages=(match, *known.stages[1:]), spec=tuple(spec))
         pipeline = compile_pipeline(spec, context, database=db, collection=name, place=place)

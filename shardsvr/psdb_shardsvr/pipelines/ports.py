@@ -84,7 +84,7 @@ class PipelineRunner:
         self.collections = collections
         self.contexts = contexts
         self.versions = versions
-        self.compiled = PipelineCache()
+        self.compiled = PipelineCache(contexts.optimizations)
         self._make_output = make_output
 
     @cached_property
@@ -268,13 +268,21 @@ class Foreign:
             return await self._planned_lookup(path, values, collation)
         spec, state = {path: {"$in": values}}, self._ports.state_of(collection)
         if state is collection and collation is None and not collection.options:
-            lookup = bind_lookup(collection, spec) if len(values) <= KEYS_MAX else None
+            optimizations = self._ports.op.optimizations
+            lookup = (
+                bind_lookup(optimizations, collection, spec) if len(values) <= KEYS_MAX else None
+            )
             if lookup is not None and (records := lookup.records(KEYS_MAX + 1)) is not None:
                 lookup.count_access()
                 documents = documents_of(records)
                 await self._ports.checkpoint(len(values) + len(records))
                 return documents
-        chosen = compile_filter(spec, CompileContext(collation=collation))
+        chosen = compile_filter(
+            spec,
+            CompileContext(
+                collation=collation, vectorized=runner.contexts.optimizations.vectorizes
+            ),
+        )
         execution = plan_query(
             Query(state, chosen, runner.contexts.env(), collation=collation)
         ).open()

@@ -27,6 +27,7 @@ from psdb_query.bounds.ranges import PREFIX_END, FieldEncoding, Range, is_point,
 from psdb_query.context import DEFAULT_CONTEXT
 from psdb_query.filters import Filter, compile_filter, tree
 from psdb_query.sorting import Sorter
+from psdb_server.optimizations import Optimizations
 from psdb_shardsvr.planning import nodes
 from psdb_shardsvr.planning.indexes import layout_of
 from psdb_shardsvr.planning.plan_cache import Entry, cache_of
@@ -201,12 +202,15 @@ def is_by_id(spec: Any) -> bool:
     return type(spec) is dict and len(spec) == 1 and type(spec.get("_id")) in SCALAR_TYPES
 
 
-def bind_lookup(collection: Collection, spec: Any, wanted: Order = ()) -> BoundLookup | None:
+def bind_lookup(
+    optimizations: Optimizations, collection: Collection, spec: Any, wanted: Order = ()
+) -> BoundLookup | None:
     """Return the cached lookup for a filter with its constants, or None if there is none.
 
     The collection must have no options. Raises MongoError if a residual condition is invalid.
     """
-    lookup = _lookup_for(collection, spec, wanted) if type(spec) is dict else None
+    is_allowed = type(spec) is dict and optimizations.allows("indexLookups")
+    lookup = _lookup_for(collection, spec, wanted) if is_allowed else None
     if lookup is None:
         return None
     if lookup.skips:
@@ -223,6 +227,7 @@ def bind_lookup(collection: Collection, spec: Any, wanted: Order = ()) -> BoundL
         residual = compile_filter({path: spec[path] for path in lookup.residual}, DEFAULT_CONTEXT)
         if residual.is_costly or residual.has_expression or residual.near or residual.text:
             return None
+    optimizations.count("indexLookups")
     return BoundLookup(collection, index, lookup, ranges, residual)
 
 

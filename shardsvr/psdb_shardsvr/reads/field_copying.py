@@ -12,7 +12,7 @@ from psdb_store.records.record import NOT_PLAIN, Record
 
 _RECORDS_MIN: Final = 200
 _RECORDS_MAX: Final = 2048
-_BYTES_MAX: Final = 4 * YIELD_BYTES
+_BYTES_MAX: Final = 4 * 1024 * 1024
 
 
 class FieldCopier:

@@ -55,10 +55,15 @@ def _delete_some(
         done, conflict = 0, None
         if large is not None and large.apply(unit, collection):
             done = 1
-        elif len(records) > 1 and type(unit) is WriteUnit:
+        elif (
+            len(records) > 1
+            and type(unit) is WriteUnit
+            and writer.optimizations.allows("updateBatches")
+        ):
             for piece in pieces_of(records):
                 if not unit.delete_all(collection, piece):
                     break
+                writer.optimizations.count("updateBatches")
                 done += len(piece)
         for record in records[done:]:
             try:

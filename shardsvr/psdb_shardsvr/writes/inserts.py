@@ -251,7 +251,7 @@ class InsertRun:
         numbers = self.writer.fresh_numbers(self.first + at, len(raws))
         if type(unit) is not WriteUnit or numbers is None or collection.is_timeseries:
             return False
-        if len(raws) == 1:
+        if len(raws) == 1 or not self.writer.optimizations.allows("bulkInsert"):
             return False
         decoded = self._decoded and self._decoded[at : at + len(raws)]
         found = documents.try_plain_documents(raws, decoded)
@@ -262,6 +262,7 @@ class InsertRun:
             return False
         if not unit.insert_all(collection, raws, *found):
             return False
+        self.writer.optimizations.count("bulkInsert")
         unit.statements(numbers, {"n": 1})
         self.count += len(raws)
         return True

@@ -125,7 +125,8 @@ async def _prepare(
         op.check()
         write.error = error.copy()
     else:
-        if write.document is not write.old:
+        if write.document is not write.old and op.optimizations.allows("writePlans"):
+            op.optimizations.count("writePlans")
             await _plan(op, write)
     return write
 

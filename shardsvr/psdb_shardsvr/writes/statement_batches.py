@@ -22,6 +22,7 @@ from psdb_query.updates.templates import UpdateTemplates
 from psdb_server.arguments.empty_timestamps import update_with_current_time
 from psdb_server.auth.grants import Access
 from psdb_server.dispatch.command import Request
+from psdb_server.optimizations import Optimizations
 from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.catalog.collections import check_writable_name
 from psdb_shardsvr.planning.lookups import BoundLookup, bind_lookup, is_by_id
@@ -56,7 +57,14 @@ class _Run:
         keys_examined, docs_examined: The work of the statements that have succeeded.
     """
 
-    def __init__(self, unit: Unit, collection: Collection, owned: Ownership | None) -> None:
+    def __init__(
+        self,
+        unit: Unit,
+        collection: Collection,
+        owned: Ownership | None,
+        optimizations: Optimizations,
+    ) -> None:
+        self._optimizations = optimizations
         self.unit = unit
         self.collection = collection
         self.owned = owned
@@ -71,7 +79,7 @@ class _Run:
         if is_by_id(spec):
             record = self.collection.by_id(order.key(spec["_id"]))
         else:
-            lookup = bind_lookup(self.collection, spec)
+            lookup = bind_lookup(self._optimizations, self.collection, spec)
             records = None if lookup is None else lookup.records(1)
             if lookup is None or records is None:
                 raise _NotSimpleError
@@ -171,14 +179,18 @@ class StatementBatches:
         if op.snapshot is not None or op.profiled or "let" in args or "collectionUUID" in args:
             return []
         numbers = writer.fresh_numbers(first, len(statements))
-        if numbers is None or has_large_statements(request):
+        if (
+            numbers is None
+            or has_large_statements(request)
+            or not op.optimizations.allows("statementBatches")
+        ):
             return []
         results: list[Document] = []
         op.write_time = None
         try:
             collection, owned = self._open(request, name)
             with writer.unit() as unit:
-                run = _Run(unit, collection, owned)
+                run = _Run(unit, collection, owned, op.optimizations)
                 for at, statement in enumerate(statements):
                     try:
                         result = execute(run, statement)
@@ -193,6 +205,8 @@ class StatementBatches:
                 writer.commit(unit)
         except (MongoError, _NotSimpleError):
             return []
+        if results:
+            op.optimizations.count("statementBatches")
         op.add_examined(run.keys_examined, run.docs_examined)
         return results
 

@@ -254,13 +254,20 @@ class _Updater:
 
     def _write_batches(self, unit: WriteUnit, records: list[Record]) -> int:
         """Update the leading records that need no individual handling, and return their number."""
-        if len(records) < 2 or self.validate or self._large is not None:
+        optimizations = self.writer.optimizations
+        if (
+            len(records) < 2
+            or self.validate
+            or self._large is not None
+            or not optimizations.allows("updateBatches")
+        ):
             return 0
         done = 0
         for piece in pieces_of(records):
             modified = update_batch(unit, self.collection, piece, self.update, self.selection)
             if modified is None:
                 break
+            optimizations.count("updateBatches")
             done += len(piece)
             self.result.matched += len(piece)
             self.result.modified += modified

@@ -28,7 +28,8 @@ from psdb_store.write_unit import WriteUnit
 
 def accepts(op: Operation, c: Collection) -> bool:
     """Return whether no transaction, collection option or index needs whole documents."""
-    return op.snapshot is None and not c.options and all(i.is_ordinary for i in c.secondary)
+    is_allowed = op.optimizations.allows("wideDocuments") and op.snapshot is None
+    return is_allowed and not c.options and all(i.is_ordinary for i in c.secondary)
 
 
 class WideWrite(Struct):
@@ -94,6 +95,7 @@ class WideWrite(Struct):
             assert type(unit) is WriteUnit, "the writer made a `WritePlan`"
             is_applied = unit.apply(plan)
             if is_applied:
+                self.op.optimizations.count("wideDocuments")
                 writer.record(unit, index, result)
             writer.commit(unit)
         return is_applied

@@ -22,6 +22,7 @@ from psdb_base.session_id import SessionId
 from psdb_base.values import Document
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
+from psdb_server.optimizations import Optimizations
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.transactions.sessions import Transactions
 from psdb_store.engine import Engine, WriteUnit
@@ -55,6 +56,10 @@ class Writer:
         self._op = op
         self._engine = engine
         self._by = by
+
+    @property
+    def optimizations(self) -> Optimizations:
+        return self._op.optimizations
 
     def unit(self) -> Unit:
         """Open a write unit. Do not await before `commit`."""

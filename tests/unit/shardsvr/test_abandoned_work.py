@@ -10,6 +10,7 @@ import pytest
 
 from psdb_base.errors import MongoError
 from psdb_server.dispatch.operations import Operations
+from psdb_server.optimizations import Optimizations
 from psdb_world.real import RealClock
 
 
@@ -21,7 +22,7 @@ def test_an_abandoned_error_is_not_reported_as_unretrieved() -> None:
         loop = asyncio.get_running_loop()
         loop.set_exception_handler(lambda _loop, context: lost.append(context))
         work: asyncio.Future[None] = loop.create_future()
-        op = Operations(RealClock()).begin(None, "aggregate", "db")
+        op = Operations(RealClock(), Optimizations({})).begin(None, "aggregate", "db")
         op.kill()
         with pytest.raises(MongoError):
             await op.watch(work)

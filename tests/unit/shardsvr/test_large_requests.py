@@ -23,7 +23,6 @@ BATCHES = {
 def test_a_batch_yields_between_statements(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(units, "DOCUMENTS_MAX", 10)
     monkeypatch.setattr(operations, "YIELD_DOCUMENTS", 10)
-    monkeypatch.setattr(operations.Operation, "_countdown", 10)
 
     async def scenario(server: Deployment) -> None:
         await server.run({"insert": "c", "documents": [{"_id": n} for n in range(100)]})

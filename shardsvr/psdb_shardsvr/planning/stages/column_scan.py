@@ -62,6 +62,7 @@ class ColumnScan(CollectionScan):
     def reader(self) -> ColumnReader:
         from psdb_store.columns.reader import ColumnReader
 
+        self._query.filter.context.note_vectorized()
         return ColumnReader(self._collection)
 
     @property

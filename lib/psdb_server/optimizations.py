@@ -1,0 +1,66 @@
+"""The switches and use counts of the optimizations, which are internal and not public API.
+
+Each optimization is a shortcut beside a general path, and must give that path's answers. The
+parameter `disabledOptimizations` turns them off, so that tests can compare the two.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final, Literal, TypeAlias
+
+from bson.int64 import Int64
+
+from psdb_base.values import Document
+
+DISABLED: Final = "disabledOptimizations"
+
+Name: TypeAlias = Literal[
+    "bulkInsert",
+    "fastPath",
+    "indexLookups",
+    "pipelineCache",
+    "statementBatches",
+    "updateBatches",
+    "vectorized",
+    "wideDocuments",
+    "writePlans",
+]
+
+OPTIMIZATIONS: Final[dict[Name, str]] = {
+    "bulkInsert": "Checks, indexes and logs the documents of an insert together",
+    "fastPath": "Serves a repeated request without parsing it",
+    "indexLookups": "Reuses the plan of a simple filter without compiling the filter",
+    "pipelineCache": "Reuses the compiled stages that follow a leading `$match`",
+    "statementBatches": "Runs consecutive single-document statements in one write unit",
+    "updateBatches": "Changes the documents of a multi-document update or delete together",
+    "vectorized": "Runs scans, sorts and stages on columns",
+    "wideDocuments": "Stores a document with very many fields without decoding it",
+    "writePlans": "Computes the index entries and log effects of a large write in slices",
+}
+
+
+class Optimizations:
+    """The optimizations of one node, given the current values of its parameters."""
+
+    __slots__ = ("_parameters", "_uses")
+
+    def __init__(self, parameters: Mapping[str, Any]) -> None:
+        self._parameters = parameters
+        self._uses = dict.fromkeys(OPTIMIZATIONS, 0)
+
+    def allows(self, name: Name) -> bool:
+        return name not in self._parameters[DISABLED]
+
+    @property
+    def vectorizes(self) -> bool:
+        """Whether both the switch and the public parameter allow vectorized execution."""
+        return self._parameters["enableVectorizedExecution"] and self.allows("vectorized")
+
+    def count(self, name: Name) -> None:
+        """Count one use."""
+        self._uses[name] += 1
+
+    def uses(self) -> Document:
+        """Return the number of uses of each optimization, for `serverStatus`."""
+        return {name: Int64(count) for name, count in self._uses.items()}

@@ -1,0 +1,314 @@
+"""The internal thresholds that select another algorithm, and the means to shrink them.
+
+A threshold is a module constant whose value may change speed or memory use, but never an answer.
+The testers pick small values from their seed, as FoundationDB does with its knobs, so that ten
+documents cross them. Limits that clients can observe, such as the size of a document, are not
+listed here.
+"""
+
+from __future__ import annotations
+
+import ast
+import contextlib
+import functools
+import importlib
+import random
+from collections.abc import Iterator
+from types import ModuleType
+
+from psdb_store.options import StoreOptions
+from psdb_store.records.record import DOCUMENT_CACHE
+from support.sources import modules
+
+FEW = (1, 2, 3, 8)
+"""Counts of documents, keys, entries or steps."""
+SEVERAL = (2, 3, 8)
+SIZES = (1, 60, 150, 600)
+"""Numbers of bytes, around the size of the testers' documents."""
+LARGE = (60, 150, 600)
+STEPS = (5, 40, 400)
+
+_BY_MODULE = {
+    "psdb_base.batching": {"_PIECE_BYTES": SIZES, "_PIECE_DOCUMENTS_MIN": FEW},
+    "psdb_base.bson_codec": {"_CROWDED_BYTES": LARGE, "_CROWDED_CONTAINERS": FEW},
+    "psdb_base.exact_codec": {"_PACE_BYTES": SIZES},
+    "psdb_base.extjson": {"_SEPARATE_LINE_BYTES": SIZES},
+    "psdb_base.large_requests": {"_RETAINED_MAX": FEW},
+    "psdb_base.limits": {"YIELD_BYTES": SIZES, "YIELD_DOCUMENTS": FEW},
+    "psdb_base.order": {"_SHARED_FIELDS_MAX": FEW},
+    "psdb_base.paced_sort": {"RUN": SEVERAL, "_SAMPLES_PER_RUN": FEW},
+    "psdb_base.pausing": {
+        "CHUNK": (2, 8, 32),
+        "LARGE_BYTES": LARGE,
+        "LONG_SCAN_BYTES": LARGE,
+        "PAUSE_STEPS": STEPS,
+        "_CALLS_PER_COUNT": FEW,
+    },
+    "psdb_base.raw_fields": {"_DECODED_BYTES_PER_FIELD": FEW, "_SHORT_VALUE_BYTES": FEW},
+    "psdb_base.wide_documents": {"_PIECE_BYTES": LARGE, "_WINDOW_BYTES": (32, 64)},
+    "psdb_query.accumulators.sums": {"_FEW_GROUPS": FEW, "_PENDING_MAX": FEW},
+    "psdb_query.bounds.ranges": {"RANGES_MAX": FEW},
+    "psdb_query.columnar.accumulators": {"_DOUBLE_PARTS_MAX": FEW},
+    "psdb_query.columnar.bson_reader": {
+        "_NAME_WORDS_MAX": FEW,
+        "_SHORT_STRING_BYTES": (8, 16),
+        "_STEPS_MAX": FEW,
+    },
+    "psdb_query.columnar.bson_writer": {
+        "BYTES_MAX": SIZES,
+        "_ARRAY_LENGTH_MAX": FEW,
+        "_NAMES_MAX": FEW,
+        "_NAME_BYTES_MAX": FEW,
+    },
+    "psdb_query.columnar.column": {"ELEMENTS_MAX": FEW},
+    "psdb_query.columnar.expressions.arithmetic": {"_SEQUENTIAL_OPERANDS_MAX": SEVERAL},
+    "psdb_query.columnar.expressions.arrays": {"_MAPPED_VALUES_MAX": FEW, "_REDUCE_STEPS_MAX": FEW},
+    "psdb_query.columnar.fallback": {"_LOOP_STEPS_MAX": STEPS},
+    "psdb_query.columnar.nested": {"_COMPARED_ELEMENTS_MAX": FEW},
+    "psdb_query.columnar.ordering": {
+        "_PIVOT_SAMPLE": (1, 3),
+        "_SORT_ROWS_MAX": SEVERAL,
+        "_STRINGS_MAX": FEW,
+        "_STRING_WORDS_MAX": FEW,
+    },
+    "psdb_query.columnar.pipeline": {"_ENCODED_ROWS_MAX": SEVERAL, "_ENCODED_ROWS_MIN": FEW},
+    "psdb_query.columnar.segments": {"_TABLE_SLOTS_PER_ROW": (0, 1)},
+    "psdb_query.columnar.stages.group": {"_FEW_GROUPS": FEW, "_LONG_STEP_ROWS": FEW},
+    "psdb_query.columnar.stages.model": {
+        "BATCH_ROWS_MAX": SEVERAL,
+        "DECODE_ROWS": FEW,
+        "_GATHERED_BYTES": SIZES,
+        "_GATHERED_ROWS": FEW,
+    },
+    "psdb_query.columnar.stages.set_window_fields": {"_PARTITION_ROWS_MAX": FEW},
+    "psdb_query.columnar.stages.sort": {
+        "_BATCH_BYTES": SIZES,
+        "_FEW_ROWS": FEW,
+        "_PREFETCHED_FIELDS_MAX": FEW,
+    },
+    "psdb_query.expressions.array_loops": {"_SIZE_CHECK_MIN_STEPS": FEW},
+    "psdb_query.expressions.core": {
+        "_CACHED_PATH_MAX": FEW,
+        "_OPERANDS_PER_COUNT": FEW,
+        "_UNCOUNTED_MAX": FEW,
+    },
+    "psdb_query.filters.build": {
+        "_EQUALITY_SET_MIN": SEVERAL,
+        "_GROUP_BRANCHES": SEVERAL,
+        "_NESTED_COUNTED_MIN": FEW,
+    },
+    "psdb_query.filters.filter": {"_REORDERED_BATCH_MIN": FEW, "_REORDERED_NODES_MAX": FEW},
+    "psdb_query.pipeline_compiler": {"_SHALLOW_STAGES_MAX": FEW},
+    "psdb_query.pipeline_split": {"_MERGED_BATCH": FEW, "_PROJECTED_FIELDS_MAX": FEW},
+    "psdb_query.sorting": {"_TOP_K_SLACK": FEW},
+    "psdb_query.stages.facet": {"_PARTS_COUNTED": FEW},
+    "psdb_query.stages.group": {"_COALESCED_DOCUMENTS": FEW},
+    "psdb_query.stages.lookup": {"_BULK_UNWIND_MAX": FEW},
+    "psdb_query.stages.lookup_plans": {"LOOKUP_VALUES": FEW, "_SCAN_BLOCK": FEW},
+    "psdb_query.stages.model": {"BATCH_DOCUMENTS": FEW},
+    "psdb_query.stages.spilling": {"_CHUNK_BYTES": SIZES, "_OUT_RECORDS": FEW},
+    "psdb_query.steps": {"LONG_ARRAY": FEW},
+    "psdb_query.text.words": {"_SLICE_CHARACTERS": FEW},
+    "psdb_query.updates.nodes": {"_POSITION_CACHE_MAX": FEW},
+    "psdb_query.updates.templates": {"_TEMPLATES_MAX": FEW},
+    "psdb_router.catalog.targeting": {"_COMBINATIONS_MAX": FEW},
+    "psdb_router.change_streams.merged": {"_EVENTS_MAX": FEW},
+    "psdb_router.pipelines.execution": {"_BATCH_DOCUMENTS": FEW},
+    "psdb_router.pipelines.output": {"_BATCH_DOCUMENTS": FEW},
+    "psdb_router.writes.sharded_writes": {"ROUND_STATEMENTS": FEW},
+    "psdb_server.arguments.fields": {"_SHAPES_MAX": FEW},
+    "psdb_server.dispatch.parse_cache": {"_BODY_BYTES_MAX": SIZES, "_ENTRIES_MAX": FEW},
+    "psdb_server.dispatch.templates": {
+        "LEARN_EVERY": (1, 2),
+        "_MESSAGE_BYTES_MAX": LARGE,
+        "_TEMPLATES_MAX": FEW,
+        "_TEMPLATES_PER_TARGET": FEW,
+    },
+    "psdb_server.sessions.cursors": {"_BATCH_DOCUMENTS": FEW},
+    "psdb_shardsvr.change_streams.feed": {
+        "READ_ENTRIES": FEW,
+        "_KEPT_BYTES": SIZES,
+        "_KEPT_ENTRIES": FEW,
+        "_READ_BYTES": SIZES,
+        "_READ_LINE_BYTES": SIZES,
+    },
+    "psdb_shardsvr.change_streams.stream": {"_SLICE_BYTES": SIZES, "_SLICE_EVENTS": FEW},
+    "psdb_shardsvr.commands.maintenance.validate": {"_CACHED_KEYS_MIN": FEW},
+    "psdb_shardsvr.commands.writes.bulk_write": {"_STEP_OPERATIONS_MAX": FEW},
+    "psdb_shardsvr.fast_path.reads": {
+        "_RESHAPED_BYTES_MAX": SIZES,
+        "_RESHAPING_BYTES_MAX": SIZES,
+        "_SELECTIONS_MAX": FEW,
+    },
+    "psdb_shardsvr.migration.cloning": {"_SLICE": FEW},
+    "psdb_shardsvr.migration.donor": {"_BATCH_BYTES": LARGE, "_BATCH_DOCUMENTS": FEW},
+    "psdb_shardsvr.migration.range_deletion": {"_DELETE_DOCUMENTS": FEW},
+    "psdb_shardsvr.pipelines.column_source": {
+        "_BATCH_BYTES": SIZES,
+        "_BATCH_ROWS": FEW,
+        "_ROWS_MIN": FEW,
+    },
+    "psdb_shardsvr.pipelines.merge": {"_TEMPLATE_FIELDS_MAX": FEW},
+    "psdb_shardsvr.pipelines.out": {"UNIT_DOCUMENTS": FEW},
+    "psdb_shardsvr.pipelines.pipeline_cache": {"_BYTES_MAX": SIZES, "_ENTRIES_MAX": FEW},
+    "psdb_shardsvr.planning.access_paths.enumeration": {
+        "MERGED_SCANS_MAX": FEW,
+        "OR_BRANCHES_MAX": FEW,
+    },
+    "psdb_shardsvr.planning.access_paths.text": {"SCAN_TERMS": FEW},
+    "psdb_shardsvr.planning.cardinality": {"_RANGES_MAX": FEW},
+    "psdb_shardsvr.planning.execution": {"SLICE_MAX": FEW},
+    "psdb_shardsvr.planning.javascript": {"BATCH_SIZE_MAX": FEW},
+    "psdb_shardsvr.planning.lookups": {"KEYS_MAX": FEW, "SORTED_BYTES_MAX": SIZES},
+    "psdb_shardsvr.planning.multi_planner": {
+        "FIRST_ROUND": FEW,
+        "RESULTS_WANTED": FEW,
+        "SOLE_PLAN_WORKS": FEW,
+        "WORKS_MAX": FEW,
+    },
+    "psdb_shardsvr.planning.plan_cache": {"ENTRIES_MAX": FEW, "SLACK": FEW},
+    "psdb_shardsvr.planning.stages.column_scan": {
+        "_DOCUMENTS_MIN": FEW,
+        "_LARGE_DOCUMENTS_BYTES": SIZES,
+        "_LARGE_DOCUMENTS_MIN": FEW,
+        "_PULL_MAX": FEW,
+        "_PULL_MIN": (1,),
+    },
+    "psdb_shardsvr.planning.stages.column_sort": {"_ROWS_MIN": FEW},
+    "psdb_shardsvr.planning.stages.combining": {"_EAGER_KEYS_THRESHOLD": FEW, "_TRIM_SLACK": (0,)},
+    "psdb_shardsvr.planning.stages.geo_near": {
+        "SPLIT_THRESHOLD": FEW,
+        "_SCAN_KEYS": FEW,
+        "_WORK_MIN": FEW,
+    },
+    "psdb_shardsvr.planning.stages.scanning": {"_SELECTED_FIELDS_MAX": FEW},
+    "psdb_shardsvr.reads.field_copying": {
+        "_BYTES_MAX": SIZES,
+        "_RECORDS_MAX": FEW,
+        "_RECORDS_MIN": FEW,
+    },
+    "psdb_shardsvr.reads.oplog": {"_SLICE": FEW},
+    "psdb_shardsvr.reads.projector": {"_COPIED_FIELDS_MAX": FEW},
+    "psdb_shardsvr.writes.units": {
+        "BYTES_MAX": SIZES,
+        "DOCUMENTS_MAX": FEW,
+        "_TINY_BYTES_MAX": SIZES,
+        "_TINY_DOCUMENTS_MAX": FEW,
+    },
+    "psdb_store.columns.cache": {
+        "SEGMENT_BYTES": SIZES,
+        "SEGMENT_RECORDS": SEVERAL,
+        "_CHANGES_MIN": FEW,
+        "_GROWTH_RECORDS": FEW,
+    },
+    "psdb_store.columns.packing": {"_SMALL_DICTIONARY": FEW},
+    "psdb_store.columns.reader": {
+        "_ENCODED_BYTES_MIN": SIZES,
+        "_ENCODED_ROWS_MIN": FEW,
+        "_UNCACHED_ROWS": FEW,
+    },
+    "psdb_store.indexes.btree": {
+        "LEAF_ENTRIES": SEVERAL,
+        "OPEN_LEAVES": SEVERAL,
+        "RUN_ENTRIES": SEVERAL,
+        "_PACKED_BYTES_MAX": SIZES,
+    },
+    "psdb_store.indexes.builds": {"_QUIET_BATCHES": (0, 1)},
+    "psdb_store.indexes.index": {"_RECENT_ENTRIES_MAX": FEW},
+    "psdb_store.indexes.merging_tree": {"MERGE_ENTRIES": FEW, "_READ_ENTRIES": FEW},
+    "psdb_store.log.applier": {"LARGE_ENTRY_BYTES": LARGE},
+    "psdb_store.log.lines": {"LONG_LINE_BYTES": (600, 2000)},
+    "psdb_store.records.collection": {"_ORDER_SLACK": FEW},
+    "psdb_store.records.mvcc": {"COLLECT_VERSIONS": FEW},
+    "psdb_store.records.past_entries": {"_SLICE_VERSIONS": FEW},
+    "psdb_store.records.record": {"_INHERITED_BYTES_MIN": SIZES},
+    "psdb_store.records.record_cache": {
+        "_GAP_BYTES": SIZES,
+        "_OPEN_FILES": FEW,
+        "_PIECE_BYTES": SIZES,
+        "_STALE_SLACK": FEW,
+    },
+    "psdb_store.transactions.staged": {"_FEW_KEYS": FEW, "_MANY_INTENTS": FEW},
+    "psdb_store.transactions.transaction": {"_SMALL_STEPS": FEW},
+    "psdb_store.write_plan": {"PLAN_ATTEMPTS_MAX": (1, 2)},
+}
+DOCUMENT_CACHE_BYTES = "psdb_store.records.record.CACHE_BYTES"
+THRESHOLDS = {
+    f"{module}.{name}": values
+    for module, names in _BY_MODULE.items()
+    for name, values in names.items()
+} | {DOCUMENT_CACHE_BYTES: SIZES}
+"""The small values to choose from, by the dotted name of the constant."""
+
+ALWAYS_EARLY = (
+    "psdb_base.limits.YIELD_DOCUMENTS",
+    "psdb_server.dispatch.templates.LEARN_EVERY",
+    "psdb_shardsvr.planning.execution.SLICE_MAX",
+    "psdb_shardsvr.writes.units.DOCUMENTS_MAX",
+)
+"""Without these, an operation on a few documents would hardly ever yield or repeat."""
+
+
+def draw_thresholds(rng: random.Random) -> dict[str, int]:
+    """Choose values for a random share of the thresholds. The others keep their defaults."""
+    share = rng.choice([0.1, 0.5, 0.5, 0.9])
+    return {
+        name: rng.choice(values)
+        for name, values in THRESHOLDS.items()
+        if rng.random() < (0.9 if name in ALWAYS_EARLY else share)
+    }
+
+
+def draw_store_options(rng: random.Random) -> StoreOptions:
+    """Choose the thresholds that are settings of the storage engine."""
+    return StoreOptions(
+        cache_bytes=rng.choice([0, 2000, 10**8]),
+        checkpoint_log_bytes=rng.choice([20_000, 10**7]),
+        slice_documents=rng.choice([1, 1, 3, 16]),
+        compact_garbage_bytes=rng.choice([200, 10**6]),
+        recent_bytes=rng.choice([2000, 10**6]),
+    )
+
+
+@contextlib.contextmanager
+def shrunk(values: dict[str, int]) -> Iterator[None]:
+    """Give thresholds other values throughout this process, in every module that imports them."""
+    places = [
+        (module, path.rpartition(".")[2], value)
+        for path, value in values.items()
+        for module in holders(path)
+    ]
+    before = [(module, name, getattr(module, name)) for module, name, _ in places]
+    cache_bytes = DOCUMENT_CACHE.bytes_max
+    try:
+        for module, name, value in places:
+            setattr(module, name, value)
+        DOCUMENT_CACHE.set_limit(values.get(DOCUMENT_CACHE_BYTES, cache_bytes))
+        yield
+    finally:
+        for module, name, value in before:
+            setattr(module, name, value)
+        DOCUMENT_CACHE.set_limit(cache_bytes)
+
+
+@functools.cache
+def holders(path: str) -> list[ModuleType]:
+    """Return the module that defines a constant, and those that import it by name."""
+    module, _, name = path.rpartition(".")
+    importers = [] if name.startswith("_") else _importers().get((module, name), [])
+    found = [importlib.import_module(module)]
+    return found + [holder for each in importers for holder in holders(f"{each}.{name}")]
+
+
+@functools.cache
+def _importers() -> dict[tuple[str, str], list[str]]:
+    names = {path.rpartition(".")[2] for path in THRESHOLDS}
+    public = [name for name in names if not name.startswith("_")]
+    found: dict[tuple[str, str], list[str]] = {}
+    for importer, file in modules().items():
+        text = file.read_text(encoding="utf-8")
+        for node in ast.parse(text).body if any(name in text for name in public) else ():
+            if isinstance(node, ast.ImportFrom):
+                for alias in node.names:
+                    found.setdefault((node.module, alias.name), []).append(importer)
+    return found
