@@ -30,7 +30,7 @@ class Server:
     def __enter__(self):
         try:
             self._client = self._connect(self._start())
-            self._runner = Runner(self._client)
+            self.runner = Runner(self._client)
         except BaseException:
             self._resources.close()
             raise
@@ -52,14 +52,14 @@ class Server:
 
     def run(self, collections, case):
         """Return the answers to a case. Raises Crash and SetupError."""
-        return self._guarded(self._runner.run, collections, case)
+        return self._guarded(self.runner.run, collections, case)
 
     def run_reads(self, collections, cases):
         """Return the answers to several cases that only read. Raises Crash and SetupError."""
-        return self._guarded(self._runner.run_reads, collections, cases)
+        return self._guarded(self.runner.run_reads, collections, cases)
 
     def adopt(self, collection):
-        self._runner.adopt(collection)
+        self.runner.adopt(collection)
 
     def _guarded(self, run, *arguments):
         try:

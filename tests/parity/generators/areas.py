@@ -75,10 +75,10 @@ def generate_collections(name, seed, *, sharded):
     return AREAS[name].collections(Source(RULES, _label(name, seed, sharded)), sharded)
 
 
-def generate(name, seed, *, sharded, collections=None):
+def generate(name, seed, *, sharded, collections=None, areas=AREAS):
     """Return the batch of an area for a seed. With `sharded`, its collections span two shards."""
-    area, label = AREAS[name], _label(name, seed, sharded)
-    collections = collections or generate_collections(name, seed, sharded=sharded)
+    area, label = areas[name], _label(name, seed, sharded)
+    collections = collections or area.collections(Source(RULES, label), sharded)
     random, cases = Random(label), []
     while len(cases) < area.batch_size:
         shape = f"{label}/{len(cases)}"

@@ -23,6 +23,7 @@ from support.sources import ROOT
 
 STORMS_MAX = 400
 SIM_SEEDS_MAX = 40
+INTERLEAVING_SEEDS_MAX = 300
 
 
 def by_scripts(fault: Fault) -> str:
@@ -87,11 +88,32 @@ def by_transactions(fault: Fault) -> str:
     return ""
 
 
+def by_interleavings(fault: Fault) -> str:
+    """Run the interleaving tester until a seed fails."""
+    from sim.interleavings.scenario import InterleavingScenario
+
+    for seed in range(INTERLEAVING_SEEDS_MAX):
+        try:
+            InterleavingScenario(seed).run()
+        except Exception as error:
+            return f"seed {seed}: {type(error).__name__} {str(error)[:80]}"
+    return ""
+
+
+def by_topologies(fault: Fault) -> str:
+    """Run every command in each placement of a collection."""
+    from parity.topologies import compare_commands
+
+    return next(iter(compare_commands()[1]), "")[:160]
+
+
 FINDERS = {
+    "interleavings": by_interleavings,
     "scripts": by_scripts,
     "sim": by_sim,
     "storm": by_storm,
     "test": by_test,
+    "topologies": by_topologies,
     "transactions": by_transactions,
 }
 

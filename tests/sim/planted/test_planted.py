@@ -21,7 +21,8 @@ SEED = int(os.environ.get("PSDB_PLANTED_SEED", "0"))
 QUICK = [
     fault.name
     for fault in FAULTS
-    if "sim" not in fault.finders and fault.finders != ("transactions",)
+    if {"interleavings", "sim", "topologies"}.isdisjoint(fault.finders)
+    and fault.finders != ("transactions",)
 ]
 SAMPLE = random.Random(SEED).sample(QUICK, SAMPLE_SIZE)
 

@@ -1,0 +1,115 @@
+"""Compares PSDB with itself: with its optimizations and small thresholds, and without either.
+
+    PYTHONPATH=tests python -m parity.itself --first 1000 --seconds 600
+
+A seed selects one batch of cases. The reference runs each case once. The subject runs it twice,
+because its caches and fast paths serve only repeated requests. Both run in the simulator.
+"""
+
+from __future__ import annotations
+
+import random
+import sys
+from collections import Counter
+
+from parity.generators import bulk
+from parity.generators.areas import AREAS, Area, generate
+from parity.seeds import run_seeds
+from parity.simulated import simulated
+from psdb.compat.cases import DATABASE, Case, Effect, Leeway, Step, View
+from psdb.compat.comparison import first_difference
+from psdb.compat.report import describe
+from psdb.compat.runner import SetupError
+from psdb_server.optimizations import OPTIMIZATIONS
+from support.thresholds import draw_store_options, draw_thresholds, shrunk
+
+OWN_AREAS = {"bulk": Area(bulk.collections, bulk.bulk, 30, 1, 0)}
+ROTATION = (
+    *("bulk", "queries", "writes", "pipelines", "bulk", "constraints", "expressions", "pipelines"),
+    *("output-stages", "text-and-geo", "queries", "transactions", "change-streams"),
+)
+WATCHED = ("bulk", "constraints", "writes")
+"""The areas whose change events and counters are compared too."""
+SORT_MEMORY = "internalQueryMaxBlockingSortMemoryUsageBytes"
+
+
+def compare(seed, uses):
+    """Return the number of cases and the differences. Add the subject's optimizations to `uses`."""
+    rng, area = random.Random(f"itself {seed}"), ROTATION[seed % len(ROTATION)]
+    sharded = rng.random() < 0.2
+    batch = generate(area, f"itself{seed}", sharded=sharded, areas=AREAS | OWN_AREAS)
+    cases = [_watched(case) if area in WATCHED and not sharded else case for case in batch.cases]
+    parameters = {"disabledOptimizations": sorted(OPTIMIZATIONS)}
+    with simulated(sharded=sharded, parameters=parameters) as reference:
+        try:
+            expected = [_run(*reference, batch, case) for case in cases]
+        except SetupError:  # the generated documents can conflict with the indexes
+            return 0, []
+    parameters = {
+        "disabledOptimizations": rng.sample(sorted(OPTIMIZATIONS), rng.choice([0, 0, 0, 2])),
+        SORT_MEMORY: rng.choice([1000, 10**8]) if area == "queries" else 10**8,
+    }
+    options = {"parameters": parameters, "store_options": draw_store_options(rng)}
+    differences = []
+    with shrunk(draw_thresholds(rng)), simulated(sharded=sharded, **options) as subject:
+        for case, (answers, counters) in zip(cases, expected, strict=True):
+            for _ in range(2):
+                actual, counted = _run(*subject, batch, case)
+                if (difference := first_difference(case, answers, actual)) is not None:
+                    differences.append("\n".join(describe(case, difference)))
+                    break
+                if area in WATCHED and _has_no_errors(answers) and counted != counters:
+                    differences.append(f"{case}\n  counts {counted}, not {counters}")
+                    break
+        for member in subject[0].primaries:
+            uses.update(member.optimizations.uses())
+    return len(cases), differences
+
+
+def _watched(case):
+    """Add the change events of a case to its answers."""
+    watch = {"aggregate": "c", "pipeline": [{"$changeStream": {}}], "cursor": {}}
+    saved = {"cursor": "cursor.id"}
+    opening = Step(watch, session="S", view=View.STATUS, save=saved, keep_cursor=True)
+    more = {"getMore": {"$saved": "cursor"}, "collection": "c", "maxTimeMS": 5}
+    leeway = {each for step in case.steps for each in step.leeway} - {Leeway.SCAN_ORDER}
+    events = Step(more, session="S", view=View.EVENTS, leeway=tuple(leeway))
+    return Case(case.name, (opening, *case.steps, events), case.effect)
+
+
+def _run(deployment, runner, batch, case):
+    """Return the answers to a case, and the growth of the counters."""
+    runner.run(batch.collections, Case(DATABASE, (), Effect.NONE))  # restores the documents
+    before = _counters(deployment, batch.area)
+    answers = runner.run(batch.collections, case)
+    return answers, _counters(deployment, batch.area) - before
+
+
+def _counters(deployment, area):
+    total = Counter()
+    for member in deployment.primaries:
+        counters = member.operations.counters
+        total.update({name: n for name, n in counters.documents.items() if name != "returned"})
+        if area == "bulk":  # elsewhere this depends on the plan that wins a trial
+            total["examined"] += counters.docs
+    return total
+
+
+def _has_no_errors(answers):
+    return not any(
+        "error" in each or "writeErrors" in each or each.get("nErrors") for each in answers
+    )
+
+
+def main(arguments):
+    uses = Counter()
+    failed = run_seeds(__doc__, arguments, lambda seed: compare(seed, uses))
+    print("Uses:", dict(uses))
+    unused = [name for name in OPTIMIZATIONS if not uses[name]]
+    if unused:
+        print("Never used:", *unused)
+    return int(failed or bool(unused))
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

@@ -1,0 +1,71 @@
+"""Planted faults that give wrong answers under concurrent clients, at some sizes or on shards."""
+
+from __future__ import annotations
+
+from sim.planted.fault import Fault
+
+_COMBINING = "psdb_shardsvr.planning.stages.combining"
+
+
+def _interleaved(name, *patches):
+    return Fault(name, patches, ("interleavings",))
+
+
+FAULTS = (
+    _interleaved(
+        "a top-k sort drops the rows that have changed",
+        (
+            _COMBINING,
+            "        self.advanced += len(batch)\n        return batch\n",
+            "        now = [self._collection.get(row.rid) for row in batch]\n"
+            "        return [row for row, new in zip(batch, now) if new is row]\n",
+        ),
+    ),
+    _interleaved(
+        "a cursor substitutes new versions in the old order",
+        (
+            "psdb_shardsvr.planning.execution",
+            "if current is record or self._keeps_versions():",
+            "if current is record:",
+        ),
+        ("psdb_shardsvr.planning.execution", "if old == new else None", "if True else None"),
+    ),
+    _interleaved(
+        "a limit counts the rows that a cursor has dropped",
+        ("psdb_shardsvr.planning.execution", "if len(kept) < len(rows):", "if False:"),
+    ),
+    _interleaved(
+        "an index build records one duplicate key of a document",
+        (
+            "psdb_store.indexes.builds",
+            "index.conflicts_of(keys, rid)",
+            "sorted(index.conflicts_of(keys, rid))[:1]",
+        ),
+    ),
+    _interleaved(
+        "a write ends without an error after a drop or a rename",
+        (
+            "psdb_shardsvr.writes.deletes",
+            "DOCUMENTS_MAX)\n            await self._selector.resume(request, collection, selection)\n",
+            "DOCUMENTS_MAX)\n"
+            "            if await self._selector.writable(request, selection) is not collection:\n"
+            "                return deleted\n",
+        ),
+    ),
+    _interleaved(
+        "the range of all keys is taken for a point",
+        ("psdb_query.bounds.ranges", "bool(low) and high == low + PREFIX_END", "high[:-1] == low"),
+    ),
+    Fault(
+        "filemd5 reads only the primary shard",
+        (
+            ("psdb_router.commands.routed.gridfs", "if on_primary_shard(placement):", "if True:"),
+            (
+                "psdb_shardsvr.commands.diagnostics.inspection",
+                "if request.message.routed or request.generic.routed:",
+                "if False:",
+            ),
+        ),
+        ("topologies",),
+    ),
+)

@@ -1,0 +1,240 @@
+"""Scripted races with MongoDB 8.3's results, and seeds of the interleaving tester."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+
+import pytest
+from bson.int64 import Int64
+
+from psdb_base.errors import MongoError
+from psdb_query import steps
+from psdb_store.options import StoreOptions
+from sim.deployment import Deployment
+from sim.interleavings.scenario import InterleavingScenario
+from sim.loop import SimLoop, run
+from support.thresholds import shrunk
+
+pytestmark = pytest.mark.slow
+EARLY_YIELDS = {
+    "psdb_base.limits.YIELD_DOCUMENTS": 1,
+    "psdb_base.pausing.PAUSE_STEPS": 100,
+    "psdb_shardsvr.planning.execution.SLICE_MAX": 4,
+    "psdb_shardsvr.writes.units.DOCUMENTS_MAX": 2,
+}
+
+
+def racing(*, sharded=False, thresholds=EARLY_YIELDS):
+    """Turn a coroutine into a test, whose `db` is a `Race`."""
+
+    def decorate(script):
+        @functools.wraps(script)
+        def test(db, **arguments):
+            loop = SimLoop(1)
+            options = StoreOptions(slice_documents=1)
+            deployment = Deployment(loop, 1, sharded=sharded, store_options=options)
+
+            async def main():
+                await deployment.start()
+                loop.iteration_seconds = 0.0001
+                await script(Race(deployment), **arguments)
+
+            with shrunk(thresholds):
+                run(loop, main())
+
+        return test
+
+    return decorate
+
+
+class Race:
+    def __init__(self, deployment):
+        self.deployment = deployment
+
+    async def run(self, body, db="d"):
+        """Run a command on a connection of its own."""
+        return await self.deployment.client("client").command(db, body)
+
+    async def start(self, body, seconds=0.003):
+        """Return the task of a command that has been running for some time."""
+        task = asyncio.ensure_future(self.run(body))
+        await asyncio.sleep(seconds)
+        assert not task.done()
+        return task
+
+    async def insert(self, documents):
+        await self.run({"insert": "c", "documents": list(documents)})
+
+    async def update(self, query, fields):
+        await self.run(
+            {"update": "c", "updates": [{"q": query, "u": {"$set": fields}, "multi": True}]}
+        )
+
+    async def delete(self, query, **options):
+        return await self.run({"delete": "c", "deletes": [{"q": query, "limit": 0}], **options})
+
+    async def read_around(self, options, *writes):
+        """Return the results of a `find`, with writes between its first batch and the others."""
+        cursor = (await self.run({"find": "c", **options}))["cursor"]
+        for write in writes:
+            await write
+        more = await self.run({"getMore": Int64(cursor["id"]), "collection": "c"})
+        return cursor["firstBatch"] + more["cursor"]["nextBatch"]
+
+
+@pytest.fixture
+def db():
+    """Stands for the `Race` that `racing` passes."""
+
+
+async def take_jobs(db, upsert):
+    await db.insert({"_id": n, "state": "ready", "p": n * 7 % 40} for n in range(40))
+    take = {"findAndModify": "c", "query": {"state": "ready"}, "sort": {"p": 1}, "upsert": upsert}
+
+    async def work():
+        return [(await db.run(take | {"update": {"$set": {"state": "taken"}}})) for _ in range(5)]
+
+    replies = [
+        reply for part in await asyncio.gather(*(work() for _ in range(4))) for reply in part
+    ]
+    assert sorted(reply["value"]["p"] for reply in replies) == list(range(20))
+
+
+@pytest.mark.parametrize("upsert", [False, True])
+@racing()
+async def test_workers_take_each_job_once(db, upsert):
+    await take_jobs(db, upsert)
+
+
+@racing(sharded=True)
+async def test_workers_without_the_shard_key_take_each_job_once(db):
+    await db.run({"shardCollection": "d.c", "key": {"_id": "hashed"}}, "admin")
+    await take_jobs(db, upsert=True)
+
+
+@racing()
+async def test_a_unique_build_sees_every_duplicate_key_of_a_document(db):
+    await db.insert([*({"_id": n, "u": [n]} for n in range(100)), {"_id": "x", "u": [1]}])
+    index = {"key": {"u": 1}, "name": "u", "unique": True}
+    building = await db.start({"createIndexes": "c", "indexes": [index]}, 0.014)
+    k = 2
+    while not building.done():
+        await db.update({"_id": "x"}, {"u": [k, k + 1]})
+        await db.delete({"_id": k})
+        k += 2
+    assert building.exception().code == 11000
+
+
+@racing()
+async def test_validate_reports_duplicate_keys(db):
+    await db.insert([{"u": 1}, {"u": 1}])
+    await db.run({"createIndexes": "c", "indexes": [{"key": {"u": 1}, "name": "u"}]})
+    db.deployment.primaries[0].engine.collection("d", "c").indexes["u"].unique = True
+    assert not (await db.run({"validate": "c"}))["valid"]
+
+
+@pytest.mark.parametrize("limit", [1, 2, 3])
+@racing(thresholds=EARLY_YIELDS | {"psdb_base.pausing.LARGE_BYTES": 10_000})
+async def test_a_delete_that_times_out_leaves_an_index_build_intact(db, limit):
+    await db.insert([{"_id": "big", "u": list(range(20_000))}])
+    await db.insert({"_id": n, "u": -n} for n in range(1, 300))
+    building = await db.start({"createIndexes": "c", "indexes": [{"key": {"u": 1}, "name": "u"}]})
+    await asyncio.gather(db.delete({"_id": "big"}, maxTimeMS=limit), return_exceptions=True)
+    await building
+    assert (await db.run({"validate": "c"}))["valid"]
+
+
+@racing(thresholds={})
+async def test_a_blocking_sort_returns_the_versions_that_it_sorted(db):
+    await db.insert({"_id": n, "k": n} for n in range(10))
+    found = await db.read_around(
+        {"sort": {"k": 1}, "limit": 6, "batchSize": 2},
+        db.update({"_id": 4}, {"k": -1}),
+        db.delete({"_id": 5}),
+    )
+    assert [doc["k"] for doc in found] == [0, 1, 2, 3, 4, 5]
+
+
+@racing(thresholds={})
+async def test_a_limit_is_filled_after_deletes(db):
+    await db.insert({"_id": n, "s": n % 3} for n in range(300))
+    options = {"filter": {"s": 1}, "limit": 50, "batchSize": 5}
+    found = await db.read_around(options, db.delete({"_id": {"$gte": 16, "$lt": 60}}))
+    assert [doc["_id"] for doc in found] == [*range(1, 16, 3), *range(61, 196, 3)]
+
+
+@racing(thresholds={})
+async def test_merged_index_scans_return_only_matches(db):
+    await db.insert({"_id": n, "s": "ab"[n % 2], "k": n} for n in range(20))
+    await db.run({"createIndexes": "c", "indexes": [{"key": {"s": 1, "k": 1}, "name": "s_k"}]})
+    options = {"filter": {"s": {"$in": ["a", "b"]}}, "sort": {"k": 1}, "batchSize": 2}
+    found = await db.read_around(options, db.update({}, {"s": "z"}))
+    assert [doc["s"] for doc in found] == ["a", "b"]
+
+
+@pytest.mark.parametrize("change", [{"drop": "c"}, {"renameCollection": "d.c", "to": "d.e"}])
+@pytest.mark.parametrize(
+    "write",
+    [
+        {"update": "c", "updates": [{"q": {}, "u": {"$inc": {"v": 1}}, "multi": True}]},
+        {"update": "c", "updates": [{"q": {"v": 399}, "u": {"$inc": {"v": 1}}}]},
+        {"delete": "c", "deletes": [{"q": {}, "limit": 0}]},
+    ],
+)
+@racing()
+async def test_a_write_fails_if_its_collection_goes_away(db, write, change):
+    await db.insert({"_id": n, "v": n} for n in range(400))
+    writing = await db.start(write, 0.002)
+    await db.run(change, "d" if "drop" in change else "admin")
+    assert [error["code"] for error in (await writing)["writeErrors"]] == [175]
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"createIndexes": "t", "indexes": [{"key": {"u": 1}, "name": "u", "unique": True}]},
+        {"collMod": "t", "validator": {"u": 1}},
+    ],
+)
+@racing()
+async def test_out_does_not_discard_a_change_to_its_target(db, change):
+    await db.insert({"_id": n} for n in range(400))
+    await db.run({"create": "t"})
+    copying = await db.start({"aggregate": "c", "pipeline": [{"$out": "t"}], "cursor": {}})
+    await db.run(change)
+    with pytest.raises(MongoError) as failure:
+        await copying
+    assert failure.value.code == 125
+    assert (await db.run({"count": "t"}))["n"] == 0
+
+
+@racing()
+async def test_a_stream_from_a_writes_operation_time_has_that_write(db):
+    await db.insert({"_id": n} for n in range(100))
+    statement = {"q": {"_id": {"$mod": [100, 0]}}, "u": {"$set": {"v": 1}}, "multi": True}
+    writing = await db.start({"update": "c", "updates": [statement]}, 0.001)
+    while not writing.done():
+        await db.run({"insert": "other", "documents": [{}]})
+    stage = {"$changeStream": {"startAtOperationTime": writing.result()["operationTime"]}}
+    reply = await db.run({"aggregate": "c", "pipeline": [stage], "cursor": {}})
+    assert [event["documentKey"] for event in reply["cursor"]["firstBatch"]] == [{"_id": 0}]
+
+
+@racing()
+async def test_an_interrupted_operation_can_apply_a_committed_entry(db):
+    def fail(_steps):
+        raise MongoError(11601, "operation was interrupted")
+
+    engine, applied = db.deployment.primaries[0].engine, []
+    index = engine.writer.append_noop()
+    engine.versions.tail[-1].on_commit = lambda: applied.append(steps.spend(steps.CHECK_STEPS))
+    steps.CHECK.set(fail)
+    engine.raft_log.advance_commit(index)
+    assert applied
+
+
+@pytest.mark.workload
+@pytest.mark.parametrize("seed", range(6))
+def test_generated_interleavings(seed):
+    assert InterleavingScenario(seed).run().operations
