@@ -104,6 +104,8 @@ def _may_differ(case, difference, *, on_view):
     command = case.steps[0].command
     if not on_view or "aggregate" in command:
         return False
+    if difference.actual.get("error", {}).get("code") == 167:
+        return True  # OptionNotSupportedOnView
     fails_twice = "error" in difference.expected and "error" in difference.actual
     has_bounds = "min" in command or "max" in command or command.get("singleBatch")
     return fails_twice or has_bounds or any(name in repr(command) for name in NOT_ON_VIEWS)

@@ -257,6 +257,8 @@ class Retries:
 
 def without_upsert(statement: Document) -> Document:
     """Return an update statement or a `findAndModify` that inserts nothing."""
+    if statement.get("remove"):
+        return statement  # the shard rejects `remove` together with `upsert`
     return {name: value for name, value in statement.items() if name not in _UPSERT_FIELDS}
 
 

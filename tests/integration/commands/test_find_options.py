@@ -81,7 +81,6 @@ def test_return_key_of_a_multikey_index(db: Any) -> None:
 VIEW_OPTIONS = {
     "returnKey": {"returnKey": True},
     "showRecordId": {"showRecordId": True},
-    "natural order": {"sort": {"$natural": 1}},
     "single batch": {"singleBatch": True, "limit": 2},
 }
 

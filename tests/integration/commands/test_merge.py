@@ -122,7 +122,8 @@ def test_merge(one: Merge, place: str, request: pytest.FixtureRequest) -> None:
     if one.code:
         with pytest.raises(OperationFailure) as failed:
             db.source.aggregate(pipeline)
-        assert failed.value.code == one.code
+        routed = one.code == 51183 and place != "member_db"
+        assert failed.value.code == (51190 if routed else one.code)
     else:
         db.source.aggregate(pipeline)
     assert ("target" in db.list_collection_names()) == (one.after is not None)

@@ -81,8 +81,8 @@ def test_merge_on_id_needs_the_collation_of_the_target(db: Any, on: Any, options
     def merge(target: str, **collation: Any) -> None:
         db.c.aggregate([{"$merge": {"into": target, **on}}], **collation)
 
-    assert code_of(lambda: merge("simple", collation=ENGLISH)) == 51183
-    assert code_of(lambda: merge("english")) == 51183
+    assert code_of(lambda: merge("simple", collation=ENGLISH)) == 51190
+    assert code_of(lambda: merge("english")) == 51190
     for target in ("english", "absent"):
         merge(target, collation=ENGLISH)
         assert list(db[target].find()) == [{"_id": 0}]

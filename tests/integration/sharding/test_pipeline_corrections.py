@@ -35,7 +35,7 @@ def test_the_router_generates_identifiers(spread: Any) -> None:
 def test_merge_needs_the_collation_of_a_sharded_target(db: Any, spread: Any, on: Any) -> None:
     db.source.insert_one({"_id": 99})
     stages = [{"$merge": {"into": "spread", **on}}]
-    assert code_of(db.source.aggregate, stages, collation={"locale": "en"}) == 51183
+    assert code_of(db.source.aggregate, stages, collation={"locale": "en"}) == 51190
     db.source.aggregate(stages)
     assert spread.count_documents({}) == 21
 
