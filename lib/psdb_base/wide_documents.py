@@ -16,6 +16,7 @@ from psdb_base import bson_codec, extjson
 from psdb_base.errors import MongoError
 from psdb_base.exact_codec import skip_value
 from psdb_base.limits import NESTING_STORED_MAX
+from psdb_base.numpy_support import has_numpy
 from psdb_base.pausing import LARGE_BYTES, pace, pace_bytes
 from psdb_base.raw_fields import FieldSelector, excerpt, skip_short_elements
 from psdb_base.values import Document
@@ -70,7 +71,7 @@ def try_wide_document(raw: bytes, span: slice | None = None) -> WideDocument | N
     view, at, end = memoryview(raw), span.start + 4, span.stop - 1
     wide, hashes = WideDocument(view[span]), []
     size = int.from_bytes(wide.raw[:4], "little")
-    if size != len(wide.raw) or size < LARGE_BYTES or raw[end]:
+    if size != len(wide.raw) or size < LARGE_BYTES or raw[end] or not has_numpy():
         return None
     while at < end:
         piece = _piece(raw, at, _guess_end(raw, at, end)) or _piece(

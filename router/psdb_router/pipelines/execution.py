@@ -13,6 +13,7 @@ from typing import Any, Final, TypeVar
 from psdb_base import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
+from psdb_base.numpy_support import has_numpy
 from psdb_base.shard_versions import RoutingMetadata
 from psdb_base.values import MISSING, Document
 from psdb_query.collation.spec import Collation as Compiled
@@ -358,7 +359,7 @@ async def open_pipeline(
         open_shard_cursors(ports.passthrough, body["$db"], command, targets)
     )
     merged = merge_streams([documents_of(stream, ports) for stream in streams], split.sort, env)
-    if split.merges_columns and any(stream.cursor_id for stream in streams):
+    if split.merges_columns and any(stream.cursor_id for stream in streams) and has_numpy():
         from psdb_query.columnar.pipeline import ColumnPipeline
         from psdb_query.columnar.stages.model import as_columns
 

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Callable
 from typing import TYPE_CHECKING, Final
 
 from psdb_base.limits import YIELD_DOCUMENTS
+from psdb_base.numpy_support import has_numpy
 from psdb_base.pausing import pausable
 from psdb_query.stages.pipeline import Pipeline, gains_from_columns
 from psdb_server.dispatch.operations import Operation
@@ -59,7 +60,7 @@ class ColumnSource:
         if self._query.count:  # its rows may be index entries, and nothing reads their fields
             return False
         await self._gather(op, _ROWS_MIN)
-        return not self._execution.done
+        return not self._execution.done and has_numpy()
 
     async def _gather(self, op: Operation, count: int) -> None:
         execution, size = self._execution, 0

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from psdb_base.limits import YIELD_BYTES, YIELD_DOCUMENTS
+from psdb_base.numpy_support import has_numpy
 from psdb_query.projection import Projection
 from psdb_shardsvr.planning import Query
 from psdb_shardsvr.planning.stages.column_scan import may_vectorize
@@ -35,7 +36,7 @@ class FieldCopier:
 
     def copy(self, records: list[Record]) -> list[bytes] | None:
         """Return the projected documents, or None if the records must be decoded."""
-        if len(records) < _RECORDS_MIN:
+        if len(records) < _RECORDS_MIN or not has_numpy():
             return None
         from psdb_query.columnar.bson_projection import project, selection_of
         from psdb_query.columnar.fallback import attempt

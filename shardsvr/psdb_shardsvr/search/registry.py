@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
+from psdb_base.numpy_support import has_numpy
 from psdb_base.values import Document
 from psdb_server.dispatch.operations import Operation, Operations
 from psdb_server.parameters import Parameters
@@ -93,7 +94,9 @@ class SearchIndexes:
     def _reconcile(self, collection: Collection, *, is_new: bool) -> None:
         previous = self._open.pop(collection, {})
         current = {}
-        for spec in specs_of(collection) if self.is_enabled and not collection.dropped else []:
+        specs = specs_of(collection) if self.is_enabled and not collection.dropped else []
+        # Without NumPy the member still serves the collection, and only searches fail.
+        for spec in specs if specs and has_numpy() else []:
             name = spec["name"]
             if name in previous and previous[name].spec == spec:
                 current[name] = previous.pop(name)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
+from psdb_base.numpy_support import has_numpy
 from psdb_base.pausing import pausable
 from psdb_base.values import Document
 from psdb_shardsvr.planning.query import Query
@@ -78,11 +79,13 @@ class ColumnScan(CollectionScan):
     @pausable
     def offers_batches(self) -> bool:
         """Whether `pull_batch` may be used: it applies the whole filter, and nothing was read."""
-        return self._after is None and self._column_filter.rest is None
+        return self._after is None and has_numpy() and self._column_filter.rest is None
 
     @pausable
     def pull(self, want: int) -> list[Record]:
-        if want < _PULL_MIN or self._filter is None or not self._column_filter.is_selective:
+        if want < _PULL_MIN or self._filter is None or not has_numpy():
+            return super().pull(want)
+        if not self._column_filter.is_selective:
             return super().pull(want)
         from psdb_store.columns.reader import records_of
 

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from functools import cached_property
 from typing import Any, Final
 
+from psdb_base.numpy_support import has_numpy
 from psdb_base.values import Document
 from psdb_shardsvr.planning.stages.column_scan import ColumnScan
 from psdb_shardsvr.planning.stages.combining import Sort
@@ -67,7 +68,7 @@ class ColumnSort(Sort):
         self.total_bytes = scan.advanced * record_bytes
 
     def _ordered(self, rows: list[Record]) -> list[Record]:
-        if len(rows) >= _ROWS_MIN:
+        if len(rows) >= _ROWS_MIN and has_numpy():
             from psdb_query.columnar.fallback import attempt
             from psdb_query.columnar.sorting import order_of
             from psdb_store.columns.reader import ColumnReader
