@@ -57,6 +57,7 @@ PARAMETERS: Final[dict[str, Parameter]] = {
     ),
     "autoMergerIntervalSecs": Parameter(3600, "int"),
     "automationServiceDescriptor": Parameter("", "string", most=64),
+    "buildInfoAuthMode": Parameter("requiresAuth", "build info mode"),
     "clusterAuthMode": Parameter("undefined", "cluster auth mode", at_startup=False),
     "coordinateCommitReturnImmediatelyAfterPersistingDecision": Parameter(
         False, "bool", idle=_ONE_SHARD

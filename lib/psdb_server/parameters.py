@@ -75,6 +75,16 @@ def _hedging(name: str, value: Any, _old: Any) -> str:
     return str(value)
 
 
+def _build_info_mode(name: str, value: Any, _old: Any) -> str:
+    if value not in ("requiresAuth", "versionOnlyIfPreAuth", "allowedPreAuth"):
+        raise MongoError(
+            Code.BAD_VALUE,
+            f"Invalid value for Server Parameter: '{name}' :: caused by :: Enumeration value "
+            f"'{value}' for field '{name}' is not a valid value.",
+        )
+    return str(value)
+
+
 def _level(name: str, value: Any, _old: Any) -> int:
     try:
         level = coerced(value, 32)
@@ -139,6 +149,7 @@ def _cluster_auth_mode(name: str, value: Any, old: Any) -> str:
 
 KINDS: Final[dict[str, Callable[[str, Any, Any], Any]]] = {
     "bool": _bool,
+    "build info mode": _build_info_mode,
     "cluster auth mode": _cluster_auth_mode,
     "double": _double,
     "hedging": _hedging,
@@ -254,7 +265,11 @@ def _check_bounds(name: str, row: Parameter, value: float) -> None:
 def _from_text(name: str, value: Any) -> Any:
     """Convert a command-line string to the parameter's type."""
     row = PARAMETERS.get(name)
-    if row is None or type(value) is not str or row.kind in ("hedging", "string"):
+    if (
+        row is None
+        or type(value) is not str
+        or row.kind in ("build info mode", "hedging", "string")
+    ):
         return value
     try:
         return _TEXTS[row.kind](value)

@@ -49,9 +49,15 @@ def is_restricted(command: Command, *, enforces_auth: bool) -> bool:
     return command.admin_only or rule is INTERNAL or (enforces_auth and rule is not PUBLIC)
 
 
+def _is_public(node: Node, command: Command) -> bool:
+    if command.name == "buildInfo":  # version 3 of the Java driver sends it before it logs in
+        return bool(node.parameters["buildInfoAuthMode"] != "requiresAuth")
+    return command.rule is PUBLIC
+
+
 def check_authenticated(node: Node, connection: Connection, command: Command) -> None:
     """Refuse an anonymous client before its command is parsed. Raises Unauthorized (13)."""
-    if command.rule is not PUBLIC and not _may_use_localhost_exception(node, connection):
+    if not _is_public(node, command) and not _may_use_localhost_exception(node, connection):
         raise _needs_authentication(command)
 
 
@@ -68,7 +74,7 @@ def authorize(request: Request) -> Awaitable[None] | None:
         raise MongoError(
             Code.UNAUTHORIZED, f"{command.name} may only be run against the admin database."
         )
-    if from_server or not node.enforces_auth or command.rule is PUBLIC:
+    if from_server or not node.enforces_auth or _is_public(node, command):
         return None
     account = connection.account
     if account is None or not node.accounts.is_current(account):

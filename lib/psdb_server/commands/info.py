@@ -27,8 +27,14 @@ async def ping(_request: Request) -> Reply:
     return _PONG
 
 
-async def build_info(_request: Request) -> Reply:
+async def build_info(request: Request) -> Reply:
     """Report the MongoDB version that PSDB emulates, and PSDB's own version."""
+    is_anonymous = request.node.enforces_auth and request.connection.account is None
+    if is_anonymous and request.node.parameters["buildInfoAuthMode"] == "versionOnlyIfPreAuth":
+        return {
+            "version": limits.MONGODB_VERSION,
+            "versionArray": list(limits.MONGODB_VERSION_ARRAY),
+        }
     return {
         "version": limits.MONGODB_VERSION,
         "gitVersion": "psdb",

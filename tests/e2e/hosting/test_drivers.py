@@ -1,0 +1,144 @@
+"""Old and current drivers of other languages, with authentication and compression."""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+import subprocess
+from pathlib import Path
+
+import bson
+import pytest
+from bson import Binary
+from pymongo import MongoClient
+from pymongo.synchronous.pool import Connection
+
+from support.downloads import installed, require
+from support.servers import Server
+from support.wire_kit import build_op_query
+
+PROGRAMS = Path(__file__).parent / "drivers"
+# CI runs one old and one current driver of Node. The others need large downloads or a compiler.
+every_driver = pytest.mark.skipif(not os.environ.get("PSDB_WHOLE"), reason="needs PSDB_WHOLE=1")
+
+
+@pytest.fixture(scope="module", params=["up", "shardsvr"])
+def server(request, tmp_path_factory):
+    dbpath = tmp_path_factory.mktemp("drivers") / "data"
+    # As with MongoDB 8.3, version 3 of the Java driver cannot log in without this parameter.
+    flags = ["--auth", "--setParameter=buildInfoAuthMode=versionOnlyIfPreAuth"]
+    with Server([request.param, *flags, "--dbpath", str(dbpath)], dbpath) as running:
+        with MongoClient(running.uri) as client:
+            client.admin.command("createUser", "root", pwd="secret", roles=["root"])
+        with MongoClient(running.uri, username="root", password="secret") as client:
+            client.app.command("createUser", "app", pwd="secret", roles=["readWrite"])
+        yield running
+
+
+def check(server, *command, compressors=("zlib",), after=()):
+    """Run a client with each mechanism and compressor, as a user of the database `app`."""
+    variants = ["", "authMechanism=SCRAM-SHA-1&", "authMechanism=SCRAM-SHA-256&"]
+    with MongoClient(server.uri, username="root", password="secret") as client:
+
+        def compressed_bytes(name):
+            counters = client.admin.command("serverStatus")["network"]["compression"]
+            return counters[name]["decompressor"]["bytesIn"]
+
+        for at, variant in enumerate(variants):
+            name = compressors[at % len(compressors)]
+            before = compressed_bytes(name)
+            uri = f"mongodb://app:secret@127.0.0.1:{server.port}/app?{variant}compressors={name}"
+            result = subprocess.run(
+                [*command, uri, *after], capture_output=True, text=True, timeout=60
+            )
+            assert result.stdout.splitlines()[-1:] == ["22 21"], result.stderr
+            assert compressed_bytes(name) > before
+
+
+def op_query(server, db, command):
+    with socket.create_connection(("127.0.0.1", server.port), 10) as connection:
+        connection.sendall(build_op_query(1, f"{db}.$cmd", bson.encode(command)))
+        with connection.makefile("rb") as replies:
+            return bson.decode(replies.read(int.from_bytes(replies.read(4), "little") - 4)[32:])
+
+
+def test_the_commands_that_old_drivers_send_as_op_query(server):
+    build = op_query(server, "admin", {"buildinfo": 1})
+    assert build["versionArray"][0] == 8
+    assert "gitVersion" not in build
+    start = {"saslStart": 1, "mechanism": "SCRAM-SHA-256", "payload": b"n,,n=app,r=YWJjZGVm"}
+    salts = [
+        op_query(server, db, start)["payload"].split(b",")[1] for db in ("app", "app", "admin")
+    ]
+    assert salts[0] == salts[1] != salts[2]  # the user is looked up in the query's database
+    for name in ("ping", "getLastError", "HELLO"):
+        assert op_query(server, "admin", {name: 1})["code"] == 352
+
+
+def test_the_last_step_of_a_login_may_repeat_the_signature(server, monkeypatch):
+    """Version 4.2 and earlier of the Java driver send it instead of an empty payload."""
+    command = Connection.command
+
+    def as_old_java(self, db, body, *arguments, **options):
+        body = {name: value for name, value in body.items() if name != "options"}
+        body.pop("speculativeAuthenticate", None)
+        if body.get("payload") == Binary(b""):
+            body["payload"] = b"v=signature"
+            repeated.append(body)
+        return command(self, db, body, *arguments, **options)
+
+    repeated = []
+    monkeypatch.setattr(Connection, "command", as_old_java)
+    with MongoClient(server.uri, username="app", password="secret", authSource="app") as client:
+        assert client.app.missing.find_one() is None
+    assert repeated
+
+
+@pytest.mark.external
+@pytest.mark.parametrize(
+    "version",
+    [
+        "3.6.12",
+        "6.21.0",
+        *(pytest.param(v, marks=every_driver) for v in ("3.5.11", "3.7.4", "4.17.2", "5.9.2", "7")),
+    ],
+)
+def test_node(server, version):
+    npm = [require("npm"), "install", "--no-audit", "--omit=optional", f"mongodb@{version}"]
+    directory = installed(f"node-{version}", lambda directory: [*npm, "--prefix", directory])
+    # The legacy topology of version 3 takes its compressors only from an option.
+    options = {"compression": {"compressors": ["zlib"]}} if version < "4" else {}
+    driver = directory / "node_modules" / "mongodb"
+    check(server, "node", PROGRAMS / "client.js", driver, after=[json.dumps(options)])
+
+
+@every_driver
+@pytest.mark.external
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("version", ["3.12.14", "4.0.6", "4.2.3", "4.11.5", "5.5.1"])
+def test_java(server, version):
+    def command(directory):
+        (directory / "pom.xml").write_text(
+            "<project><modelVersion>4.0.0</modelVersion><groupId>test</groupId>"
+            "<artifactId>test</artifactId><version>1</version><dependencies><dependency>"
+            "<groupId>org.mongodb</groupId><artifactId>mongodb-driver-sync</artifactId>"
+            f"<version>{version}</version></dependency></dependencies></project>"
+        )
+        return [require("mvn"), "--quiet", "dependency:copy-dependencies", "-DoutputDirectory=."]
+
+    jars = installed(f"java-{version}", command) / "*"
+    check(server, require("java"), "--class-path", jars, PROGRAMS / "Client.java")
+
+
+@every_driver
+@pytest.mark.external
+@pytest.mark.timeout(600)
+def test_go(server):
+    require("go")
+    script = (
+        'cp "$0" . && go mod init client && go get go.mongodb.org/mongo-driver/v2@v2.3.0 '
+        "&& go mod tidy && go build"
+    )
+    directory = installed("go-2.3.0", lambda _: ["sh", "-c", script, PROGRAMS / "client.go"])
+    check(server, directory / "client", compressors=("zlib", "snappy", "zstd"))
