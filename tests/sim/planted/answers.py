@@ -17,8 +17,10 @@ FAULTS = (
         (
             _COMBINING,
             "        self.advanced += len(batch)\n        return batch\n",
-            "        now = [self._collection.get(row.rid) for row in batch]\n"
-            "        return [row for row, new in zip(batch, now) if new is row]\n",
+            (
+                "        now = [self._collection.get(row.rid) for row in batch]\n"
+                "        return [row for row, new in zip(batch, now) if new is row]\n"
+            ),
         ),
     ),
     _interleaved(
@@ -46,11 +48,15 @@ FAULTS = (
         "a write ends without an error after a drop or a rename",
         (
             "psdb_shardsvr.writes.deletes",
-            "DOCUMENTS_MAX)\n            await self._selector.resume("
-            "request, collection, selection)\n",
-            "DOCUMENTS_MAX)\n"
-            "            if await self._selector.writable(request, selection) is not collection:\n"
-            "                return deleted\n",
+            (
+                "DOCUMENTS_MAX)\n            await self._selector.resume("
+                "request, collection, selection)\n"
+            ),
+            (
+                "DOCUMENTS_MAX)\n"
+                "            if await self._selector.writable(request, selection) is not collection:\n"
+                "                return deleted\n"
+            ),
         ),
     ),
     _interleaved(
