@@ -54,7 +54,8 @@ FAULTS = (
             ),
             (
                 "DOCUMENTS_MAX)\n"
-                "            if await self._selector.writable(request, selection) is not collection:\n"
+                "            if await self._selector.writable(request, selection) "
+                "is not collection:\n"
                 "                return deleted\n"
             ),
         ),
