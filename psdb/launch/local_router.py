@@ -79,7 +79,7 @@ def _mongod_commands() -> Iterable[Command]:
     from psdb_router.commands.routed import catalog
 
     routing: dict[str, dict[str, Any]] = {
-        "cloneCollectionAsCapped": {"sharded": catalog.refuse},
+        "cloneCollectionAsCapped": {},
         "compact": {"sharded": catalog.on_all},
         "dbHash": {"database_level": True},
         "profile": {"custom": _profile, "database_level": True},
