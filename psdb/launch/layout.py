@@ -64,11 +64,11 @@ class Layout(Struct, frozen=True):
         """Store the layout durably. A new cluster first gets a key generated from `secrets`."""
         disk, dbpath = RealDisk(), self.dbpath.absolute()
         make_durable_dirs(disk, str(dbpath))
-        if not (dbpath / FILE).exists():
-            write_key(self.key_file, secrets)
         if not (dbpath / roster.FILE).exists():
             # Without a roster, a listed member that has never started would count as lost.
             roster.record(disk, dbpath, self.member_names)
+        if not (dbpath / FILE).exists():
+            write_key(self.key_file, secrets)
         if list(cluster_file.read(dbpath).values()) != list(self.processes) or not self.processes:
             cluster_file.write(dbpath, self.processes)
 

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from itertools import chain
 from pathlib import Path
 from typing import Any, Final
@@ -141,4 +142,6 @@ def create_empty(directory: Path) -> None:
     is_used = directory.is_dir() and set(DISK.list(str(directory))) - {"lost+found"}
     if is_used or directory.is_file():
         raise DirectoryError(f"{directory} is not an empty directory")
+    with suppress(FileNotFoundError):
+        directory.stat()  # reports a parent that is not a directory
     make_durable_dirs(RealDisk(), str(directory))

@@ -124,10 +124,10 @@ class Loop:
         if sum(chords) > math.pi * max(chords):
             return False
         longest = self.edges[self._longest_edges[0]]
+        if any(sphere.distance_to_arc(one, *longest) > TOLERANCE for one in paced(self.vertices)):
+            return False
         length = sum(sphere.angle(*edge) for edge in paced(self.edges))
-        return length <= 2 * sphere.angle(*longest) + TOLERANCE and all(
-            sphere.distance_to_arc(vertex, *longest) <= TOLERANCE for vertex in paced(self.vertices)
-        )
+        return length <= 2 * sphere.angle(*longest) + TOLERANCE
 
     def _may_contain(self, p: Vector) -> bool:
         if self._bound is None:

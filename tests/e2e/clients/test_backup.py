@@ -112,6 +112,7 @@ def test_one_member_running_and_stopped(tmp_path: Path) -> None:
 def test_corruption_and_wrong_directories_are_reported(tmp_path: Path, server: Server) -> None:
     with MongoClient(server.uri) as client:
         client.backed_up.c.insert_many({"_id": n} for n in range(100))
+        client.admin.command("fsync")  # a backup writes no checkpoint
         good("backup", str(tmp_path / "copy"), "--uri", server.uri)
         client.drop_database("backed_up")
     code, said = psdb("backup", str(tmp_path / "copy"), "--uri", server.uri)

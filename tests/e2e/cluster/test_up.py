@@ -53,7 +53,7 @@ def test_servers_started_without_fork(tmp_path: Path) -> None:
         cluster.client().test.c.insert_one({"_id": 1})
         (pid,) = cluster.pids().values()
         words = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
-        assert words[:4] == [sys.executable.encode(), b"-m", b"psdb", b"shardsvr"]
+        assert words[:5] == [sys.executable.encode(), b"-P", b"-m", b"psdb", b"shardsvr"]
 
 
 def test_status_of_a_replica_set(replica_set: Cluster) -> None:

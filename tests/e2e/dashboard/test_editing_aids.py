@@ -167,3 +167,12 @@ def test_the_time_of_a_slow_operation_is_visible(page: Page, db: Database[Any]) 
     page.resize(1360)
     page.wait(".slow td.plan:has-text('delivery_address')")
     assert page.each(".slow .scroll", "node.scrollWidth - node.clientWidth") == [0]
+
+
+def test_the_plan_of_a_view_of_a_sharded_collection(page: Page, db: Database[Any]) -> None:
+    db.client.admin.command("shardCollection", "work.c", key={"k": "hashed"})
+    db.c.insert_many({"k": n} for n in range(9))
+    db.create_collection("v", viewOn="c", pipeline=[{"$match": {"a": None}}])
+    for query in ("{n: null}", "[{$count: 'n'}]"):
+        page.open("v", "plan", query=query)
+        assert (page.texts(".result .error"), "COLLSCAN" in page.text(".result")) == ([], True)

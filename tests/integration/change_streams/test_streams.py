@@ -245,7 +245,7 @@ def test_invalid_options(
 
 def test_unsupported_namespaces_are_rejected(client: MongoClient[dict[str, Any]], db: Db) -> None:
     db.create_collection("view", viewOn="things", pipeline=[])
-    for target, code in ((db.view, 166), (client.config, 73), (client.local.a, 20)):
+    for target, code in ((db.view, 166), (client.config, 73), (client.local.a, 73)):
         with pytest.raises(OperationFailure) as caught, target.watch():
             pass
         assert caught.value.code == code

@@ -10,6 +10,7 @@ import pytest
 from pymongo import MongoClient
 from pymongo.database import Database
 
+from e2e.cluster.up import Cluster
 from support.servers import Server
 
 
@@ -55,3 +56,10 @@ def own_database(
     client.drop_database(name)
     yield client[name]
     client.drop_database(name)
+
+
+@pytest.fixture(scope="module")
+def mongos(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MongoClient[dict[str, Any]]]:
+    """A client of a router that, unlike the single-process cluster, has no shard of its own."""
+    with Cluster(tmp_path_factory.mktemp("mongos") / "data", "--shards", "2") as cluster:
+        yield cluster.client()

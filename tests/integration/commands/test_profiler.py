@@ -172,7 +172,8 @@ def test_top_counts_and_times(member_client: Any, member_db: Any) -> None:
     assert row["total"]["time"] == row["readLock"]["time"] + row["writeLock"]["time"]
 
 
-def test_a_router_does_not_profile(db: Any) -> None:
+def test_a_router_does_not_profile(mongos: Any) -> None:
+    db = mongos.test
     assert db.command("profile", -1)["was"] == 0
     with pytest.raises(OperationFailure) as caught:
         db.command("profile", 1)

@@ -156,10 +156,10 @@ def test_bson_conformance(member_server: Server, member_db: Any) -> None:
     ],
 )
 def test_a_router_rejects_member_only_commands(
-    client: Any, command: dict[str, Any], code: int
+    mongos: Any, command: dict[str, Any], code: int
 ) -> None:
     with pytest.raises(OperationFailure) as caught:
-        client.admin.command(command)
+        mongos.admin.command(command)
     assert caught.value.code == code
 
 

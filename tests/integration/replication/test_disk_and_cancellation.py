@@ -60,6 +60,7 @@ def test_a_snapshot_that_fills_the_disk_frees_its_space(operation: str) -> None:
         leader = await open_engine(world)
         c = await leader.create_collection("d", "c", {})
         await put(leader, c, {"_id": 1})
+        await leader.checkpoint()
         pinned = await snapshot.pin(leader)
         disk = SimDisk(2)
         other = msgspec.structs.replace(world, disk=disk)

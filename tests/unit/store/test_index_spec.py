@@ -163,7 +163,7 @@ SAME_OR_NOT: list[tuple[Document, Document, Any]] = [
     (spec("x", {"a": 1}), spec("y", {"a": 1}, sparse=True), None),
     (spec("x", {"a": 1}), spec("y", {"a": 1}, collation={"locale": "fr"}), None),
     (spec("x", {"a": 1}), spec("y", {"a": 1}, partialFilterExpression={"b": 1}), None),
-    (spec("x", {"a": 1}), spec("x", {"a": 1}, hidden=True), "x"),
+    (spec("x", {"a": 1}), spec("x", {"a": 1}, hidden=True), (85, "different options")),
     (
         spec("x", {"a": 1}), spec("x", {"a": 1}, expireAfterSeconds=5),
         (85, "same name but different options"),
