@@ -59,10 +59,8 @@ def _dispatch_tool(options: argparse.Namespace) -> int:
 
 def _run_server(options: argparse.Namespace, arguments: list[str]) -> int:
     from psdb.cli.options import as_document, shape_of
+    from psdb.launch import first_user
     from psdb.launch.imports import importing_server
-
-    with importing_server():
-        from psdb.launch import first_user
 
     if options.command == "up":
         if options.auth and options.first_user is None:

@@ -13,7 +13,6 @@ from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import Final, TypeAlias
 
-from psdb.launch import data_directory
 from psdb_base.values import Document
 
 AdminCommand: TypeAlias = Callable[[Document], Awaitable[Document]]
@@ -61,6 +60,8 @@ def prompt(dbpath: Path) -> tuple[str, str] | None:
     from getpass import getpass
 
     try:
+        from psdb.launch import data_directory  # every command line imports this module
+
         if data_directory.has_data(dbpath):
             return None
         if not sys.stdout.isatty() or os.tcgetpgrp(0) != os.getpgrp():
