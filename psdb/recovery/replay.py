@@ -1,8 +1,8 @@
 """Point-in-time recovery: continuing the logs of a backup with those of the original directory.
 
-All members of a cluster are cut at one cluster time. Every message between them carries that clock,
-so the result is a state in which the whole cluster could have lost power. The servers recover from
-it as they would then, by completing the transactions and migrations in progress.
+The members of a single-process cluster share one clock, so a cut at one cluster time is a state in
+which the process could have lost power. The members of a multi-process cluster do not: the config
+server can log a drop at an earlier time than a shard logged the writes before it.
 """
 
 from __future__ import annotations
@@ -61,6 +61,11 @@ def roll_forward(
     """Return the members of a backup, with the entries in `old` up to a limit appended."""
     sets = sets_in(old)
     sources = _match(members, sets, old)
+    if until is not None and len(sets) > 1 and data_directory.kind_of(old) == "processes":
+        raise DirectoryError(
+            "a multi-process sharded cluster cannot be restored to one consistent time. Restore "
+            "the backup without --until and --replayFrom"
+        )
     _check_limit(members, sets, until)
     tails = {
         name: _best_tail(sources[name], one.journal.end, until) for name, one in members.items()
@@ -69,7 +74,6 @@ def roll_forward(
     if cut is not None and CONFIG in sets:
         (config,) = [name for name in members if sources[name] is sets[CONFIG]]
         cut = _before_destructive_operations(tails[config].lines, cut)
-    _check_no_new_shard([paths for paths in sets.values() if paths not in sources.values()], cut)
     rolled, last = {}, 0
     for name, member in members.items():
         lines = [line for line in tails[name].lines if cut is None or entry_times(line)[0] < cut]
@@ -91,6 +95,10 @@ def _match(
     """Return the directories whose logs continue each member of the backup."""
     if len(members) == len(sets) == 1:
         return dict(zip(members, sets.values(), strict=True))
+    if len(sets) > len(members):
+        raise DirectoryError(
+            f"{old} has members that the backup lacks; use a backup of all of them"
+        )
     sources = {}
     for name, member in members.items():
         if (paths := sets.get(set_of(name, member))) is None:
@@ -166,16 +174,3 @@ def _before_destructive_operations(config_lines: list[bytes], cut: int) -> int:
         if began < cut <= ended:
             cut = began
     return cut
-
-
-def _check_no_new_shard(new_sets: list[list[Path]], cut: int | None) -> None:
-    """Refuse a shard that was added between the backup and the cut."""
-    for path in (path for paths in new_sets for path in paths):
-        first = next(history.entries_after(DISK, str(path), None), None)
-        if first is not None and (
-            cut is None or position_at(first).index > 1 or entry_times(first)[0] < cut
-        ):
-            raise DirectoryError(
-                f"the backup lacks {path}, so it cannot be rolled forward to one consistent time. "
-                "Use a later backup or an earlier --until"
-            )
