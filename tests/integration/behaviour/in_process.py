@@ -69,7 +69,17 @@ class Client:
         document = bson.decode(reply[_HEADER.size :], _CODEC)
         # An internal server error fails the test, regardless of the expected error.
         assert not str(document.get("errmsg")).startswith("Internal error"), (command, document)
-        return document
+        return _without_shard_details(next(iter(command), ""), document)
+
+
+def _without_shard_details(name: str, reply: Doc) -> Doc:
+    """Omit the fields that a mongos adds, because the recordings are those of a mongod."""
+    if name == "count":
+        reply.pop("shards", None)
+    elif name.startswith("planCache"):
+        for number in range(SHARDS):
+            reply.pop(f"shard{number}", None)
+    return reply
 
 
 @contextmanager
