@@ -11,10 +11,10 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
-from psdb_base.bson_codec import decode, encode
 from psdb_base.codes import Code
+from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import decode, encode
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_wire.connection import Connection, Handler
 from psdb_wire.frames import MORE_TO_COME, build_op_msg, parse
 from psdb_wire.states import PeerKind

@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import Callable
 from typing import Final, cast
 
-from psdb_base.addresses import split_address
 from psdb_base.codes import Code
 from psdb_base.errors import MongoError
+from psdb_base.identifiers.addresses import split_address
 from psdb_base.limits import MESSAGE_INTERNAL_BYTES_MAX
 from psdb_wire.frames import MORE_TO_COME, FrameReader
 from psdb_wire.handshake import Handshake

@@ -11,8 +11,8 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any, Final, TypeAlias
 
-from psdb_base.certificates import Certificate
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.identifiers.certificates import Certificate
 from psdb_wire.frames import Message
 from psdb_wire.states import PeerKind
 

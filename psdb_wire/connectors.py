@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Generic, Protocol, TypeVar
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 
 
 class Peer(Protocol):

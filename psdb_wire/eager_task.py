@@ -15,7 +15,7 @@ import types
 from collections.abc import Awaitable, Callable, Coroutine, Generator
 from typing import Any, TypeVar
 
-from psdb_base.pausing import hosted
+from psdb_base.scheduling.pausing import hosted
 
 T = TypeVar("T")
 

@@ -40,10 +40,10 @@ from typing import Final, TypeAlias
 
 from bson.binary import Binary
 
-from psdb_base.bson_codec import decode, encode
 from psdb_base.codes import Code
+from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import decode, encode
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_wire.channel import check_reply
 from psdb_wire.frames import build_op_msg, parse
 from psdb_world.ports import World

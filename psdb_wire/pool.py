@@ -17,8 +17,8 @@ from collections.abc import Awaitable
 from typing import Final
 
 from psdb_base.codes import Code
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_wire.channel import run_command
 from psdb_wire.client_connection import ClientConnection, open_connection
 from psdb_wire.handshake import Handshake

@@ -13,7 +13,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 from types import CoroutineType
 from typing import Final, cast
 
-from psdb_base.bson_codec import encode
+from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import MongoError
 from psdb_base.limits import CONNECTIONS_MAX, PRE_LOGIN_MESSAGE_BYTES_MAX
 from psdb_wire import compression

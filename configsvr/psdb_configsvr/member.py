@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_configsvr.balancer.loop import Balancer
 from psdb_configsvr.catalog import routing, shard_hosts
 from psdb_configsvr.catalog.context import ClusterContext

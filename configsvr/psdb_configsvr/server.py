@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_configsvr.catalog import sharding_catalog
 from psdb_configsvr.commands.table import CONFIG_COMMANDS
 from psdb_configsvr.ddl import (

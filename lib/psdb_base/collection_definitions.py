@@ -16,9 +16,10 @@ from bson.timestamp import Timestamp
 from msgspec import Struct
 from msgspec.structs import replace
 
-from psdb_base import bson_codec, order
+from psdb_base.documents import order
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code
-from psdb_base.values import Document
 
 INTERNAL_DATABASES: Final = frozenset({"admin", "config", "local"})
 STORED_FUNCTIONS: Final = "system.js"

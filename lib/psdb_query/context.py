@@ -15,8 +15,8 @@ from bson.timestamp import Timestamp
 from msgspec import Struct
 from msgspec.structs import replace
 
-from psdb_base.pausing import paced
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.scheduling.pausing import paced
 
 Env: TypeAlias = dict[str, Any]
 """Runtime variables by name, without `$$`.

@@ -17,7 +17,7 @@ from bson.objectid import ObjectId
 from bson.regex import Regex
 from bson.timestamp import Timestamp
 
-from psdb_base.values import DBPointer, Missing, RawRegex, Symbol, Undefined, raw_bytes
+from psdb_base.documents.values import DBPointer, Missing, RawRegex, Symbol, Undefined, raw_bytes
 
 TYPE_NAMES: Final[dict[type, str]] = {
     bool: "bool",

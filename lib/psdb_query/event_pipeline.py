@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from typing import Any
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX
-from psdb_base.values import Document
 from psdb_query.context import CompileContext
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.stages.change_stream import (

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 
 
 def with_sorted_metadata(measurement: Document, options: Document) -> Document:

@@ -18,7 +18,7 @@ from bson.datetime_ms import DatetimeMS
 from bson.decimal128 import Decimal128, create_decimal128_context
 from bson.int64 import Int64
 
-from psdb_base import decimal_bits
+from psdb_base.encoding import decimal_bits
 from psdb_base.errors import Code, MongoError
 
 INT32_MIN: Final = -0x80000000

@@ -32,10 +32,10 @@ from bson.int64 import Int64
 from bson.objectid import ObjectId
 from bson.timestamp import Timestamp
 
+from psdb_base.documents.paths import PathSet, array_index, overlaps
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.paths import PathSet, array_index, overlaps
-from psdb_base.pausing import paced
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import paced
 from psdb_query.filters import tree
 from psdb_query.filters.filter import compile_filter, walk
 from psdb_query.numeric import fits_long

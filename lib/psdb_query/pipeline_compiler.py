@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 from msgspec.structs import replace
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.large_requests import retain
 from psdb_base.limits import PIPELINE_STAGES_MAX
-from psdb_base.pausing import paced
-from psdb_base.values import Document
+from psdb_base.scheduling.large_requests import retain
+from psdb_base.scheduling.pausing import paced
 from psdb_query.context import CompileContext
 from psdb_query.sizes import GUARDED_STAGES
 from psdb_query.stages.meta import SEARCH_META, asks_for

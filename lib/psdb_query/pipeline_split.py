@@ -24,7 +24,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_query.context import DEFAULT_CONTEXT, Env
 from psdb_query.sorting import Sorter, compile_sort
 from psdb_query.stages import sbe

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.pausing import paced
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import paced
 from psdb_query.context import CompileContext
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import split_path

@@ -10,8 +10,8 @@ from __future__ import annotations
 import hashlib
 from typing import Any, Final
 
-from psdb_base import bson_codec
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_query.describe import type_name
 
 ORIGINAL_SHAPE_HASH: Final = "originalQueryShapeHash"

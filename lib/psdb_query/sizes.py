@@ -8,7 +8,7 @@ from bson.decimal128 import Decimal128
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import DOCUMENT_BYTES_MAX
-from psdb_base.pausing import CHUNK, pace, paced
+from psdb_base.scheduling.pausing import CHUNK, pace, paced
 
 _FIXED: Final = {bool: 3, float: 10, int: 7, type(None): 3, Decimal128: 18}
 _SAMPLE: Final = 3

@@ -21,12 +21,12 @@ from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 from msgspec import Struct
 
-from psdb_base import order
+from psdb_base.documents import order
+from psdb_base.documents.paths import array_index
+from psdb_base.documents.values import MISSING, UNDEFINED, Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import INDEX_FIELDS_MAX
-from psdb_base.paths import array_index
-from psdb_base.pausing import paced
-from psdb_base.values import MISSING, UNDEFINED, Document
+from psdb_base.scheduling.pausing import paced
 from psdb_query.context import Collation, CompileContext, Env
 from psdb_query.describe import text_of
 from psdb_query.expressions.core import Expr, compile_expression, split_path

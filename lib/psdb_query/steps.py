@@ -3,7 +3,7 @@
 The caller installs a callback in `CHECK`, a context variable that is separate for each connection's
 task. Loops over arrays call `spend` or iterate over `counted`. The callback aborts the evaluation
 by raising an exception: at a deadline, when the operation is killed, or after too many steps.
-These loops are also pause points; see `psdb_base.pausing`.
+These loops are also pause points; see `psdb_base.scheduling.pausing`.
 """
 
 from __future__ import annotations
@@ -13,9 +13,9 @@ from contextlib import contextmanager
 from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.paced_sort import paced_sorted
-from psdb_base.pausing import CHECK as CHECK  # noqa: PLC0414 -- exported
-from psdb_base.pausing import CHUNK, pace, paced
+from psdb_base.scheduling.paced_sort import paced_sorted
+from psdb_base.scheduling.pausing import CHECK as CHECK  # noqa: PLC0414 -- exported
+from psdb_base.scheduling.pausing import CHUNK, pace, paced
 
 LONG_ARRAY: Final = 100_000
 CHECK_STEPS: Final = 20_000

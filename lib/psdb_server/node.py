@@ -17,11 +17,11 @@ from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 from bson.timestamp import Timestamp
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.namespaces import check_database_name
-from psdb_base.session_id import SessionId
-from psdb_base.shard_versions import RoutingMetadata
-from psdb_base.values import Document
+from psdb_base.identifiers.namespaces import check_database_name
+from psdb_base.identifiers.session_id import SessionId
+from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_server.auth.accounts import Accounts
 from psdb_server.auth.held_grants import HeldGrants
 from psdb_server.auth.time_proofs import TimeProofs

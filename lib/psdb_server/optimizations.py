@@ -11,7 +11,7 @@ from typing import Any, Final, Literal, TypeAlias
 
 from bson.int64 import Int64
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 
 DISABLED: Final = "disabledOptimizations"
 

@@ -9,8 +9,8 @@ import orjson
 from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query.describe import text_of, type_name
 from psdb_query.expressions.core import truthy
 from psdb_server.arguments.numbers import coerced, is_number

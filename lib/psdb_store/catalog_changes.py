@@ -23,12 +23,12 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from bson.binary import UUID_SUBTYPE, Binary
 
-from psdb_base.bson_codec import encode
+from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import encode
+from psdb_base.encoding.extjson import document_line
 from psdb_base.errors import Code, MongoError
-from psdb_base.extjson import document_line
-from psdb_base.namespaces import check_new_namespace
-from psdb_base.session_id import SessionId
-from psdb_base.values import Document
+from psdb_base.identifiers.namespaces import check_new_namespace
+from psdb_base.identifiers.session_id import SessionId
 from psdb_store.indexes import builds, specifications
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.indexes.kinds import make_index

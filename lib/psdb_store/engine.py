@@ -21,9 +21,9 @@ from typing import Any
 from bson.timestamp import Timestamp
 from msgspec.structs import replace
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.session_id import SessionId
-from psdb_base.values import Document
+from psdb_base.identifiers.session_id import SessionId
 from psdb_store import catalog_changes, statistics
 from psdb_store.catalog_changes import Change, TargetCheck
 from psdb_store.columns.budget import COLUMN_BUDGET

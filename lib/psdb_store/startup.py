@@ -7,7 +7,7 @@ from typing import Any
 from msgspec import Struct
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.session_id import SessionId
+from psdb_base.identifiers.session_id import SessionId
 from psdb_store.files import relocation
 from psdb_store.files.file_writer import remove_leftovers
 from psdb_store.files.inventory import JOURNAL, data_paths, file_number, take_inventory

@@ -13,8 +13,8 @@ import asyncio
 
 from bson.timestamp import Timestamp
 
-from psdb_base.pausing import uninterrupted
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.scheduling.pausing import uninterrupted
 from psdb_store.log.applier import Applier
 from psdb_store.log.commit_waiters import CommitWaiters
 from psdb_store.log.entry import membership_in

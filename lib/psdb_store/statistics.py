@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from bson.int64 import Int64
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_store.log.journal import Journal
 from psdb_store.records.catalog import Catalog
 from psdb_store.records.mvcc import MvccStore

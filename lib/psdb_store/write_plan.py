@@ -9,13 +9,13 @@ from __future__ import annotations
 from itertools import chain
 from typing import TYPE_CHECKING, Final
 
-from psdb_base.bson_codec import is_plain
-from psdb_base.diff import WrittenPathsGetter
-from psdb_base.extjson import document_line
+from psdb_base.documents.diff import WrittenPathsGetter
+from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import is_plain
+from psdb_base.encoding.extjson import document_line
 from psdb_base.limits import YIELD_DOCUMENTS
-from psdb_base.pausing import pausable
-from psdb_base.shard_keys import KeyPattern
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import pausable
+from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_store.indexes.index import Index
 from psdb_store.log import effects
 from psdb_store.records.change_set import ChangeSet, NotPlannableError, Version

@@ -11,15 +11,15 @@ from collections.abc import Iterable
 from itertools import repeat
 from typing import TYPE_CHECKING, Any, Self
 
-from psdb_base import order
-from psdb_base.bson_codec import decode, encode, is_plain
-from psdb_base.diff import WrittenPathsGetter, diff
+from psdb_base.documents import order
+from psdb_base.documents.diff import WrittenPathsGetter, diff
+from psdb_base.documents.values import MISSING, Document
+from psdb_base.encoding.bson_codec import decode, encode, is_plain
+from psdb_base.encoding.extjson import document_line, document_lines
 from psdb_base.errors import Code, MongoError
-from psdb_base.extjson import document_line, document_lines
-from psdb_base.pausing import LARGE_BYTES
-from psdb_base.session_id import SessionId
-from psdb_base.shard_keys import KeyPattern
-from psdb_base.values import MISSING, Document
+from psdb_base.identifiers.session_id import SessionId
+from psdb_base.scheduling.pausing import LARGE_BYTES
+from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_store.indexes.builds import keys_or_none
 from psdb_store.indexes.index import duplicate_key_error
 from psdb_store.indexes.maintenance import plan_change, plan_keys, reindex_batch

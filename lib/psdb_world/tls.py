@@ -13,7 +13,7 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from psdb_base.certificates import Certificate, Subject, membership, read_certificate
+from psdb_base.identifiers.certificates import Certificate, Subject, membership, read_certificate
 
 MODES: Final = ("disabled", "allowTLS", "preferTLS", "requireTLS")
 MEMBERSHIP: Final = ("keyFile", "sendKeyFile", "sendX509", "x509")

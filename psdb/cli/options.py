@@ -17,8 +17,8 @@ from psdb.cli.server_options import DEFAULT_PORTS, add_servers, add_up
 from psdb.cli.tool_options import add_tools
 from psdb.launch import first_user
 from psdb.launch.shape import Shape
+from psdb_base.documents.values import Document
 from psdb_base.limits import PROFILING_MODES
-from psdb_base.values import Document
 
 
 class Parser(argparse.ArgumentParser):

@@ -6,7 +6,7 @@ import argparse
 from typing import Any, Final
 
 from psdb.cli.passwords import KEY_PASSWORDS, REDACTED
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_world.tls import MEMBERSHIP, MODES, PROTOCOLS, TlsOptions
 
 _VALUE_FLAGS: Final = {

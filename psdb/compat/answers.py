@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from psdb.compat.cases import Scan, Step, Topology, View
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 
 _DEPLOYMENT_FIELDS: Final = frozenset(
     {"$clusterTime", "$configTime", "$topologyTime", "electionId", "ok", "opTime", "operationTime"}

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 
 DATABASE: Final = "psdb_compat"
 """The only database that cases modify."""

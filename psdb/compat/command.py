@@ -16,7 +16,7 @@ from psdb.compat.replay import Score, replay
 from psdb.compat.report import describe, score_table
 from psdb.compat.runner import Runner, SetupError
 from psdb.tools.connecting import arguments
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 
 _PROGRAM: Final = "psdb compat"
 _SELECT_MS: Final = 5000

@@ -13,7 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from psdb.compat.cases import Answers, Case, Leeway, Scan, Step, View
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 
 _ROUNDING_TOLERANCE: Final = 1e-9
 _RESULT_LISTS: Final = ("documents", "results", "values")

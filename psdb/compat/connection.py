@@ -12,7 +12,7 @@ from pymongo.client_session import ClientSession
 
 from psdb.compat.answers import answer_of, value_at
 from psdb.compat.cases import DATABASE, Answers, Case, Step, Topology, View
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 
 CODEC: Final[CodecOptions[Document]] = CodecOptions(
     datetime_conversion=DatetimeConversion.DATETIME_MS,

@@ -10,7 +10,7 @@ from pymongo import MongoClient
 
 from psdb.compat.cases import DATABASE, Answers, Case, Collection, Effect, Topology
 from psdb.compat.connection import Connection
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 
 _CONCURRENT_READS: Final = 12
 

@@ -16,7 +16,7 @@ from psdb.dashboard.admin import (
 )
 from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.sessions import Session
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 
 LONG_POLL_SECONDS: Final = 10.0
 

@@ -14,8 +14,8 @@ from psdb.dashboard.editing import document_key
 from psdb.dashboard.index_advice import suggest_indexes
 from psdb.dashboard.queries import QUERY_MS, Query, query_of
 from psdb.dashboard.sessions import Session
-from psdb_base import bson_codec
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 
 PAGE_DOCUMENTS: Final = 25
 PAGE_DOCUMENTS_MAX: Final = 100

@@ -11,7 +11,7 @@ from pymongo.database import Database
 
 from psdb.dashboard.timeline import event
 from psdb.tools import topology
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 
 COLLECTIONS_MAX: Final = 50
 CHUNKS_MAX: Final = 2000

@@ -19,7 +19,7 @@ from bson.decimal128 import Decimal128
 from psdb.dashboard.document_text import format_value
 from psdb.dashboard.queries import Query, query_of
 from psdb.dashboard.sessions import Session
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 
 BARS_MAX: Final = 24
 SAMPLE: Final = 200

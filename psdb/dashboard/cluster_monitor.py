@@ -17,7 +17,7 @@ from psdb.dashboard.operation_rows import APP_NAME, without_router_copies
 from psdb.dashboard.server_monitor import KINDS, POLL_SECONDS, OwnReadCounter, ServerMonitor
 from psdb.dashboard.timeline import EVENTS_KEPT
 from psdb.tools import topology
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 
 POINTS_KEPT: Final = 300
 """The number of chart points kept, one per second."""

@@ -16,8 +16,8 @@ from psdb.dashboard.document_text import format_value
 from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.queries import QUERY_MS, collection_of, exact, parse_field, required_text
 from psdb.dashboard.sessions import Session
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code
-from psdb_base.values import Document
 
 _SIZES: Final = ("count", "size", "avgObjSize", "storageSize", "nindexes", "totalIndexSize")
 _UNAVAILABLE: Final = (

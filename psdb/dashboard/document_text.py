@@ -18,7 +18,7 @@ from bson.regex import Regex
 from psdb.dashboard.errors import BadRequestError
 from psdb.tools.transfer.extended_json.values import JsonSyntaxError, parse_either
 from psdb.tools.transfer.extended_json.writer import to_json
-from psdb_base import bson_codec
+from psdb_base.encoding import bson_codec
 
 _IDENTIFIER: Final = re.compile(r"[$A-Za-z_][\w$]*", re.ASCII)
 _CONSTRUCTORS: Final = {Decimal128: "Decimal128", ObjectId: "ObjectId"}

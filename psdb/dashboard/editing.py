@@ -20,8 +20,8 @@ from psdb.dashboard.sessions import Session
 from psdb.tools.transfer.importing.rejections import describe_rejection
 from psdb.tools.transfer.raw_documents import encode_document, raw_document
 from psdb.tools.transfer.tables.field_paths import value_at
-from psdb_base import bson_codec
-from psdb_base.values import MISSING, Document
+from psdb_base.documents.values import MISSING, Document
+from psdb_base.encoding import bson_codec
 
 EDITABLE_BYTES_MAX: Final = 400_000
 _CONFLICT: Final = "the document has changed since you opened it; copy your edits and reopen it"

@@ -17,7 +17,7 @@ from psdb.tools.transfer.exporting.exporter import export_documents
 from psdb.tools.transfer.importing.loader import LoadResult, load
 from psdb.tools.transfer.importing.reader import read_input
 from psdb.tools.transfer.options import ExportOptions, ReadOptions, WriteOptions, split_names
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 
 UPLOAD_BYTES_MAX: Final = 256 * 2**20
 """The limit of an uploaded file, before and after decompression."""

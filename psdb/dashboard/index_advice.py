@@ -9,7 +9,7 @@ from typing import Any, Final
 from bson.regex import Regex
 
 from psdb.dashboard.document_text import format_value
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 
 _FIELDS_MAX: Final = 6
 _EQUALITY: Final = frozenset({"$all", "$eq", "$in"})

@@ -8,9 +8,9 @@ from typing import Final
 
 from psdb.dashboard.document_text import format_value
 from psdb.dashboard.index_advice import suggest_indexes
-from psdb_base import extjson
+from psdb_base.documents.values import Document
+from psdb_base.encoding import extjson
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 
 APP_NAME: Final = "psdb dashboard"
 MONITORING_COMMANDS: Final = frozenset(

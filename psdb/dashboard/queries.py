@@ -15,8 +15,8 @@ from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.sessions import Session
 from psdb.tools.notation import NotationError, parse
 from psdb.tools.transfer.raw_documents import RAW_OPTIONS
-from psdb_base import bson_codec
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 
 QUERY_MS: Final = 10_000
 _WRITING_STAGES: Final = frozenset({"$merge", "$out"})
@@ -46,7 +46,7 @@ def raw_collection(collection: Collection[Any]) -> Collection[Any]:
 
 
 def exact(value: Any) -> Any:
-    """Convert a value from PyMongo's types to those of `psdb_base.values`."""
+    """Convert a value from PyMongo's types to those of `psdb_base.documents.values`."""
     return bson_codec.decode(bson.encode({"": value}))[""]
 
 

@@ -15,8 +15,8 @@ from psdb.dashboard.document_text import format_value
 from psdb.dashboard.queries import QUERY_MS, Query, collection_of, exact, parse_pipeline
 from psdb.dashboard.sessions import Session
 from psdb.tools.constructors import CONSTRUCTORS
-from psdb_base import bson_codec
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 
 _SAMPLE_DOCUMENTS: Final = 200
 _SAMPLE_BYTES: Final = 4_000_000

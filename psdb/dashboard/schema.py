@@ -12,7 +12,7 @@ from psdb.dashboard.charting import field_name, is_finite_number, to_float
 from psdb.dashboard.document_text import format_value
 from psdb.dashboard.queries import query_of
 from psdb.dashboard.sessions import Session
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_query.describe import type_name
 
 SAMPLE: Final = 1000

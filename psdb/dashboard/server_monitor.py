@@ -34,8 +34,8 @@ from psdb.dashboard.operation_rows import (
 )
 from psdb.dashboard.timeline import ServerHistory
 from psdb.tools import topology
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code
-from psdb_base.values import Document
 
 POLL_SECONDS: Final = 1.0
 SLOW_KEPT: Final = 200

@@ -21,8 +21,8 @@ from psdb.cli.messages import error_summary
 from psdb.dashboard.cluster_monitor import ClusterMonitor
 from psdb.dashboard.errors import BadRequestError, LoginRequiredError
 from psdb.dashboard.operation_rows import APP_NAME
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code
-from psdb_base.values import Document
 
 SESSIONS_MAX: Final = 16
 IDLE_SECONDS: Final = 30 * 60

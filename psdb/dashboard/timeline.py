@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from bson.datetime_ms import DatetimeMS
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 
 EVENTS_KEPT: Final = 100
 

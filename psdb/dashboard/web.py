@@ -24,8 +24,8 @@ from psdb.dashboard.origins import OriginPolicy
 from psdb.dashboard.sessions import Session, Sessions
 from psdb.tools.transfer.errors import TransferError
 from psdb.tools.transfer.importing.rejections import describe_rejection
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 
 BODY_BYTES_MAX: Final = 1_000_000
 _BLOCK_BYTES: Final = 2**16

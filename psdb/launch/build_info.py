@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from psdb_base.documents.values import Document
 from psdb_base.limits import MONGODB_VERSION
-from psdb_base.values import Document
 from psdb_base.version import PSDB_VERSION
 
 

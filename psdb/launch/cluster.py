@@ -11,8 +11,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from psdb.launch.local_router import LOCAL_ROUTER_COMMANDS, LocalRouter
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_configsvr.server import ConfigServer
 from psdb_router.commands.table import ROUTER_COMMANDS
 from psdb_router.server import Router

@@ -14,9 +14,9 @@ from typing import Final, TypeAlias, TypeVar
 
 from psdb.launch import first_user
 from psdb.launch.layout import Layout, Process
-from psdb_base.addresses import split_address
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
+from psdb_base.identifiers.addresses import split_address
 from psdb_wire.handshake import Handshake, client_handshake
 from psdb_wire.pool import ConnectionPool
 from psdb_world.ports import Network

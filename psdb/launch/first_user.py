@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import Final, TypeAlias
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 
 AdminCommand: TypeAlias = Callable[[Document], Awaitable[Document]]
 """Runs a command on the `admin` database."""

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_server.diagnostics.prometheus import exposition
 from psdb_server.node import Node
 from psdb_wire.channel import LocalChannel

@@ -22,9 +22,9 @@ from psdb.dashboard import child as dashboard
 from psdb.launch import access_warning, activity, data_directory, first_user, roster
 from psdb.launch.build_info import build_info
 from psdb.launch.key_file import KeyFileError, read_keys
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.pausing import LargeDocuments, Pause
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import LargeDocuments, Pause
 from psdb_server.diagnostics.process_info import memory_total_bytes
 from psdb_server.diagnostics.stall_log import logging_stalls
 from psdb_server.node import Node

@@ -20,7 +20,7 @@ from psdb.launch.build_info import build_info
 from psdb.launch.imports import importing_server
 from psdb.mongod import daemon
 from psdb.mongod.command_line import parse_process_flags, server_options
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 
 if TYPE_CHECKING:
     import asyncio

@@ -15,7 +15,7 @@ from psdb.cli.progress import Progress
 from psdb.launch.data_directory import DirectoryError
 from psdb.recovery import backup_files, replay, restored_layout
 from psdb.recovery.times import Limit
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_store.engine import Engine
 from psdb_store.files import manifest as manifests
 from psdb_store.files.inventory import JOURNAL, RESTORING, Inventory

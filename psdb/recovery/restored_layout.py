@@ -10,8 +10,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from psdb.launch.layout import HOST, Layout, Process
-from psdb_base.addresses import split_address
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.identifiers.addresses import split_address
 from psdb_world.real import real_world
 
 

@@ -22,7 +22,7 @@ from psdb.cli.columns import columns
 from psdb.shell.lambdas import compile_filter
 from psdb.tools import status
 from psdb.tools.notation import NotationError, parse
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 
 RESULTS_MAX: Final = 20
 

@@ -15,7 +15,7 @@ from typing import Any, Final
 from bson.errors import BSONError
 from bson.objectid import ObjectId
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 
 
 def _date(

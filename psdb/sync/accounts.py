@@ -15,8 +15,8 @@ from pymongo.errors import OperationFailure
 from psdb.sync import catalog
 from psdb.sync.deployment import Deployment, write_failure
 from psdb.sync.errors import SyncError, rejection
-from psdb_base import bson_codec
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 
 _KINDS: Final = ("role", "user")
 

@@ -14,10 +14,11 @@ from pymongo.errors import OperationFailure
 
 from psdb.sync.deployment import Deployment
 from psdb.sync.errors import CreationError, rejection
-from psdb_base import bson_codec, collection_definitions
+from psdb_base import collection_definitions
 from psdb_base.collection_definitions import INTERNAL_DATABASES, Definition
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code
-from psdb_base.values import Document
 
 
 def namespaces(deployment: Deployment) -> dict[str, bool]:

@@ -20,9 +20,9 @@ from pymongo.database import Database
 from pymongo.errors import OperationFailure
 
 from psdb.sync.errors import SyncError
-from psdb_base import bson_codec
 from psdb_base.collection_definitions import durable
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 
 RAW_CODEC: Final[CodecOptions[RawBSONDocument]] = CodecOptions(
     document_class=RawBSONDocument, datetime_conversion=DatetimeConversion.DATETIME_AUTO

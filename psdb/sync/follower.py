@@ -15,8 +15,8 @@ from psdb.sync.deployment import Deployment
 from psdb.sync.errors import SyncError, rejection
 from psdb.sync.transfer import BATCH_DOCUMENTS, Change, Transfer, key_bytes
 from psdb_base.collection_definitions import INTERNAL_DATABASES
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code
-from psdb_base.values import Document
 
 _AWAIT_MS: Final = 200
 _STEP_SECONDS_MAX: Final = 1.0

@@ -23,8 +23,8 @@ from typing import Any, Final
 
 from bson import Binary, Code, DatetimeMS, Decimal128, ObjectId, Regex, Timestamp
 
-from psdb_base import decimal_bits
-from psdb_base.values import DBPointer, RawRegex, Symbol
+from psdb_base.documents.values import DBPointer, RawRegex, Symbol
+from psdb_base.encoding import decimal_bits
 
 _ROUNDS: Final = 10
 _CHUNK: Final = 64

@@ -9,7 +9,7 @@ from typing import Any
 from psdb.sync.errors import SyncError
 from psdb.sync.job import Job
 from psdb.sync.masking import Masker
-from psdb_base import bson_codec
+from psdb_base.encoding import bson_codec
 
 
 class Selection:

@@ -31,10 +31,12 @@ from psdb.sync.deployment import RAW_CODEC, Deployment, write_failure
 from psdb.sync.errors import SyncError, rejection
 from psdb.sync.job import CollectionProgress, Job
 from psdb.sync.selection import Selection
-from psdb_base import bson_codec, collection_definitions, order
+from psdb_base import collection_definitions
 from psdb_base.collection_definitions import Definition
+from psdb_base.documents import order
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code
-from psdb_base.values import Document
 
 T = TypeVar("T")
 

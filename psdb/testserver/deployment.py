@@ -19,10 +19,10 @@ from psdb.launch.fork_server import Child, Launcher
 from psdb.launch.layout import Layout, Process
 from psdb.launch.shape import MEMBERS_MAX, Shape
 from psdb.testserver.ports import Ports
-from psdb_base.addresses import split_address
 from psdb_base.collection_definitions import INTERNAL_DATABASES
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
+from psdb_base.identifiers.addresses import split_address
 from psdb_wire.handshake import client_handshake
 from psdb_wire.pool import ConnectionPool
 from psdb_world.application_clock import ApplicationClock

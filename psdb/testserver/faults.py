@@ -16,9 +16,9 @@ from typing import Any, Final, TypeAlias
 from msgspec import Struct
 
 from psdb.testserver.deployment import REPLICA_SET, Deployment, DeploymentError
-from psdb_base.bson_codec import decode
+from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import decode
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 
 MOVE_SECONDS_MAX: Final = 120.0
 CONFIG: Final = "config"

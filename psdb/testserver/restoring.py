@@ -15,10 +15,10 @@ from typing import Any, Final
 from msgspec import Struct, field
 
 from psdb.testserver.snapshots import Client, SavedCollection, Snapshot
-from psdb_base import order
-from psdb_base.bson_codec import decode, encode
+from psdb_base.documents import order
+from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import decode, encode
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 
 ORDERED_DOCUMENTS_MAX: Final = 1000
 """A collection up to this size is refilled after a deletion, which keeps its natural order."""

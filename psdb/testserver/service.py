@@ -22,8 +22,8 @@ from psdb.testserver import restoring, snapshots
 from psdb.testserver.deployment import Deployment, DeploymentError, Spec
 from psdb.testserver.faults import FaultInjector
 from psdb.testserver.ports import Ports
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_world import lifeline
 from psdb_world.futures import shield
 from psdb_world.platforms import system

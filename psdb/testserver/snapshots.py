@@ -13,10 +13,10 @@ from typing import Any, Final
 from msgspec import Struct, field
 
 from psdb.testserver.deployment import START_SECONDS_MAX, Deployment
-from psdb_base import order
-from psdb_base.bson_codec import encode
 from psdb_base.collection_definitions import INTERNAL_DATABASES
-from psdb_base.values import Document
+from psdb_base.documents import order
+from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import encode
 
 _SYSTEM_PREFIX: Final = "system."
 

@@ -6,8 +6,8 @@ from collections.abc import Iterable
 from typing import Final
 from urllib.parse import parse_qsl, unquote_plus
 
-from psdb_base.addresses import split_address
 from psdb_base.errors import MongoError
+from psdb_base.identifiers.addresses import split_address
 
 _SCHEME: Final = "mongodb://"
 _OPTIONS: Final = {

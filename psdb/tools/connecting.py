@@ -8,7 +8,7 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any
 
 from psdb.cli.tls_options import client_arguments
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 
 if TYPE_CHECKING:
     from pymongo import MongoClient

@@ -15,8 +15,8 @@ from psdb.cli.exit_codes import EXIT_FAILED
 from psdb.cli.messages import error_summary, print_error, print_line
 from psdb.launch.cluster_setup import BootstrapTimeoutError, SetupSteps
 from psdb.tools.connecting import direct_client
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 
 _POLL_SECONDS: Final = 0.2
 _SERVER_SELECTION_MS: Final = 2000

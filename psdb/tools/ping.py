@@ -10,9 +10,9 @@ from collections.abc import Callable
 from functools import partial
 
 from psdb.tools.connecting import context
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_wire.frames import FrameReader, build_op_msg, parse
 
 

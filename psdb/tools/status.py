@@ -20,7 +20,7 @@ from psdb.cli.messages import error_summary, format_duration, print_error, print
 from psdb.launch import access_warning
 from psdb.tools import topology
 from psdb.tools.connecting import direct_client
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_base.version import PSDB_VERSION
 
 _TIMEOUT_MS: Final = 2000

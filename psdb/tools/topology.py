@@ -8,7 +8,7 @@ from pymongo import MongoClient, ReadPreference
 from pymongo.database import Database
 from pymongo.errors import OperationFailure
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 
 IN_PROCESS: Final = "in-process:"
 """The address prefix of a server that runs inside the router's process."""

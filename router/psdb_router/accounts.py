@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_router.servers.shards import Shard
 from psdb_server.auth.accounts import Account, EffectiveRoles, Name, names_in
 from psdb_server.auth.role_documents import read_privileges

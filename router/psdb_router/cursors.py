@@ -11,9 +11,9 @@ from typing import NamedTuple
 
 from bson.int64 import Int64
 
+from psdb_base.documents.values import Document
+from psdb_base.identifiers.session_id import SessionId
 from psdb_base.limits import CURSOR_IDLE_SECONDS_MAX
-from psdb_base.session_id import SessionId
-from psdb_base.values import Document
 from psdb_router.servers.shards import Shard
 from psdb_server.dispatch.replies import read_cursor
 from psdb_server.sessions.cursors import Cursors

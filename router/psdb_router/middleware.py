@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from psdb_base import bson_codec
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_router.pins import Pins
 from psdb_router.transactions.sessions import (

@@ -16,9 +16,9 @@ from typing import Final
 from bson.datetime_ms import DatetimeMS
 from bson.timestamp import Timestamp
 
-from psdb_base import bson_codec
-from psdb_base.shard_versions import RoutingMetadata
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
+from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query import steps
 from psdb_router.servers.messages import decoded, observe_cluster_time
 from psdb_router.servers.shards import Shard

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 from bson.datetime_ms import DatetimeMS
 from bson.timestamp import Timestamp
 
-from psdb_base.pausing import pausable
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import CompileContext, Env, make_env
 from psdb_server.auth.grants import user_roles
 from psdb_server.dispatch.operations import Operation

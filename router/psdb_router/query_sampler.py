@@ -7,9 +7,9 @@ from typing import Final
 
 from bson.binary import Binary
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_router.servers.messages import STATEMENT_FIELDS
 from psdb_router.servers.shards import Shard
 from psdb_server.arguments.generic import GENERIC_FIELDS

@@ -10,10 +10,10 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.session_id import SessionId
-from psdb_base.shard_versions import RoutingMetadata
-from psdb_base.values import Document
+from psdb_base.identifiers.session_id import SessionId
+from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_router.accounts import RoutedAccounts
 from psdb_router.catalog.routing_table import RoutingTable
 from psdb_router.cursors import CursorDirectory, CursorOwners

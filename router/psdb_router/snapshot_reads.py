@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from bson.timestamp import Timestamp
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_server.dispatch.command import Request
 from psdb_world.hybrid_clock import HybridClock
 

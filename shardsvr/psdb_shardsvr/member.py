@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
+from psdb_base.documents.values import Document
+from psdb_base.identifiers.session_id import SessionId
 from psdb_base.limits import PROFILING_MODES
-from psdb_base.session_id import SessionId
-from psdb_base.shard_versions import RoutingMetadata
-from psdb_base.values import Document
+from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_server.dispatch.command_table import CommandTable
 from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.templates import FastPath, RequestTemplate

@@ -10,8 +10,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from sim.client import ConnectionLost
 from sim.cluster import SimNode
 from sim.replica_workload import DB, Worker

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from sim.workload import DB, Session, State, Worker, expect
 
 GROUP_DOCUMENTS = 30

@@ -16,9 +16,9 @@ from typing import Any, cast
 from bson.binary import Binary
 from bson.int64 import Int64
 
-from psdb_base.bson_codec import decode, encode
+from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import decode, encode
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_wire.channel import check_reply
 from psdb_wire.frames import MORE_TO_COME, FrameReader, build_op_msg, parse
 from psdb_world.ports import Network

@@ -8,8 +8,8 @@ from typing import Any
 
 from bson.int64 import Int64
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from sim.client import ConnectionLost, SimClient, statement_errors
 from sim.network import Fabric
 

@@ -19,8 +19,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from psdb_shardsvr.member import Member
 from psdb_world.ports import World

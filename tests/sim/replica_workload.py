@@ -7,8 +7,8 @@ import random
 from collections.abc import Callable
 from typing import Any
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from sim.client import ConnectionLost
 from sim.linearizable import Operation, is_linearizable
 from sim.replica_client import UNKNOWN, SetClient

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_shardsvr.resharding.recipient import PREFIX
 from sim.replica_workload import DB, Worker
 from sim.sharded import BAD_CHANGES, Mover, RouterClient, ShardedScenario

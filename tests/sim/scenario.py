@@ -19,8 +19,8 @@ from collections.abc import Callable, Coroutine, Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_store.options import StoreOptions
 from sim.bulk_and_ddl_workload import Bulk, Multiplier, Namer
 from sim.client import ConnectionLost, SimClient

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from sim.replica_workload import DB, ClientHistory, Worker
 from sim.sharded import SHARDED, TOKEN_KEYS, Mover, ShardedScenario
 from sim.sharded_transfers import ShardedAuditor, ShardedTransfers

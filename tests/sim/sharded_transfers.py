@@ -10,8 +10,8 @@ import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from sim.client import ConnectionLost, SimClient
 from sim.replica_workload import DB, MAJORITY, ClientHistory, Worker
 from sim.transaction_workload import TRANSIENT, Transfers, check_total

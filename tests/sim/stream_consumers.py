@@ -14,9 +14,9 @@ from typing import Any
 
 from bson.int64 import Int64
 
-from psdb_base import resume_tokens
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
+from psdb_base.identifiers import resume_tokens
 from psdb_world.hybrid_clock import timestamp_to_int
 from sim import sharded
 from sim.client import ConnectionLost

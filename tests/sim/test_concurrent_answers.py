@@ -19,7 +19,7 @@ from support.thresholds import shrunk
 pytestmark = pytest.mark.slow
 EARLY_YIELDS = {
     "psdb_base.limits.YIELD_DOCUMENTS": 1,
-    "psdb_base.pausing.PAUSE_STEPS": 100,
+    "psdb_base.scheduling.pausing.PAUSE_STEPS": 100,
     "psdb_shardsvr.planning.execution.SLICE_MAX": 4,
     "psdb_shardsvr.writes.units.DOCUMENTS_MAX": 2,
 }
@@ -135,7 +135,7 @@ async def test_validate_reports_duplicate_keys(db):
 
 
 @pytest.mark.parametrize("limit", [1, 2, 3])
-@racing(thresholds=EARLY_YIELDS | {"psdb_base.pausing.LARGE_BYTES": 10_000})
+@racing(thresholds=EARLY_YIELDS | {"psdb_base.scheduling.pausing.LARGE_BYTES": 10_000})
 async def test_a_delete_that_times_out_leaves_an_index_build_intact(db, limit):
     await db.insert([{"_id": "big", "u": list(range(20_000))}])
     await db.insert({"_id": n, "u": -n} for n in range(1, 300))

@@ -11,8 +11,8 @@ from bson.binary import Binary
 from bson.timestamp import Timestamp
 from msgspec.structs import replace
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_configsvr import server
 from psdb_configsvr.catalog import routing, store
 from psdb_configsvr.ddl import refine_key, shard_collection

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_configsvr.ddl import drop_database
 from sim.client import ConnectionLost
 from sim.cluster import SimCluster

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from bson.binary import Binary
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from sim.cluster import SimCluster
 from sim.script import play
 from support.slices import sample

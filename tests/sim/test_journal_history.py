@@ -8,7 +8,7 @@ from typing import Any
 import orjson
 from bson.datetime_ms import DatetimeMS
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from psdb_shardsvr.member import Member
 from sim.cluster import SHARD_ADDRESS, SimCluster, SimNode

@@ -8,8 +8,8 @@ from typing import Any
 import orjson
 import pytest
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_shardsvr.commands.cluster import replication
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from psdb_shardsvr.member import Member

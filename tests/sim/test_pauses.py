@@ -9,7 +9,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from psdb_base import bson_codec, pausing
+from psdb_base.encoding import bson_codec
+from psdb_base.scheduling import pausing
 from psdb_shardsvr.fast_path import commands
 from psdb_shardsvr.migration import copies, orphans, recipient
 from psdb_shardsvr.replication.consensus import storage_queue

@@ -6,9 +6,9 @@ import asyncio
 
 import pytest
 
-from psdb_base.bson_codec import encode
+from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_wire.frames import CHECKSUM_PRESENT, MORE_TO_COME, build_op_msg
 from sim.cluster import SimCluster
 from sim.script import play

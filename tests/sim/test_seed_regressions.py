@@ -9,8 +9,8 @@ import pytest
 from bson.binary import Binary
 from bson.int64 import Int64
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query.context import CompileContext
 from psdb_query.filters import compile_filter
 from psdb_shardsvr.writes.upsert_retry import should_retry

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_configsvr import server
 from psdb_configsvr.catalog import routing, store
 from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase

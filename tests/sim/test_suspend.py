@@ -6,7 +6,7 @@ import asyncio
 
 from bson.int64 import Int64
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from sim.cluster import SimCluster, SimNode
 from sim.replicas import SimReplicas, set_of
 from sim.script import play

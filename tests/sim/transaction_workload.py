@@ -13,8 +13,8 @@ from typing import Any
 
 from bson.int64 import Int64
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from sim.client import ConnectionLost
 from sim.histories import Appends, check
 from sim.replica_client import UNKNOWN, SetClient

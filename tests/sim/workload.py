@@ -12,8 +12,8 @@ import random
 from collections.abc import Callable
 from typing import Any
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from sim.client import ConnectionLost, SimClient, statement_errors
 from sim.loop import SimulationError
 

@@ -17,7 +17,8 @@ import pytest
 from msgspec import structs
 
 from psdb.launch.cluster import LocalCluster
-from psdb_base import bson_codec, order
+from psdb_base.documents import order
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
 from psdb_wire.channel import LocalChannel
 from psdb_world.real import real_world

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from psdb_base import bson_codec
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
 from psdb_query.context import CompileContext, make_env
 from psdb_query.pipeline_compiler import compile_pipeline

@@ -77,7 +77,7 @@ class World:
         self.index_lookups = 0
         self.written: list[Any] = []
 
-    async def checkpoint(self, documents: int) -> None:
+    async def yield_point(self, documents: int) -> None:
         self.counted += documents
 
     def foreign(self, database: str, collection: str) -> MemoryForeign:

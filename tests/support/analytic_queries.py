@@ -13,7 +13,7 @@ from typing import Any
 from bson import Binary, Decimal128, Int64, MaxKey, MinKey, ObjectId, Regex, Timestamp
 from bson.datetime_ms import DatetimeMS
 
-from psdb_base.values import UNDEFINED, Symbol
+from psdb_base.documents.values import UNDEFINED, Symbol
 
 WORDS = ["", "a", "b", "ab", "Ab", "a\0", "é", "z" * 8, "z" * 9, "lamp of steel, " * 3]
 IDS = [ObjectId(bytes([n]) * 12) for n in (0, 1, 0x80, 0xFF)]

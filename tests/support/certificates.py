@@ -10,7 +10,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
 
-from psdb_base.certificates import _SHORT_NAMES
+from psdb_base.identifiers.certificates import _SHORT_NAMES
 
 
 @dataclass(frozen=True)

@@ -14,8 +14,8 @@ from bson.datetime_ms import DatetimeMS
 from bson.decimal128 import Decimal128
 from bson.timestamp import Timestamp
 
+from psdb_base.documents.values import MISSING
 from psdb_base.errors import MongoError
-from psdb_base.values import MISSING
 from psdb_query.context import CompileContext, make_env
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import compile_expression

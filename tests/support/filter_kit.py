@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from bson.datetime_ms import DatetimeMS
 
-from psdb_base.bson_codec import encode, is_plain
+from psdb_base.encoding.bson_codec import encode, is_plain
 from psdb_base.errors import MongoError
 from psdb_query.columnar.column import Column, batch_of
 from psdb_query.columnar.fallback import attempt

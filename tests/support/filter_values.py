@@ -15,7 +15,7 @@ from bson.objectid import ObjectId
 from bson.regex import Regex
 from bson.timestamp import Timestamp
 
-from psdb_base.values import MISSING, UNDEFINED, DBPointer, Symbol
+from psdb_base.documents.values import MISSING, UNDEFINED, DBPointer, Symbol
 
 OID1: Final = ObjectId("000000000000000000000001")
 OID2: Final = ObjectId("000000000000000000000002")

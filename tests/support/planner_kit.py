@@ -6,8 +6,9 @@ from typing import Any
 
 from bson.datetime_ms import DatetimeMS
 
-from psdb_base import bson_codec, order
-from psdb_base.values import MISSING, Document
+from psdb_base.documents import order
+from psdb_base.documents.values import MISSING, Document
+from psdb_base.encoding import bson_codec
 from psdb_query.context import CompileContext, Env, make_env
 from psdb_query.filters import compile_filter
 from psdb_query.projection import compile_projection

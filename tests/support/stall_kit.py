@@ -10,7 +10,7 @@ from bson import Binary, Int64
 from msgspec.structs import replace
 
 from psdb.launch.cluster import LocalCluster
-from psdb_base.bson_codec import decode, encode
+from psdb_base.encoding.bson_codec import decode, encode
 from psdb_server.node import Node
 from psdb_wire.channel import LocalChannel
 from psdb_wire.frames import build_op_msg, parse

@@ -8,10 +8,10 @@ import re
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
-from psdb_base.bson_codec import decode, encode
-from psdb_base.order import key
-from psdb_base.session_id import SessionId
-from psdb_base.values import Document
+from psdb_base.documents.order import key
+from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import decode, encode
+from psdb_base.identifiers.session_id import SessionId
 from psdb_store.engine import Engine, StoreOptions
 from psdb_store.indexes.builds import check_index
 from psdb_store.records.collection import Collection

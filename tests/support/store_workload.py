@@ -17,9 +17,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from psdb_base.bson_codec import encode
+from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import Code, MongoError
-from psdb_base.session_id import SessionId
+from psdb_base.identifiers.session_id import SessionId
 from psdb_store.engine import Engine
 from psdb_store.log.entry import SessionPart
 from psdb_store.records.collection import Collection

@@ -1,7 +1,7 @@
 """Hypothesis strategies for BSON values and documents.
 
-`bson_values()` covers every type of `psdb_base.values` and favors edge cases. `plain_values()`
-omits the values that Extended JSON cannot represent exactly.
+`bson_values()` covers every type of `psdb_base.documents.values` and favors edge cases.
+`plain_values()` omits the values that Extended JSON cannot represent exactly.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from bson.objectid import ObjectId
 from bson.timestamp import Timestamp
 from hypothesis import strategies as st
 
-from psdb_base.exact_codec import make_regex
-from psdb_base.values import UNDEFINED, DBPointer, RawRegex, Symbol
+from psdb_base.documents.values import UNDEFINED, DBPointer, RawRegex, Symbol
+from psdb_base.encoding.exact_codec import make_regex
 
 INT32 = (-(2**31), 2**31 - 1)
 INT64 = (-(2**63), 2**63 - 1)
@@ -176,7 +176,7 @@ def _nested(scalars: st.SearchStrategy[Any], field_names: st.SearchStrategy[str]
 
 @functools.cache  # Hypothesis takes a second to validate a recursive strategy
 def bson_values() -> st.SearchStrategy[Any]:
-    """Any BSON value of `psdb_base.values`, nested ones included."""
+    """Any BSON value of `psdb_base.documents.values`, nested ones included."""
     return _nested(plain_scalars() | rare_scalars(), names())
 
 

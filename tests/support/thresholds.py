@@ -29,23 +29,23 @@ LARGE = (60, 150, 600)
 STEPS = (5, 40, 400)
 
 _BY_MODULE = {
-    "psdb_base.batching": {"_PIECE_BYTES": SIZES, "_PIECE_DOCUMENTS_MIN": FEW},
-    "psdb_base.bson_codec": {"_CROWDED_BYTES": LARGE, "_CROWDED_CONTAINERS": FEW},
-    "psdb_base.exact_codec": {"_PACE_BYTES": SIZES},
-    "psdb_base.extjson": {"_SEPARATE_LINE_BYTES": SIZES},
-    "psdb_base.large_requests": {"_RETAINED_MAX": FEW},
+    "psdb_base.scheduling.batching": {"_PIECE_BYTES": SIZES, "_PIECE_DOCUMENTS_MIN": FEW},
+    "psdb_base.encoding.bson_codec": {"_CROWDED_BYTES": LARGE, "_CROWDED_CONTAINERS": FEW},
+    "psdb_base.encoding.exact_codec": {"_PACE_BYTES": SIZES},
+    "psdb_base.encoding.extjson": {"_SEPARATE_LINE_BYTES": SIZES},
+    "psdb_base.scheduling.large_requests": {"_RETAINED_MAX": FEW},
     "psdb_base.limits": {"YIELD_BYTES": SIZES, "YIELD_DOCUMENTS": FEW},
-    "psdb_base.order": {"_SHARED_FIELDS_MAX": FEW},
-    "psdb_base.paced_sort": {"RUN": SEVERAL, "_SAMPLES_PER_RUN": FEW},
-    "psdb_base.pausing": {
+    "psdb_base.documents.order": {"_SHARED_FIELDS_MAX": FEW},
+    "psdb_base.scheduling.paced_sort": {"RUN": SEVERAL, "_SAMPLES_PER_RUN": FEW},
+    "psdb_base.scheduling.pausing": {
         "CHUNK": (2, 8, 32),
         "LARGE_BYTES": LARGE,
         "LONG_SCAN_BYTES": LARGE,
         "PAUSE_STEPS": STEPS,
         "_CALLS_PER_COUNT": FEW,
     },
-    "psdb_base.raw_fields": {"_DECODED_BYTES_PER_FIELD": FEW, "_SHORT_VALUE_BYTES": FEW},
-    "psdb_base.wide_documents": {"_PIECE_BYTES": LARGE, "_WINDOW_BYTES": (32, 64)},
+    "psdb_base.encoding.raw_fields": {"_DECODED_BYTES_PER_FIELD": FEW, "_SHORT_VALUE_BYTES": FEW},
+    "psdb_base.encoding.wide_documents": {"_PIECE_BYTES": LARGE, "_WINDOW_BYTES": (32, 64)},
     "psdb_query.accumulators.sums": {"_FEW_GROUPS": FEW, "_PENDING_MAX": FEW},
     "psdb_query.bounds.ranges": {"RANGES_MAX": FEW},
     "psdb_query.columnar.accumulators": {"_DOUBLE_PARTS_MAX": FEW},

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 from psdb.tools.transfer.exporting.exporter import export_documents
 from psdb.tools.transfer.importing.reader import read_input
 from psdb.tools.transfer.options import ExportOptions, ReadOptions
-from psdb_base import bson_codec
+from psdb_base.encoding import bson_codec
 
 
 class Imported(NamedTuple):

@@ -11,9 +11,10 @@ from bson.datetime_ms import DatetimeMS
 from bson.objectid import ObjectId
 from bson.timestamp import Timestamp
 
-from psdb_base import bson_codec, order
+from psdb_base.documents import order
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_query.context import DEFAULT_CONTEXT, Env, make_env
 from psdb_query.updates import compile_update
 

@@ -15,8 +15,8 @@ from typing import Final
 
 from bson.timestamp import Timestamp
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_configsvr.balancer.policy import Move, Placement, plan
 from psdb_configsvr.catalog import chunks
 from psdb_configsvr.catalog.context import ClusterContext

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, TypeAlias
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_configsvr.catalog import chunks, zones
 from psdb_configsvr.catalog.store import CatalogStore
 

@@ -15,9 +15,9 @@ from bson.binary import Binary
 from bson.datetime_ms import DatetimeMS
 from bson.timestamp import Timestamp
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_keys import KeyPattern
-from psdb_base.values import Document
+from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_configsvr.catalog.store import CatalogStore, Changes
 
 CHUNK_BYTES_DEFAULT: Final = 128 * 2**20

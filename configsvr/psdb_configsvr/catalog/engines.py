@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.store import CatalogStore
 from psdb_server.auth.client_login import LOGINS, client_host

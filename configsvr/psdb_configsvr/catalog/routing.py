@@ -8,8 +8,8 @@ from typing import Final
 
 from bson.binary import Binary
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_configsvr.catalog.store import COORDINATORS, CatalogStore, Changes
 from psdb_shardsvr.core.role import ReplicationRole
 

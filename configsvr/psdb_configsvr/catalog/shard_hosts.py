@@ -9,8 +9,8 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_configsvr.catalog.context import ClusterContext
 from psdb_shardsvr.core.peers import ClusterPeers
 from psdb_shardsvr.core.role import ReplicationRole

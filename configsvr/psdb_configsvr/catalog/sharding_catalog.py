@@ -12,8 +12,8 @@ from typing import Final
 from bson.binary import Binary
 from bson.timestamp import Timestamp
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_configsvr.catalog.store import CatalogStore
 from psdb_wire.connectors import addresses, set_name
 

@@ -7,8 +7,8 @@ import asyncio
 from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_configsvr.balancer.loop import owned_sizes
 from psdb_configsvr.balancer.policy import RULES, Placement
 from psdb_configsvr.catalog import chunks

@@ -5,7 +5,7 @@ from __future__ import annotations
 from bson.binary import Binary
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_keys import check_pattern
+from psdb_base.sharding.shard_keys import check_pattern
 from psdb_configsvr.catalog import engines, routing
 from psdb_configsvr.ddl.drop_collection import DROP
 from psdb_configsvr.ddl.drop_database import DROP_DATABASE

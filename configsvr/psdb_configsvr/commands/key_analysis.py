@@ -9,9 +9,9 @@ from typing import Final
 from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_keys import KeyPattern, check_pattern
-from psdb_base.values import Document
+from psdb_base.sharding.shard_keys import KeyPattern, check_pattern
 from psdb_configsvr.catalog.store import CatalogStore
 from psdb_configsvr.member import ConfigMember
 from psdb_configsvr.shards.source import Source

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from itertools import pairwise
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_configsvr.catalog import chunks
 from psdb_configsvr.member import ConfigMember
 from psdb_server.arguments.namespaces import split_namespace

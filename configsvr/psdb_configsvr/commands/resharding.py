@@ -5,9 +5,9 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_keys import check_pattern
-from psdb_base.values import Document
+from psdb_base.sharding.shard_keys import check_pattern
 from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.store import COORDINATORS
 from psdb_configsvr.member import ConfigMember

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_configsvr.catalog import chunks
 from psdb_configsvr.catalog.routing import OUTCOMES, fence, outcome_row, replacement, wait_for_drop
 from psdb_configsvr.foreign.leases import LEASE_SECONDS, WAIT_SECONDS

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.namespaces import check_database_name
-from psdb_base.shard_keys import KeyPattern, check_pattern
-from psdb_base.values import Document
+from psdb_base.identifiers.namespaces import check_database_name
+from psdb_base.sharding.shard_keys import KeyPattern, check_pattern
 from psdb_configsvr.catalog import chunks, sharding_catalog, zones
 from psdb_configsvr.commands.resharding import start_resharding
 from psdb_configsvr.ddl.shard_collection import SHARD_COLLECTION, prepare

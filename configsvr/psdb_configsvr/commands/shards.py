@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from bson.int64 import Int64
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.namespaces import check_database_name
-from psdb_base.values import Document
+from psdb_base.identifiers.namespaces import check_database_name
 from psdb_configsvr.catalog import engines
 from psdb_configsvr.catalog.sharding_catalog import (
     CONFIG_SHARD,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_keys import KeyPattern
+from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_configsvr.catalog import chunks
 from psdb_configsvr.catalog.zones import (
     check_overlap,

@@ -18,7 +18,7 @@ from typing import Any
 
 from bson.binary import Binary
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_configsvr.catalog import engines, routing
 from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.store import COORDINATORS, CatalogStore

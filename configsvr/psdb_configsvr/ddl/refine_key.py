@@ -10,9 +10,9 @@ from typing import Any
 
 from bson.timestamp import Timestamp
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_keys import KeyPattern
-from psdb_base.values import Document
+from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_configsvr.catalog import chunks, routing, zones
 from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.store import COORDINATORS, Changes

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from bson.int64 import Int64
 
-from psdb_base import resume_tokens
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
+from psdb_base.identifiers import resume_tokens
 from psdb_configsvr.catalog.chunks import ChunkMap, is_sharded
 from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.store import CatalogStore

@@ -10,9 +10,9 @@ from __future__ import annotations
 
 from typing import Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_keys import KeyPattern
-from psdb_base.values import Document
+from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_configsvr.catalog import chunks, routing, sharding_catalog, zones
 from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.store import COORDINATORS

@@ -14,10 +14,11 @@ from typing import Any, Final
 
 from bson.timestamp import Timestamp
 
-from psdb_base import collection_definitions, order
+from psdb_base import collection_definitions
 from psdb_base.collection_definitions import Definition
+from psdb_base.documents import order
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
 from psdb_shardsvr.coordination.coordinator import AttemptAbortedError
 from psdb_wire.connectors import Peer

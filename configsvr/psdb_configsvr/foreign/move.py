@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING, Final
 
 from bson.timestamp import Timestamp
 
-from psdb_base import resume_tokens
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
+from psdb_base.identifiers import resume_tokens
 from psdb_configsvr.catalog import engines, routing
 from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.store import COORDINATORS

@@ -22,10 +22,10 @@ from bson.binary import Binary
 from bson.int64 import Int64
 from bson.timestamp import Timestamp
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_keys import KeyPattern
-from psdb_base.shard_versions import original_uuid
-from psdb_base.values import Document
+from psdb_base.sharding.shard_keys import KeyPattern
+from psdb_base.sharding.shard_versions import original_uuid
 from psdb_configsvr.catalog import chunks, routing, zones
 from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.store import COORDINATORS

@@ -6,9 +6,9 @@ from collections import Counter
 from itertools import pairwise
 from typing import Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_keys import KeyPattern
-from psdb_base.values import Document
+from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_configsvr.catalog import zones
 from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.shard_keys import initial_chunks

@@ -10,7 +10,7 @@ from __future__ import annotations
 from bson.binary import Binary
 from bson.int64 import Int64
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_configsvr.shard_keys.initial_chunks import Part
 from psdb_configsvr.shards.participants import command_on, shard_row
 from psdb_configsvr.shards.source import Source

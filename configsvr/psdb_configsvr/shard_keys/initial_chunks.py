@@ -11,9 +11,9 @@ from bson.max_key import MaxKey
 from bson.min_key import MinKey
 from bson.timestamp import Timestamp
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_keys import KeyPattern
-from psdb_base.values import Document
+from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_configsvr.catalog import chunks
 from psdb_configsvr.catalog.store import CatalogStore
 from psdb_configsvr.catalog.zones import zones_of

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from typing import Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_keys import KeyPattern
-from psdb_base.values import Document
+from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_query.describe import text_of
 
 _TIME_HASHED: Final = 880031

@@ -11,8 +11,8 @@ import asyncio
 
 from bson.binary import Binary
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_configsvr.catalog import routing
 from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.shard_hosts import is_named

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
+from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import MongoError
-from psdb_base.pausing import paced
-from psdb_base.values import MISSING, Document
+from psdb_base.scheduling.pausing import paced
 from psdb_query.accumulators.core import (
     Accumulator,
     Column,

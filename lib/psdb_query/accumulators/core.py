@@ -15,9 +15,9 @@ from typing import Any, ClassVar, Final, TypeAlias
 
 from msgspec import Struct
 
+from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import SORT_MEMORY_BYTES_MAX
-from psdb_base.values import MISSING, Document
 from psdb_query.accumulators.table import ACCUMULATORS
 from psdb_query.context import CompileContext, Env, Evaluate
 from psdb_query.expressions.core import Expr

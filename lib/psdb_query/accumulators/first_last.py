@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import Any, Final, cast
 
-from psdb_base.values import MISSING, Document
+from psdb_base.documents.values import MISSING, Document
 from psdb_query.accumulators.core import (
     Accumulator,
     Column,

@@ -7,8 +7,8 @@ from typing import Any, Final
 
 from bson.code import Code as JavaScript
 
+from psdb_base.documents.values import MISSING
 from psdb_base.errors import MongoError
-from psdb_base.values import MISSING
 from psdb_query.accumulators.core import Accumulator, State, StateColumn, values_of
 from psdb_query.context import CompileContext
 from psdb_query.describe import type_name, value_text

@@ -13,9 +13,9 @@ from typing import Any, Final
 from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 
-from psdb_base import order
-from psdb_base.pausing import paced
-from psdb_base.values import MISSING, Symbol
+from psdb_base.documents import order
+from psdb_base.documents.values import MISSING, Symbol
+from psdb_base.scheduling.pausing import paced
 from psdb_query.context import Collation
 from psdb_query.numeric import decimal_of
 

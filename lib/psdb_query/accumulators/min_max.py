@@ -10,8 +10,8 @@ from typing import Any, Final
 from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 
-from psdb_base import order
-from psdb_base.values import MISSING, Document
+from psdb_base.documents import order
+from psdb_base.documents.values import MISSING, Document
 from psdb_query.accumulators.core import Accumulator, Column, State, Values, null_if_missing, simple
 from psdb_query.accumulators.n_argument import compile_with_n
 from psdb_query.context import Collation, CompileContext, Env

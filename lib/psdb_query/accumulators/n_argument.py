@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from psdb_base.documents.values import MISSING
 from psdb_base.errors import MongoError
-from psdb_base.values import MISSING
 from psdb_query.accumulators.core import Accumulator, State, StateColumn, values_of
 from psdb_query.context import CompileContext
 from psdb_query.describe import text_of, value_text

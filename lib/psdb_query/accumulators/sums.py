@@ -16,8 +16,8 @@ from typing import Any, Final
 from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query.accumulators.core import Accumulator, Column, Values, simple
 from psdb_query.context import CompileContext, Env
 from psdb_query.expressions.core import compile_expression, constant

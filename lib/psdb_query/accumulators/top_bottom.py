@@ -11,8 +11,8 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_query.accumulators.core import (
     Accumulator,
     Ranking,

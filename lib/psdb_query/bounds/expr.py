@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from psdb_base import order
+from psdb_base.documents import order
 from psdb_query.bounds.intervals import ALL, UNBOUNDED, FieldBounds, Interval, Scope, point, union
 from psdb_query.context import Env
 

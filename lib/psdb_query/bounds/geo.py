@@ -11,7 +11,7 @@ from collections.abc import Iterable
 
 from bson.int64 import Int64
 
-from psdb_base import order
+from psdb_base.documents import order
 from psdb_query.bounds.intervals import UNBOUNDED, FieldBounds, Interval, union
 from psdb_query.filters import tree
 from psdb_query.geo.cells import Cell, ancestor_of, number_of, span_of

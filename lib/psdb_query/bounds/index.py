@@ -12,8 +12,8 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from psdb_base.paths import array_index
-from psdb_base.pausing import pace, paced
+from psdb_base.documents.paths import array_index
+from psdb_base.scheduling.pausing import pace, paced
 from psdb_query.bounds.expr import ExprComparison, comparison_bounds, comparisons
 from psdb_query.bounds.intervals import (
     UNBOUNDED,

@@ -23,11 +23,11 @@ from bson.objectid import ObjectId
 from bson.timestamp import Timestamp
 from msgspec import Struct
 
-from psdb_base import order
-from psdb_base.large_requests import retain
-from psdb_base.paced_sort import paced_sorted
-from psdb_base.pausing import CHUNK, pace, paced
-from psdb_base.values import UNDEFINED, DBPointer, RawRegex
+from psdb_base.documents import order
+from psdb_base.documents.values import UNDEFINED, DBPointer, RawRegex
+from psdb_base.scheduling.large_requests import retain
+from psdb_base.scheduling.paced_sort import paced_sorted
+from psdb_base.scheduling.pausing import CHUNK, pace, paced
 from psdb_query.context import Collation
 from psdb_query.filters import tree
 

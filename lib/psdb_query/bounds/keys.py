@@ -1,14 +1,14 @@
 """Splitting an encoded compound index key into its components.
 
-The encodings of `psdb_base.order` are prefix-free, so their concatenation can be split without
-delimiters. All bytes of a descending component are inverted.
+The encodings of `psdb_base.documents.order` are prefix-free, so their concatenation can be split
+without delimiters. All bytes of a descending component are inverted.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-from psdb_base import order
+from psdb_base.documents import order
 
 _BIAS: Final = 2
 _INVERTED: Final = bytes(255 - byte for byte in range(256))

@@ -16,10 +16,10 @@ from typing import Any, Final, TypeAlias
 
 from msgspec import Struct
 
-from psdb_base import order
-from psdb_base.large_requests import retain
-from psdb_base.paced_sort import paced_sorted
-from psdb_base.pausing import CHUNK, paced
+from psdb_base.documents import order
+from psdb_base.scheduling.large_requests import retain
+from psdb_base.scheduling.paced_sort import paced_sorted
+from psdb_base.scheduling.pausing import CHUNK, paced
 from psdb_query.bounds.intervals import Cut, FieldBounds, Interval
 from psdb_query.bounds.keys import component_ends
 

@@ -14,8 +14,8 @@ from typing import Any, Final, Literal
 
 from msgspec import Struct
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query.collation.tables import DEFAULTS, LOCALES, SEARCH_VARIANTS
 from psdb_query.describe import text_of, type_name
 from psdb_query.numeric import clamp_to_long

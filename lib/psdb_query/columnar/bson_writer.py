@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from psdb_base import bson_codec
-from psdb_base.exact_codec import NESTED_LEVEL_BYTES_MIN
+from psdb_base.encoding import bson_codec
+from psdb_base.encoding.exact_codec import NESTED_LEVEL_BYTES_MIN
 from psdb_base.limits import NESTING_REPLY_MAX
 from psdb_base.numpy_import import np
 from psdb_query.columnar import column as tags

@@ -29,10 +29,10 @@ from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 from bson.objectid import ObjectId
 
-from psdb_base import bson_codec
-from psdb_base import values as bson_values
+from psdb_base.documents import values as bson_values
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.numpy_import import np
-from psdb_base.values import Document
 from psdb_query.columnar.fallback import require
 from psdb_query.columnar.segments import Array, Floats, Ints, Mask, offsets_of, ranges
 from psdb_query.numeric import INT32_MAX, INT32_MIN

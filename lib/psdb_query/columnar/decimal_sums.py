@@ -5,7 +5,7 @@ from __future__ import annotations
 from decimal import Decimal
 from typing import Final
 
-from psdb_base.decimal_bits import EXPONENT_BIAS
+from psdb_base.encoding.decimal_bits import EXPONENT_BIAS
 from psdb_base.numpy_import import np
 from psdb_query.accumulators.sums import EXACT_DIGITS
 from psdb_query.columnar.column import DECIMAL_PREFIX, Column

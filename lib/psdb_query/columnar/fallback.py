@@ -7,7 +7,7 @@ from typing import Final, ParamSpec, TypeVar
 
 from psdb_base.errors import MongoError, is_interruption
 from psdb_base.numpy_import import np
-from psdb_base.pausing import pace
+from psdb_base.scheduling.pausing import pace
 from psdb_query import steps
 
 P = ParamSpec("P")

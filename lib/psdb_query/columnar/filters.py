@@ -16,9 +16,9 @@ from bson.datetime_ms import DatetimeMS
 from bson.objectid import ObjectId
 from msgspec import Struct
 
+from psdb_base.documents.paths import array_index
 from psdb_base.numpy_import import np
-from psdb_base.paths import array_index
-from psdb_base.pausing import paced
+from psdb_base.scheduling.pausing import paced
 from psdb_query.columnar.column import (
     ARRAY,
     DATE,

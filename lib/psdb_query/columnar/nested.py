@@ -6,9 +6,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import pairwise
 from typing import Any, Final
 
-from psdb_base import values as bson_values
+from psdb_base.documents import values as bson_values
+from psdb_base.documents.values import Document
 from psdb_base.numpy_import import np
-from psdb_base.values import Document
 from psdb_query.columnar.column import (
     ARRAY,
     IN_HEAP,

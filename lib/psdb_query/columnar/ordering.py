@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from itertools import count
 from typing import Any, Final
 
-from psdb_base import order
+from psdb_base.documents import order
 from psdb_base.numpy_import import np
 from psdb_query.columnar.column import (
     ARRAY,
@@ -92,7 +92,7 @@ def _string_keys(strings: Sequence[str], *, may_widen: bool) -> list[Ints]:
 
 
 def compare(left: Column, right: Column) -> Ints:
-    """Return -1, 0 or 1 for each row, as `psdb_base.order.compare` does."""
+    """Return -1, 0 or 1 for each row, as `psdb_base.documents.order.compare` does."""
     if not (left.kinds | right.kinds).isdisjoint(IN_HEAP):
         return _compare_shallowly(left, right)
     size = len(left)

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_query.columnar.bson_writer import encode_documents
 from psdb_query.columnar.fallback import attempt
 from psdb_query.columnar.stages.model import Batches, ColumnStage, Needs, materialized, stream_of
@@ -90,7 +90,7 @@ class ColumnPipeline:
                 while min(rows, len(batch) - start) >= _ENCODED_ROWS_MIN:
                     part = batch.take(slice(start, start + rows))
                     raws = attempt(encode_documents, part)
-                    await run.ports.checkpoint(rows)
+                    await run.ports.yield_point(rows)
                     if raws is None:
                         rows //= 4
                         continue

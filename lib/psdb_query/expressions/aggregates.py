@@ -14,10 +14,10 @@ from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 from msgspec.structs import replace
 
-from psdb_base import order
+from psdb_base.documents import order
 from psdb_base.errors import Code, MongoError
-from psdb_base.paced_sort import paced_sorted
-from psdb_base.pausing import paced
+from psdb_base.scheduling.paced_sort import paced_sorted
+from psdb_base.scheduling.pausing import paced
 from psdb_query import numeric
 from psdb_query.accumulators.sums import Total
 from psdb_query.context import CompileContext, Env

@@ -6,10 +6,10 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final
 
-from psdb_base import order, paths
+from psdb_base.documents import order, paths
+from psdb_base.documents.values import MISSING
 from psdb_base.errors import MongoError
-from psdb_base.pausing import paced
-from psdb_base.values import MISSING
+from psdb_base.scheduling.pausing import paced
 from psdb_query.accumulators.n_argument import check_n
 from psdb_query.context import CompileContext, Env
 from psdb_query.describe import type_name, value_text

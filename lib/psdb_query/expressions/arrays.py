@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from psdb_base.documents.values import MISSING
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import MISSING
 from psdb_query.context import CompileContext, Env
 from psdb_query.describe import format_double, type_name, value_text
 from psdb_query.expressions.core import (

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from bson.binary import Binary
 
-from psdb_base.values import raw_bytes
+from psdb_base.documents.values import raw_bytes
 from psdb_query.sizes import checked_text
 
 FORMATS: Final = frozenset(("auto", "base64", "base64url", "hex", "utf8", "uuid"))

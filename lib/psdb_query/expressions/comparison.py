@@ -2,7 +2,7 @@
 
 Both operands are always evaluated. Two integers or two strings take a fast path that compares them
 directly, since Python orders strings as their UTF-8 bytes. All other values go through
-`psdb_base.order`.
+`psdb_base.documents.order`.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ from typing import Any, Final
 
 from bson.int64 import Int64
 
-from psdb_base import order
-from psdb_base.values import MISSING
+from psdb_base.documents import order
+from psdb_base.documents.values import MISSING
 from psdb_query.context import CompileContext, Env, Evaluate
 from psdb_query.expressions.core import Expr, Operator, compile_args, derive
 

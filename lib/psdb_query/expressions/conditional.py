@@ -11,7 +11,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from psdb_base.errors import MongoError
-from psdb_base.pausing import paced, with_pause_points
+from psdb_base.scheduling.pausing import paced, with_pause_points
 from psdb_query.context import CompileContext, Env
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import (

@@ -20,9 +20,9 @@ from bson.objectid import ObjectId
 from msgspec import Struct
 from msgspec.structs import replace
 
+from psdb_base.documents.values import MISSING, raw_bytes
+from psdb_base.encoding.exact_codec import regex_options
 from psdb_base.errors import Code, MongoError
-from psdb_base.exact_codec import regex_options
-from psdb_base.values import MISSING, raw_bytes
 from psdb_query import numeric
 from psdb_query.context import CompileContext, Env
 from psdb_query.dates.scanner import scan_date

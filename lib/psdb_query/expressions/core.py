@@ -23,10 +23,10 @@ from bson.decimal128 import Decimal128
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from psdb_base.documents.values import MISSING, UNDEFINED
 from psdb_base.errors import Code, MongoError
-from psdb_base.large_requests import retain
-from psdb_base.pausing import CHUNK, counting, pace, paced, with_pause_points
-from psdb_base.values import MISSING, UNDEFINED
+from psdb_base.scheduling.large_requests import retain
+from psdb_base.scheduling.pausing import CHUNK, counting, pace, paced, with_pause_points
 from psdb_query import steps
 from psdb_query.context import SCRIPT, SLOT_BASED, VOLATILE, CompileContext, Env, Evaluate
 from psdb_query.describe import text_of, type_name

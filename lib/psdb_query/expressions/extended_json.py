@@ -1,7 +1,8 @@
 """`$serializeEJSON` and `$deserializeEJSON`, which add and remove Extended JSON type wrappers.
 
 Both work on BSON values, not on text. They follow MongoDB's dialect and error messages, which
-differ from the Extended JSON specification that `psdb_base.extjson` implements for data files.
+differ from the Extended JSON specification that `psdb_base.encoding.extjson` implements for data
+files.
 """
 
 from __future__ import annotations
@@ -20,10 +21,10 @@ from bson.min_key import MinKey
 from bson.objectid import ObjectId
 from bson.timestamp import Timestamp
 
+from psdb_base.documents.values import MISSING, UNDEFINED, DBPointer, Document, Symbol, raw_bytes
+from psdb_base.encoding.exact_codec import make_regex, regex_options
 from psdb_base.errors import Code, MongoError
-from psdb_base.exact_codec import make_regex, regex_options
-from psdb_base.pausing import paced
-from psdb_base.values import MISSING, UNDEFINED, DBPointer, Document, Symbol, raw_bytes
+from psdb_base.scheduling.pausing import paced
 from psdb_query.context import CompileContext, Env
 from psdb_query.dates import calendar
 from psdb_query.describe import type_name, value_text

@@ -11,9 +11,9 @@ from bson.binary import Binary
 from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 
+from psdb_base.documents.values import raw_bytes
 from psdb_base.errors import MongoError
-from psdb_base.shard_hash import hash64
-from psdb_base.values import raw_bytes
+from psdb_base.sharding.shard_hash import hash64
 from psdb_query.describe import type_name, value_text
 from psdb_query.expressions.core import NamedOperands, Operator, is_nullish, named, whole_operand
 from psdb_query.numeric import INT64_MIN

@@ -13,7 +13,7 @@ from typing import Any, Final
 import orjson
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import BYTES_PER_STEP, pace, paced
+from psdb_base.scheduling.pausing import BYTES_PER_STEP, pace, paced
 from psdb_query import numeric
 from psdb_query.expressions.core import is_nullish
 from psdb_query.sizes import check_expanded, check_text_length, checked_text

@@ -8,9 +8,9 @@ from bson.binary import Binary
 from bson.code import Code as JavaScript
 from msgspec.structs import replace
 
-from psdb_base.bson_codec import encode
+from psdb_base.documents.values import MISSING, raw_bytes
+from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import MISSING, raw_bytes
 from psdb_query.context import SCRIPT, CompileContext, Env
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import (

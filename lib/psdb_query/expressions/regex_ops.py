@@ -12,10 +12,10 @@ from typing import Any, Final
 
 from bson.regex import Regex
 
+from psdb_base.documents.values import RawRegex
+from psdb_base.encoding.exact_codec import regex_options
 from psdb_base.errors import MongoError
-from psdb_base.exact_codec import regex_options
-from psdb_base.pausing import pace
-from psdb_base.values import RawRegex
+from psdb_base.scheduling.pausing import pace
 from psdb_query.context import CompileContext, Env
 from psdb_query.expressions.core import (
     Expr,

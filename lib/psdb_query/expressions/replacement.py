@@ -8,8 +8,8 @@ from typing import Any, Final
 
 from bson.regex import Regex
 
+from psdb_base.documents.values import RawRegex
 from psdb_base.errors import MongoError
-from psdb_base.values import RawRegex
 from psdb_query.context import CompileContext
 from psdb_query.describe import type_name, value_text
 from psdb_query.expressions.core import (

@@ -1,4 +1,4 @@
-"""Set operators on arrays, using the equality of `psdb_base.order` (1 equals 1.0).
+"""Set operators on arrays, using the equality of `psdb_base.documents.order` (1 equals 1.0).
 
 Unions and intersections are sorted by value. Among equal elements of one array, the first is kept.
 """
@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from psdb_base import order
+from psdb_base.documents import order
 from psdb_base.errors import MongoError
-from psdb_base.paced_sort import paced_sorted
-from psdb_base.pausing import paced
+from psdb_base.scheduling.paced_sort import paced_sorted
+from psdb_base.scheduling.pausing import paced
 from psdb_query.context import Collation, CompileContext, Env
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import (

@@ -17,9 +17,9 @@ from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 from bson.timestamp import Timestamp
 
+from psdb_base.documents.values import Symbol
 from psdb_base.errors import MongoError
-from psdb_base.pausing import CHUNK, pace
-from psdb_base.values import Symbol
+from psdb_base.scheduling.pausing import CHUNK, pace
 from psdb_query import numeric
 from psdb_query.context import CompileContext, Env
 from psdb_query.describe import type_name, value_text

@@ -6,9 +6,9 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import paced
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import paced
 from psdb_query.context import CompileContext, Env
 from psdb_query.expressions.core import (
     EMPTY,

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
 from psdb_base.errors import MongoError
-from psdb_base.pausing import pace, paced
+from psdb_base.scheduling.pausing import pace, paced
 from psdb_query import numeric
 from psdb_query.context import CompileContext, Env
 from psdb_query.describe import type_name

@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
-from psdb_base import order
+from psdb_base.documents import order
+from psdb_base.documents.values import MISSING, Symbol
+from psdb_base.encoding.exact_codec import regex_options
 from psdb_base.errors import Code, MongoError
-from psdb_base.exact_codec import regex_options
-from psdb_base.pausing import CHUNK, counting, paced, with_pause_points
-from psdb_base.values import MISSING, Symbol
+from psdb_base.scheduling.pausing import CHUNK, counting, paced, with_pause_points
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import predicates, tree
 from psdb_query.filters.operands import is_regex

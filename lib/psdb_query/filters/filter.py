@@ -7,10 +7,10 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.large_requests import retain
-from psdb_base.pausing import paced
-from psdb_base.values import Document
+from psdb_base.scheduling.large_requests import retain
+from psdb_base.scheduling.pausing import paced
 from psdb_query.context import SCRIPT, CompileContext, Env
 from psdb_query.filters import tree
 from psdb_query.filters.build import Match, compile_match, is_leaf

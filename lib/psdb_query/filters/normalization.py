@@ -12,8 +12,8 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from psdb_base.paced_sort import paced_sorted
-from psdb_base.pausing import paced
+from psdb_base.scheduling.paced_sort import paced_sorted
+from psdb_base.scheduling.pausing import paced
 from psdb_query.filters import tree
 from psdb_query.filters.operands import is_regex
 

@@ -9,9 +9,9 @@ from bson.binary import Binary
 from bson.decimal128 import Decimal128
 from bson.regex import Regex as BsonRegex
 
+from psdb_base.documents.values import UNDEFINED, RawRegex
+from psdb_base.encoding.exact_codec import regex_options
 from psdb_base.errors import Code, MongoError
-from psdb_base.exact_codec import regex_options
-from psdb_base.values import UNDEFINED, RawRegex
 from psdb_query.describe import text_of, type_name
 from psdb_query.filters import tree
 from psdb_query.filters.predicates import NUMBERS, is_nan, to_int64

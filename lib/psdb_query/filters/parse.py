@@ -13,9 +13,9 @@ from typing import Any, Final, TypeAlias
 from msgspec import Struct
 from msgspec.structs import replace
 
+from psdb_base.documents.values import UNDEFINED, Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import paced
-from psdb_base.values import UNDEFINED, Document
+from psdb_base.scheduling.pausing import paced
 from psdb_query.context import CompileContext
 from psdb_query.filters import operands, tree
 from psdb_query.filters.operands import bad_value, is_regex

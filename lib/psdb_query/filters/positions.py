@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
-from psdb_base.paths import array_index
-from psdb_base.pausing import paced
-from psdb_base.values import MISSING
+from psdb_base.documents.paths import array_index
+from psdb_base.documents.values import MISSING
+from psdb_base.scheduling.pausing import paced
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import tree
 from psdb_query.filters.build import (

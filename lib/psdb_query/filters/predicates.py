@@ -21,9 +21,9 @@ from bson.max_key import MaxKey
 from bson.min_key import MinKey
 from bson.objectid import ObjectId
 
-from psdb_base import order
-from psdb_base.pausing import paced
-from psdb_base.values import MISSING, UNDEFINED, Symbol, raw_bytes
+from psdb_base.documents import order
+from psdb_base.documents.values import MISSING, UNDEFINED, Symbol, raw_bytes
+from psdb_base.scheduling.pausing import paced
 from psdb_query.filters.traverse import Test
 from psdb_query.filters.tree import BitsOp, CompareOp
 

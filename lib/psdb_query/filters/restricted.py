@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import paced
+from psdb_base.scheduling.pausing import paced
 from psdb_query.context import CompileContext
 from psdb_query.filters import tree
 from psdb_query.filters.filter import Filter, compile_filter, walk

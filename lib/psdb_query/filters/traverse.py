@@ -15,9 +15,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, TypeAlias
 
-from psdb_base.paths import array_index
-from psdb_base.pausing import CHUNK, paced
-from psdb_base.values import MISSING
+from psdb_base.documents.paths import array_index
+from psdb_base.documents.values import MISSING
+from psdb_base.scheduling.pausing import CHUNK, paced
 
 Test: TypeAlias = Callable[[Any], bool]
 """A predicate on one value, which may be `MISSING`."""

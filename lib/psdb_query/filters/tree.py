@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeAlias
 from msgspec import Struct, field
 
 if TYPE_CHECKING:
-    from psdb_base.values import Document
+    from psdb_base.documents.values import Document
     from psdb_query.expressions.core import Expr
     from psdb_query.geo.regions import NearPoint, Region
     from psdb_query.jsonschema.rules import Schema

@@ -15,9 +15,9 @@ from bson.objectid import ObjectId
 from bson.regex import Regex
 from bson.timestamp import Timestamp
 
+from psdb_base.documents.values import DBPointer, Missing, RawRegex, Symbol, Undefined
 from psdb_base.errors import Code as ErrorCode
 from psdb_base.errors import MongoError
-from psdb_base.values import DBPointer, Missing, RawRegex, Symbol, Undefined
 
 TYPE_CODES: Final[dict[str, int]] = {
     "array": 4,

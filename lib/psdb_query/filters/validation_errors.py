@@ -11,10 +11,10 @@ from typing import Any, Final, TypeAlias
 
 from msgspec import Struct
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import MISSING, Document
+from psdb_base.encoding import bson_codec
+from psdb_base.encoding.exact_codec import make_regex
 from psdb_base.errors import MongoError
-from psdb_base.exact_codec import make_regex
-from psdb_base.values import MISSING, Document
 from psdb_query.context import CompileContext, Env
 from psdb_query.describe import type_name
 from psdb_query.filters import tree

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, TypeAlias
 
-from psdb_base.pausing import CHUNK, chunks
+from psdb_base.scheduling.pausing import CHUNK, chunks
 from psdb_query.geo.sphere import TOLERANCE, Vector
 
 Bounds: TypeAlias = tuple[float, float, float, float, float, float]

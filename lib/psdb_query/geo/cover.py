@@ -16,7 +16,7 @@ from typing import Any, Final, TypeAlias
 
 from msgspec import Struct, field
 
-from psdb_base.pausing import paced
+from psdb_base.scheduling.pausing import paced
 from psdb_query.geo import sphere
 from psdb_query.geo.cells import CELL_RADII, ROOTS, Cell, center_of, children_of
 from psdb_query.geo.edge_index import Arc

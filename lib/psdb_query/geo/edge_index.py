@@ -16,7 +16,7 @@ from itertools import pairwise, product
 from operator import add
 from typing import Final, NamedTuple, TypeAlias
 
-from psdb_base.pausing import pace, paced
+from psdb_base.scheduling.pausing import pace, paced
 from psdb_query.geo.boxes import MARGIN, Bounds, around, overlap
 from psdb_query.geo.sphere import Vector
 

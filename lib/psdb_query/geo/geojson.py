@@ -14,9 +14,9 @@ from typing import Any, Final
 from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import paced, raise_if_interrupted
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import paced, raise_if_interrupted
 from psdb_query.describe import text_of
 from psdb_query.geo import sphere
 from psdb_query.geo.boxes import BoxTree

@@ -13,7 +13,7 @@ from functools import cached_property
 from itertools import chain, pairwise
 from typing import Final, TypeAlias
 
-from psdb_base.pausing import paced
+from psdb_base.scheduling.pausing import paced
 from psdb_query.geo import boxes, sphere
 from psdb_query.geo.boxes import Bounds, BoxTree
 from psdb_query.geo.edge_index import Arc, EdgeIndex

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from operator import itemgetter
 from typing import Any
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_query.filters.traverse import Test, match_path
 from psdb_query.geo.geojson import has_valid_rings, on_sphere, parse_stored
 from psdb_query.geo.regions import Cap, NearPoint, Region

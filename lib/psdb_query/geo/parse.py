@@ -6,8 +6,8 @@ import math
 from collections.abc import Callable
 from typing import Any, Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_query.describe import text_of
 from psdb_query.geo import geojson
 from psdb_query.geo.geojson import flat_point, is_number, number, shape_error

@@ -9,7 +9,7 @@ from typing import TypeAlias
 
 from msgspec import Struct
 
-from psdb_base.pausing import paced
+from psdb_base.scheduling.pausing import paced
 from psdb_query.geo import boxes, sphere
 from psdb_query.geo.boxes import Bounds, BoxTree
 from psdb_query.geo.edge_index import EdgeIndex

@@ -8,10 +8,10 @@ from typing import Any, TypeAlias
 
 from bson.int64 import Int64
 
-from psdb_base import paths
+from psdb_base.documents import paths
+from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import CHUNK, paced
-from psdb_base.values import MISSING, Document
+from psdb_base.scheduling.pausing import CHUNK, paced
 from psdb_query.describe import type_name
 from psdb_query.jsonschema import operands
 from psdb_query.jsonschema.rules import Rule, Schema

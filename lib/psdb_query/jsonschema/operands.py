@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any, NoReturn
 
-from psdb_base import order
+from psdb_base.documents import order
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query.describe import type_name
 from psdb_query.filters.operands import parse_non_negative_long
 from psdb_query.filters.predicates import NUMBERS

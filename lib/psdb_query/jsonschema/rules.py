@@ -7,7 +7,7 @@ from typing import Any, Final, TypeAlias
 
 from msgspec import Struct
 
-from psdb_base.values import MISSING, Document
+from psdb_base.documents.values import MISSING, Document
 from psdb_query.filters.types import NUMBER_CODES, type_code
 
 Check: TypeAlias = Callable[[Any], bool]

@@ -9,8 +9,8 @@ from typing import Any, Final
 from bson.binary import Binary
 from bson.decimal128 import Decimal128
 
+from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import MISSING, Document
 from psdb_query.describe import type_name
 from psdb_query.filters.predicates import NUMBERS, comparison, is_nan
 from psdb_query.filters.tree import CompareOp

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, TypeAlias
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import pace
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import pace
 from psdb_query.jsonschema import containers, operands, scalars
 from psdb_query.jsonschema.containers import Parse
 from psdb_query.jsonschema.rules import Rule, Schema, applies

@@ -15,9 +15,9 @@ from typing import Any, Final, TypeAlias
 
 from msgspec import Struct
 
+from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import MongoError
-from psdb_base.pausing import paced, with_pause_points
-from psdb_base.values import MISSING, Document
+from psdb_base.scheduling.pausing import paced, with_pause_points
 from psdb_query.context import CompileContext, Env
 from psdb_query.projections import tree
 

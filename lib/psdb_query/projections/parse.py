@@ -13,10 +13,10 @@ from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 from msgspec import Struct, field
 
+from psdb_base.documents.paths import PathSet
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError, code_name
-from psdb_base.paths import PathSet
-from psdb_base.pausing import paced
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import paced
 from psdb_query.context import CompileContext
 from psdb_query.describe import text_of, type_name
 from psdb_query.expressions import table

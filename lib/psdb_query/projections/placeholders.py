@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
-from psdb_base.pausing import paced
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.scheduling.pausing import paced
 from psdb_query.context import Env
 from psdb_query.projections import tree
 from psdb_query.projections.execute import Apply, has_computed

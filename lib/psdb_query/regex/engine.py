@@ -14,7 +14,7 @@ from functools import lru_cache
 from typing import Any, Final, Protocol, TypeAlias, cast
 
 from psdb_base.errors import MongoError
-from psdb_base.pausing import off_loop
+from psdb_base.scheduling.pausing import off_loop
 from psdb_query.regex.syntax import expansion, literal_text, prefix_text, repetitions, translate
 from psdb_query.steps import spend
 

@@ -24,10 +24,10 @@ from bson.objectid import ObjectId
 from bson.regex import Regex
 from bson.timestamp import Timestamp
 
-from psdb_base.bson_codec import encode
+from psdb_base.documents.values import UNDEFINED, DBPointer, Missing, RawRegex, Symbol, Undefined
+from psdb_base.encoding.bson_codec import encode
+from psdb_base.encoding.exact_codec import regex_options
 from psdb_base.errors import Code, MongoError
-from psdb_base.exact_codec import regex_options
-from psdb_base.values import UNDEFINED, DBPointer, Missing, RawRegex, Symbol, Undefined
 
 _WHOLE_MAX: Final = 2.0**31
 _INT32: Final = range(-(2**31), 2**31)

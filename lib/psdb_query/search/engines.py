@@ -5,7 +5,7 @@ from __future__ import annotations
 import importlib
 from typing import Final
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_query.search.model import Definition, Query, search_error
 
 ENGINES: Final = {"search": "fulltext", "vectorSearch": "vector"}

@@ -13,8 +13,8 @@ from typing import Any, Protocol, TypeAlias, TypeVar
 
 from msgspec import Struct
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 
 T = TypeVar("T")
 Steps: TypeAlias = Generator[None, None, T]

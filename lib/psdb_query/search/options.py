@@ -9,8 +9,8 @@ from typing import Any, Final, Self
 
 from bson.int64 import Int64
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_query.search.model import search_error
 
 NUMBER_TYPES: Final = (int, Int64, float)

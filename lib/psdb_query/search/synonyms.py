@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from psdb_base.pausing import paced
+from psdb_base.scheduling.pausing import paced
 
 
 def uses_synonyms(spec: Any, *, in_search: bool = False) -> bool:

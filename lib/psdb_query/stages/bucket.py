@@ -8,10 +8,10 @@ from typing import Any, Final
 
 from bson.int64 import Int64
 
-from psdb_base import order
+from psdb_base.documents import order
+from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import MongoError
-from psdb_base.pausing import paced
-from psdb_base.values import MISSING, Document
+from psdb_base.scheduling.pausing import paced
 from psdb_query.accumulators.core import compile_accumulator, values_of
 from psdb_query.context import CompileContext, Env
 from psdb_query.describe import text_of, type_name

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from typing import Any, Final
 
-from psdb_base import order
+from psdb_base.documents import order
+from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import MongoError
-from psdb_base.pausing import paced
-from psdb_base.values import MISSING, Document
+from psdb_base.scheduling.pausing import paced
 from psdb_query.accumulators.core import Accumulator, compile_accumulator, null_if_missing
 from psdb_query.context import Env
 from psdb_query.describe import text_of, type_name
@@ -58,7 +58,7 @@ class BucketAutoStage(Stage):
         total = 0
         try:
             async for batch in source:
-                await run.ports.checkpoint(len(batch))
+                await run.ports.yield_point(len(batch))
                 await entries.add(self._records(batch, run.env), sizes_of(batch))
                 total += len(batch)
             builder = _BucketBuilder(self, run, total)

@@ -11,10 +11,10 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from psdb_base import resume_tokens
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.resume_tokens import ResumeToken
-from psdb_base.values import Document
+from psdb_base.identifiers import resume_tokens
+from psdb_base.identifiers.resume_tokens import ResumeToken
 from psdb_query.stages.model import REPLACED, ModifiedPaths, Stage, StageContext
 from psdb_query.stages.specs import check_object
 from psdb_query.stages.table import STAGES

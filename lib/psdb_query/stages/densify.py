@@ -14,9 +14,9 @@ from typing import Any, Final
 from bson.datetime_ms import DatetimeMS
 from msgspec import Struct
 
-from psdb_base import order, paths
+from psdb_base.documents import order, paths
+from psdb_base.documents.values import MISSING, UNDEFINED, Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import MISSING, UNDEFINED, Document
 from psdb_query import numeric
 from psdb_query.accumulators.keys import key_of
 from psdb_query.dates.timezones import find_zone
@@ -80,17 +80,17 @@ class DensifyStage(Stage):
                 for output_doc in densifier.take(doc):
                     out.append(output_doc)
                     if len(out) >= 256:
-                        await run.ports.checkpoint(len(out))
+                        await run.ports.yield_point(len(out))
                         yield out
                         out = []
-            await run.ports.checkpoint(len(batch))
+            await run.ports.yield_point(len(batch))
             if out:
                 yield out
                 out = []
         for output_doc in densifier.finish():
             out.append(output_doc)
             if len(out) >= 256:
-                await run.ports.checkpoint(len(out))
+                await run.ports.yield_point(len(out))
                 yield out
                 out = []
         if out:

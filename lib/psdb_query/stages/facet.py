@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import AsyncIterator, Mapping
 from typing import Any, Final, Protocol
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.pausing import hosted, paced
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import hosted, paced
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import check_field_name
 from psdb_query.sizes import check_expanded, sizes_of

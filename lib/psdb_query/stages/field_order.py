@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from psdb_base.pausing import paced
-from psdb_base.values import MISSING
+from psdb_base.documents.values import MISSING
+from psdb_base.scheduling.pausing import paced
 from psdb_query.projections import placeholders, tree
 from psdb_query.stages.model import NOTHING, Stage, Transform
 from psdb_query.stages.pipeline import needed_paths

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import paced
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import paced
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import split_path
 from psdb_query.stages.model import Stage, StageContext

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.namespaces import check_new_namespace, is_database_name
-from psdb_base.values import MISSING, Document
+from psdb_base.identifiers.namespaces import check_new_namespace, is_database_name
 from psdb_query.describe import type_name
 from psdb_query.stages.specs import check_object, read_object, without_nulls
 

@@ -12,8 +12,8 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query import numeric
 from psdb_query.describe import text_of, type_name
 from psdb_query.expressions.core import check_field_name
@@ -44,7 +44,7 @@ class RankStage(Stage):
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
         count, rank, previous = 0, 0, None
         async for batch in source:
-            await run.ports.checkpoint(len(batch))
+            await run.ports.yield_point(len(batch))
             wrappers: Batch = []
             for document, env in zip(batch, envs(batch, run.env), strict=True):
                 count += 1

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from typing import Any, Final
 
-from psdb_base import order, paths
+from psdb_base.documents import order, paths
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import NESTING_STORED_MAX
-from psdb_base.values import Document
 from psdb_query.context import Env
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import Expr, compile_expression, split_path, truthy
@@ -96,7 +96,7 @@ class GeoNearStage(Stage):
         found = ExternalSort("$geoNear", run)
         try:
             async for batch in source:
-                await run.ports.checkpoint(len(batch))
+                await run.ports.yield_point(len(batch))
                 near = batch if self.match is None else self.match.transform(batch, run.env)
                 records = [record for doc in near if (record := measure(doc)) is not None]
                 await found.add(records, sizes_of(near))
@@ -110,7 +110,7 @@ class GeoNearStage(Stage):
     ) -> AsyncIterator[Batch]:
         """Add distances to documents that the source has already filtered and sorted."""
         async for batch in source:
-            await run.ports.checkpoint(len(batch))
+            await run.ports.yield_point(len(batch))
             records = [record for doc in batch if (record := measure(doc)) is not None]
             if records:
                 yield self._documents(records)
@@ -189,7 +189,7 @@ class RestoreDistanceStage(Stage):
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
         async for batch in source:
-            await run.ports.checkpoint(len(batch))
+            await run.ports.yield_point(len(batch))
             yield MetaBatch(batch, [{"geoNearDistance": paths.get(d, self._parts)} for d in batch])
 
     def serialize(self) -> Document:

@@ -7,9 +7,9 @@ from typing import Any, Final
 
 from bson.int64 import Int64
 
-from psdb_base import paths
+from psdb_base.documents import paths
+from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import MongoError
-from psdb_base.values import MISSING, Document
 from psdb_query.accumulators.keys import key_of
 from psdb_query.context import Env
 from psdb_query.describe import text_of, type_name
@@ -75,7 +75,7 @@ class GraphLookupStage(Stage):
         async for batch in source:
             result: Batch = []
             for doc, env in zip(batch, envs(batch, run.env), strict=True):
-                await run.ports.checkpoint(1)
+                await run.ports.yield_point(1)
                 result.append(set_at(doc, self.as_parts, await graph.search(doc, env)))
             yield MetaBatch(result, batch.meta) if type(batch) is MetaBatch else result
 
@@ -184,7 +184,7 @@ class _Graph:
         source = self.foreign.run(self.stage.pipeline, self.run.env)
         try:
             async for batch in source:
-                await self.run.ports.checkpoint(len(batch))
+                await self.run.ports.yield_point(len(batch))
                 kept = self._connectable(batch)
                 if wanted is not None:
                     kept = [doc for doc in kept if not wanted.isdisjoint(table.keys_of(doc))]

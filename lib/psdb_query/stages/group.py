@@ -14,10 +14,10 @@ from typing import Any, Final, TypeVar
 from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 
-from psdb_base import order
+from psdb_base.documents import order
+from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import CHUNK, Pause, pace, paced
-from psdb_base.values import MISSING, Document
+from psdb_base.scheduling.pausing import CHUNK, Pause, pace, paced
 from psdb_query.accumulators.core import (
     COLUMNS,
     Accumulator,
@@ -215,7 +215,7 @@ async def coalesce_batches(source: AsyncIterator[Batch], run: Run) -> AsyncItera
     pending: Batch = []
     pauses = Pause.count
     async for batch in source:
-        await run.ports.checkpoint(len(batch))
+        await run.ports.yield_point(len(batch))
         if type(batch) is MetaBatch or (not pending and len(batch) >= _COALESCED_DOCUMENTS):
             if pending:
                 yield pending
@@ -357,7 +357,7 @@ class GroupTable:
     async def results(self) -> AsyncIterator[Batch]:
         if not self.runs:
             for start in range(0, len(self.ids), BATCH_DOCUMENTS):
-                await self.run.ports.checkpoint(1)
+                await self.run.ports.yield_point(1)
                 yield await self.finish_slots(
                     range(start, min(start + BATCH_DOCUMENTS, len(self.ids)))
                 )

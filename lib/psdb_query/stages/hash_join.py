@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from psdb_base import paths
-from psdb_base.values import MISSING, Document
+from psdb_base.documents import paths
+from psdb_base.documents.values import MISSING, Document
 from psdb_query.accumulators.keys import key_of
 from psdb_query.context import Collation
 from psdb_query.stages.ports import Batch

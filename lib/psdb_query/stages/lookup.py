@@ -9,10 +9,10 @@ from collections.abc import AsyncIterator
 from copy import copy
 from typing import Any, Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import DOCUMENT_BYTES_MAX
-from psdb_base.pausing import paced
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import paced
 from psdb_query.context import CompileContext, Env
 from psdb_query.expressions.core import Expr, check_user_variable, compile_expression, split_path
 from psdb_query.sizes import size_of, sizes_of
@@ -117,7 +117,7 @@ class LookupStage(Stage):
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
         join = plan_join(self, run)
         async for batch in self._blocks(source, join):
-            await run.ports.checkpoint(len(batch))
+            await run.ports.yield_point(len(batch))
             matches = await join.matches(batch, list(envs(batch, run.env)))
             self.check_sizes(matches)
             if self.unwind is not None:

@@ -20,10 +20,10 @@ from collections.abc import AsyncIterator
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
-from psdb_base import order, paths
-from psdb_base.paced_sort import paced_sorted
-from psdb_base.pausing import paced
-from psdb_base.values import MISSING, Document
+from psdb_base.documents import order, paths
+from psdb_base.documents.values import MISSING, Document
+from psdb_base.scheduling.paced_sort import paced_sorted
+from psdb_base.scheduling.pausing import paced
 from psdb_query.accumulators.keys import key_of, keys_of
 from psdb_query.context import Env
 from psdb_query.expressions.core import Expr, compile_expression
@@ -225,7 +225,7 @@ class EqualityJoin(Join):
         size = 0
         try:
             async for batch in source:
-                await self._run.ports.checkpoint(len(batch))
+                await self._run.ports.yield_point(len(batch))
                 table.add(batch)
                 size += sizes_of(batch)
                 if size > self._run.memory_bytes:
@@ -241,7 +241,7 @@ class EqualityJoin(Join):
         source = run_foreign(self._stage, self._run, self._full_scan, self._run.env)
         try:
             async for batch in source:
-                await self._run.ports.checkpoint(len(batch))
+                await self._run.ports.yield_point(len(batch))
                 table = HashTable(self._path, self._collation)
                 table.add(batch)
                 kept.add(table.find(list(needed)))
@@ -301,7 +301,7 @@ class DocumentsJoin(Join):
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
         results = []
         for doc, env in zip(batch, envs, strict=True):
-            await self._run.ports.checkpoint(1)
+            await self._run.ports.yield_point(1)
             bound = self._stage.bind(doc, env)
             table = await self._table(bound)
             keys = [key_of(value, self._collation) for value in local_values(doc, self._parts)]
@@ -349,7 +349,7 @@ class SearchJoin(Join):
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
         results = []
         for doc, env in zip(batch, envs, strict=True):
-            await self._run.ports.checkpoint(1)
+            await self._run.ports.yield_point(1)
             bound = self._stage.bind(doc, env)
             source = run_foreign(self._stage, self._run, self._pipeline_for(doc), bound)
             results.append(await collect(source) or [])
@@ -398,7 +398,7 @@ class CorrelatedJoin(Join):
         return [await self._join_document(bound) for bound in bound_envs]
 
     async def _join_document(self, env: Env) -> Batch:
-        await self._run.ports.checkpoint(1)
+        await self._run.ports.yield_point(1)
         if self._cached is None:
             assert self._stage.pipeline is not None
             source = run_foreign(self._stage, self._run, self._stage.pipeline, env)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query.context import Env
 from psdb_query.filters import tree
 from psdb_query.filters.filter import Filter, compile_filter, walk

@@ -12,10 +12,10 @@ from collections.abc import Callable, Iterable
 from itertools import repeat
 from typing import Any, Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.large_requests import paced_repr
-from psdb_base.pausing import paced
-from psdb_base.values import Document
+from psdb_base.scheduling.large_requests import paced_repr
+from psdb_base.scheduling.pausing import paced
 from psdb_query.context import Env
 
 META: Final = "META"

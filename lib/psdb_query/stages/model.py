@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Any, Final
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError, is_interruption
 from psdb_base.limits import SORT_MEMORY_BYTES_MAX, YIELD_DOCUMENTS
-from psdb_base.values import Document
 from psdb_query.context import CompileContext, Env
 from psdb_query.sizes import check_expanded
 from psdb_query.stages.meta import MetaBatch, cut, per_document
@@ -180,10 +180,10 @@ class Transform(Stage):
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
         """Transform each batch, keeping metadata with its document."""
-        checkpoint = run.ports.checkpoint
+        yield_point = run.ports.yield_point
         async for whole in source:
             for batch in _split_if_large(whole):
-                await checkpoint(len(batch))
+                await yield_point(len(batch))
                 try:
                     result = await self._apply(batch, run)
                 except MongoError as error:

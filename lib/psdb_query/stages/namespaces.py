@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any, NamedTuple
 
+from psdb_base.documents.values import MISSING
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import MISSING
 from psdb_query.stages import foreign
 from psdb_query.stages.table import find_stage, stage_name
 

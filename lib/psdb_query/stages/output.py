@@ -8,10 +8,10 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from psdb_base.documents.values import MISSING, UNDEFINED, Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import WRITE_BATCH_COUNT_MAX
-from psdb_base.pausing import paced
-from psdb_base.values import MISSING, UNDEFINED, Document
+from psdb_base.scheduling.pausing import paced
 from psdb_query.context import Env
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import Expr, split_path

@@ -9,8 +9,8 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from psdb_base.pausing import paced
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.scheduling.pausing import paced
 from psdb_query.stages.model import Run, Stage, StageContext, close
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.table import STAGES

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, TypeVar
 
 from bson.objectid import ObjectId
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_query.context import Collation, Env
 
 if TYPE_CHECKING:
@@ -92,7 +92,7 @@ class MergePorts(Protocol):
 class PipelinePorts(MergePorts, Protocol):
     """The server's services for one pipeline execution."""
 
-    async def checkpoint(self, documents: int) -> None:
+    async def yield_point(self, documents: int) -> None:
         """Record progress and yield periodically. Raises on a kill or a timeout."""
         ...
 

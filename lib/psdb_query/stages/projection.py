@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
+from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import MongoError
-from psdb_base.pausing import paced
-from psdb_base.values import MISSING, Document
+from psdb_base.scheduling.pausing import paced
 from psdb_query.accumulators.core import Values, values_of
 from psdb_query.context import Env
 from psdb_query.describe import text_of, type_name

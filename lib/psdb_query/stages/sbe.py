@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 from psdb_base.errors import MongoError
-from psdb_base.pausing import pace
+from psdb_base.scheduling.pausing import pace
 from psdb_query.filters import tree
 from psdb_query.filters.filter import Filter, walk
 from psdb_query.stages.group import GroupStage

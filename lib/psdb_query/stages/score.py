@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Mapping
 from typing import Any, Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query import numeric
 from psdb_query.describe import text_of, type_name
 from psdb_query.stages.meta import MetaBatch
@@ -42,7 +42,7 @@ class UnwrapStage(Stage):
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
         async for batch in source:
-            await run.ports.checkpoint(len(batch))
+            await run.ports.yield_point(len(batch))
             before = batch.meta if type(batch) is MetaBatch else [{}] * len(batch)
             metas = [old | _metadata(row) for old, row in zip(before, batch, strict=True)]
             yield MetaBatch((row["doc"] for row in batch), metas)

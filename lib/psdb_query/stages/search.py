@@ -12,9 +12,9 @@ from functools import cached_property
 from itertools import islice
 from typing import Any, Final, TypeVar
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
-from psdb_base.values import Document
 from psdb_query.describe import type_name
 from psdb_query.numeric import clamp_to_long, is_number
 from psdb_query.search.engines import INDEX_TYPES, parse_query
@@ -162,7 +162,7 @@ class SearchStage(Stage):
                     found.append((hit, shown[0], meta | aliases))
             if found:
                 yield found
-            await run.ports.checkpoint(len(batch))
+            await run.ports.yield_point(len(batch))
 
     async def _documents(
         self, collection: SearchSource, results: Results, run: Run
@@ -223,7 +223,7 @@ async def _complete(steps: Steps[T], run: Run) -> T:
             except StopIteration as end:
                 result: T = end.value
                 return result
-            await run.ports.checkpoint(YIELD_DOCUMENTS)
+            await run.ports.yield_point(YIELD_DOCUMENTS)
 
 
 def _check_object(name: str, spec: Any) -> None:

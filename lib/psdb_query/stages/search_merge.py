@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from typing import Final
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_query.numeric import clamp_to_long
 from psdb_query.stages.meta import SEARCH_META, MetaBatch
 from psdb_query.stages.model import EVERYTHING, Run, Stage, empty, rechunk

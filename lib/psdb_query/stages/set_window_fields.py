@@ -6,10 +6,10 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from itertools import groupby, islice
 from typing import Any, Final
 
+from psdb_base.documents.paths import PathSet
+from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import Code, MongoError, is_interruption
-from psdb_base.paths import PathSet
-from psdb_base.pausing import paced
-from psdb_base.values import MISSING, Document
+from psdb_base.scheduling.pausing import paced
 from psdb_query.accumulators.core import Values
 from psdb_query.accumulators.keys import key_of
 from psdb_query.context import CompileContext, Env
@@ -84,7 +84,7 @@ class SetWindowFieldsStage(Stage):
         current = _PartitionBuffer(self, run)
         try:
             async for batch in source:
-                await run.ports.checkpoint(len(batch))
+                await run.ports.yield_point(len(batch))
                 for key, part in self._split(batch, run.env):
                     if key != current.key and current.partition.count:
                         async for result in current.results():

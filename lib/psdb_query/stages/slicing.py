@@ -9,8 +9,8 @@ from typing import Any, Final
 from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query.describe import text_of
 from psdb_query.numeric import (
     as_integer,
@@ -59,7 +59,7 @@ class SkipStage(Stage):
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
         remaining = self.count
         async for batch in source:
-            await run.ports.checkpoint(len(batch))
+            await run.ports.yield_point(len(batch))
             if remaining >= len(batch):
                 remaining -= len(batch)
                 continue
@@ -97,7 +97,7 @@ class SampleStage(Stage):
         number = 0
         any_meta = False
         async for batch in source:
-            await run.ports.checkpoint(len(batch))
+            await run.ports.yield_point(len(batch))
             metas = batch.meta if type(batch) is MetaBatch else None
             any_meta = any_meta or metas is not None
             for at, doc in enumerate(batch):

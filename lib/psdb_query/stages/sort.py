@@ -7,8 +7,8 @@ from typing import Any, Final
 
 from bson.int64 import Int64
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_query.context import Env
 from psdb_query.sizes import sizes_of
 from psdb_query.sorting import Sorter, TopK, compile_sort
@@ -41,7 +41,7 @@ class SortStage(Stage):
         buffer = _SortBuffer(self.sorter, self.limit, run)
         try:
             async for batch in source:
-                await run.ports.checkpoint(len(batch))
+                await run.ports.yield_point(len(batch))
                 await buffer.add(batch)
             async for result in buffer.result():
                 yield self._with_sort_keys(result, run.env) if self.sets_metadata else result

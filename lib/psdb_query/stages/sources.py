@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Any, Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import Expr, compile_expression
 from psdb_query.stages.model import (
@@ -49,7 +49,7 @@ class DocumentsStage(Stage):
                     f"{element!r}. Type of resulting value: '{type_name(element)}'.",
                 )
         async for batch in rechunk(found):
-            await run.ports.checkpoint(len(batch))
+            await run.ports.yield_point(len(batch))
             yield batch
 
     def modified(self) -> ModifiedPaths:

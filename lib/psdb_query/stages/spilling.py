@@ -13,9 +13,9 @@ from typing import Final, TypeAlias
 
 from msgspec import Struct, field
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query.stages.model import Run
 from psdb_query.stages.ports import SpillFile
 
@@ -65,7 +65,7 @@ class SortedRuns(Struct):
 
     async def _append(self, lines: list[bytes]) -> tuple[int, int]:
         assert self.file is not None
-        await self.run.ports.checkpoint(len(lines))
+        await self.run.ports.yield_point(len(lines))
         data = b"".join(lines)
         return await self.file.append(data), len(data)
 
@@ -96,7 +96,7 @@ class SortedRuns(Struct):
                 heapq.heappop(heap)
                 await refill(at)
             if len(out) >= _OUT_RECORDS:
-                await self.run.ports.checkpoint(len(out))
+                await self.run.ports.yield_point(len(out))
                 yield out
                 out = []
         if out:
@@ -152,7 +152,7 @@ class ExternalSort:
         if not self._runs:
             records = self._take()
             for at in range(0, len(records), _OUT_RECORDS):
-                await self._run.ports.checkpoint(1)
+                await self._run.ports.yield_point(1)
                 yield records[at : at + _OUT_RECORDS]
             return
         if self._records:
@@ -190,7 +190,7 @@ class DocumentBuffer:
             yield [doc for _, doc in records]
         buffered, self._buffered, self._size_bytes = self._buffered, [], 0
         for at in range(0, len(buffered), _OUT_RECORDS):
-            await self._run.ports.checkpoint(1)
+            await self._run.ports.yield_point(1)
             yield buffered[at : at + _OUT_RECORDS]
 
     async def close(self) -> None:

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
+from psdb_base.identifiers.resume_tokens import document, fragment_token
 from psdb_base.limits import DOCUMENT_BYTES_MAX
-from psdb_base.resume_tokens import document, fragment_token
-from psdb_base.values import Document
 from psdb_query.context import Env
 from psdb_query.stages.model import REPLACED, ModifiedPaths, Stage, StageContext, Transform
 from psdb_query.stages.ports import Batch

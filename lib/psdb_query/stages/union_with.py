@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from typing import Any, Final
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_query.stages.foreign import union_source
 from psdb_query.stages.model import (
     EVERYTHING,

@@ -8,9 +8,9 @@ from typing import Any, Final
 
 from bson.int64 import Int64
 
+from psdb_base.documents.values import MISSING, UNDEFINED, Document
 from psdb_base.errors import MongoError
-from psdb_base.pausing import paced
-from psdb_base.values import MISSING, UNDEFINED, Document
+from psdb_base.scheduling.pausing import paced
 from psdb_query.context import Env
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import PATH_PARTS_MAX, split_path

@@ -13,9 +13,9 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.pausing import paced
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import paced
 from psdb_query.text.languages import Language, find_language
 from psdb_query.text.search import Search
 from psdb_query.text.words import fold, searchable, terms

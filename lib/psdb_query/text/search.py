@@ -12,7 +12,7 @@ from collections.abc import Iterator
 
 from msgspec import Struct, field
 
-from psdb_base.pausing import pace, paced
+from psdb_base.scheduling.pausing import pace, paced
 from psdb_query.text.languages import Language
 from psdb_query.text.words import fold, is_delimiter, searchable, strip_diacritics, terms
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from functools import cache, lru_cache
 from typing import Final
 
-from psdb_base.pausing import pace, paced
+from psdb_base.scheduling.pausing import pace, paced
 from psdb_query.text.languages import Language
 
 _DELIMITERS: Final = (

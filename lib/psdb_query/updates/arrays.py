@@ -9,12 +9,12 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, TypeAlias
 
-from psdb_base import order
-from psdb_base.diff import Appended, Rewritten
+from psdb_base.documents import order
+from psdb_base.documents.diff import Appended, Rewritten
+from psdb_base.documents.values import MISSING, Symbol
 from psdb_base.errors import Code, MongoError
-from psdb_base.paced_sort import paced_sorted
-from psdb_base.pausing import paced
-from psdb_base.values import MISSING, Symbol
+from psdb_base.scheduling.paced_sort import paced_sorted
+from psdb_base.scheduling.pausing import paced
 from psdb_query import numeric
 from psdb_query.context import Collation, CompileContext, Env
 from psdb_query.describe import text_of, type_name

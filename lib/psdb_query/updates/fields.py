@@ -12,11 +12,11 @@ from typing import Any, Final
 from bson.int64 import Int64
 from bson.timestamp import Timestamp
 
-from psdb_base import order
-from psdb_base.diff import Rewritten
+from psdb_base.documents import order
+from psdb_base.documents.diff import Rewritten
+from psdb_base.documents.paths import array_index
+from psdb_base.documents.values import MISSING
 from psdb_base.errors import Code, MongoError
-from psdb_base.paths import array_index
-from psdb_base.values import MISSING
 from psdb_query import numeric
 from psdb_query.context import Collation
 from psdb_query.describe import type_name

@@ -15,12 +15,19 @@ from collections.abc import Callable, Iterable
 from operator import itemgetter
 from typing import Any, Final, TypeAlias
 
-from psdb_base.diff import POSITION, Appended, EachElement, Rewritten, Written, WrittenPaths
+from psdb_base.documents.diff import (
+    POSITION,
+    Appended,
+    EachElement,
+    Rewritten,
+    Written,
+    WrittenPaths,
+)
+from psdb_base.documents.paths import array_index
+from psdb_base.documents.values import MISSING
 from psdb_base.errors import Code, MongoError
-from psdb_base.paced_sort import paced_sorted
-from psdb_base.paths import array_index
-from psdb_base.pausing import paced
-from psdb_base.values import MISSING
+from psdb_base.scheduling.paced_sort import paced_sorted
+from psdb_base.scheduling.pausing import paced
 from psdb_query.context import Env
 from psdb_query.updates.state import REMOVED, UpdateState, dotted, element_text
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from typing import Any, Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.large_requests import retain
-from psdb_base.pausing import paced
-from psdb_base.values import Document
+from psdb_base.scheduling.large_requests import retain
+from psdb_base.scheduling.pausing import paced
 from psdb_query.context import CompileContext
 from psdb_query.describe import text_of, type_name
 from psdb_query.filters.restricted import compile_restricted

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from msgspec.structs import replace
 
+from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import MISSING, Document
 from psdb_query.context import CompileContext, Env
 from psdb_query.describe import type_name, value_text
 from psdb_query.expressions.core import compile_expression

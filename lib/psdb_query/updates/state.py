@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final
 
+from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import MISSING, Document
 from psdb_query.context import Env
 from psdb_query.describe import text_of
 

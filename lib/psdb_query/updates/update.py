@@ -8,12 +8,12 @@ from typing import Any, Literal, TypeAlias
 
 from bson.objectid import ObjectId
 
-from psdb_base import order
-from psdb_base.diff import WrittenPaths, WrittenPathsGetter
+from psdb_base.documents import order
+from psdb_base.documents.diff import WrittenPaths, WrittenPathsGetter
+from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.large_requests import retain
-from psdb_base.pausing import paced
-from psdb_base.values import MISSING, Document
+from psdb_base.scheduling.large_requests import retain
+from psdb_base.scheduling.pausing import paced
 from psdb_query.context import CompileContext, Env
 from psdb_query.describe import text_of
 from psdb_query.filters import tree
@@ -39,7 +39,7 @@ class Update:
     __slots__ = ("_ctx", "names", "needs_position")
     kind: Kind
     along: WrittenPathsGetter | None = None
-    """Returns the paths that the update writes, as a hint for `psdb_base.diff`."""
+    """Returns the paths that the update writes, as a hint for `psdb_base.documents.diff`."""
 
     def __init__(self, ctx: CompileContext) -> None:
         self._ctx = ctx

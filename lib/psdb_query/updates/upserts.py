@@ -7,10 +7,10 @@ from typing import Any
 
 from bson.objectid import ObjectId
 
-from psdb_base import order
+from psdb_base.documents import order
+from psdb_base.documents.values import SCALAR_TYPES, Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import paced
-from psdb_base.values import SCALAR_TYPES, Document
+from psdb_base.scheduling.pausing import paced
 from psdb_query.context import CompileContext
 from psdb_query.describe import type_name
 from psdb_query.filters import compile_filter, tree

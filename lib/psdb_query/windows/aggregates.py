@@ -6,9 +6,9 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, Final
 
-from psdb_base import order
+from psdb_base.documents import order
+from psdb_base.documents.values import MISSING
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import MISSING
 from psdb_query.accumulators.collected import MergeObjectsState
 from psdb_query.accumulators.core import Values, compile_named_accumulator, values_of
 from psdb_query.accumulators.n_argument import n_of_group

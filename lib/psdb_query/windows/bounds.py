@@ -8,9 +8,9 @@ from typing import Any, Final, TypeAlias
 from bson.datetime_ms import DatetimeMS
 from msgspec import Struct
 
-from psdb_base import order
+from psdb_base.documents import order
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query import numeric
 from psdb_query.context import CompileContext
 from psdb_query.dates.timezones import find_zone

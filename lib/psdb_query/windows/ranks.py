@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
+from psdb_base.documents.values import MISSING
 from psdb_base.errors import MongoError
-from psdb_base.values import MISSING
 from psdb_query.accumulators.core import values_of
 from psdb_query.describe import text_of
 from psdb_query.expressions.core import compile_expression

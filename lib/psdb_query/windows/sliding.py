@@ -17,8 +17,8 @@ from typing import Any
 
 from bson.decimal128 import Decimal128
 
-from psdb_base import order
-from psdb_base.values import MISSING
+from psdb_base.documents import order
+from psdb_base.documents.values import MISSING
 from psdb_query.accumulators.core import State, null_if_missing
 from psdb_query.accumulators.keys import key_of
 from psdb_query.accumulators.quantiles import discrete_percentile

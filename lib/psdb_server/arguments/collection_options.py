@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query.describe import type_name
 from psdb_server.arguments.fields import CHECKS, Field, is_number
 from psdb_server.arguments.kinds import choice, struct, within

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from bson.timestamp import Timestamp
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_world.hybrid_clock import HybridClock
 
 _EMPTY: Final = Timestamp(0, 0)

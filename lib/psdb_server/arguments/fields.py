@@ -17,8 +17,8 @@ from bson.int64 import Int64
 from bson.timestamp import Timestamp
 from msgspec import Struct
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import truthy
 from psdb_server.arguments import numbers

@@ -9,10 +9,10 @@ from bson.binary import Binary
 from bson.datetime_ms import DatetimeMS
 from bson.timestamp import Timestamp
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.session_id import SessionId
-from psdb_base.shard_versions import RoutingMetadata, ShardVersion
-from psdb_base.values import Document
+from psdb_base.identifiers.session_id import SessionId
+from psdb_base.sharding.shard_versions import RoutingMetadata, ShardVersion
 from psdb_server.arguments import numbers
 from psdb_server.arguments.fields import CHECKS, is_number, type_name
 from psdb_server.arguments.stable_api import check_fields

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_server.arguments import numbers
 from psdb_server.arguments.fields import CHECKS, Check, Field, FieldSet
 

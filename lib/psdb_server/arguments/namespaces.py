@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.namespaces import check_database_name, check_new_namespace
+from psdb_base.identifiers.namespaces import check_database_name, check_new_namespace
 from psdb_server.arguments.fields import CHECKS
 
 OUT_PREFIX: Final = "tmp.agg_out."

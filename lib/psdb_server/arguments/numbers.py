@@ -13,8 +13,8 @@ from typing import Any, Final
 from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query.describe import type_name
 from psdb_query.numeric import INT64_MAX, as_integer, clamp_to_long
 

@@ -9,11 +9,11 @@ from __future__ import annotations
 from itertools import islice
 from typing import Final
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
+from psdb_base.encoding.wide_documents import WideDocument, try_wide_document
 from psdb_base.errors import MongoError
-from psdb_base.pausing import LARGE_BYTES, declare_pure
-from psdb_base.values import Document
-from psdb_base.wide_documents import WideDocument, try_wide_document
+from psdb_base.scheduling.pausing import LARGE_BYTES, declare_pure
 
 declare_pure(__name__)
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import WRITE_BATCH_COUNT_MAX
-from psdb_base.pausing import paced, pausable
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import paced, pausable
 from psdb_server.arguments.fields import Field, FieldSet
 from psdb_server.arguments.namespaces import check_collection_name, split_namespace
 from psdb_server.arguments.replacements import PLACEHOLDER, replacement_of

@@ -11,9 +11,9 @@ from typing import Any, NamedTuple, Protocol, TypeAlias
 
 from msgspec import Struct
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.session_id import digest_of
-from psdb_base.values import Document
+from psdb_base.identifiers.session_id import digest_of
 from psdb_server.auth.builtin_roles import builtin_role
 from psdb_server.auth.resources import Privileges, merge
 from psdb_server.auth.role_documents import read_privileges

@@ -14,7 +14,7 @@ from functools import lru_cache
 from typing import Final
 from urllib.parse import parse_qsl, urlencode
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_server.auth import scram
 from psdb_wire.handshake import Exchange, Handshake, decode_reply, encode_command
 

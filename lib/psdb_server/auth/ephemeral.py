@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_server.auth import scram
 from psdb_server.auth.accounts import Account, Accounts, Name, effective_roles
 

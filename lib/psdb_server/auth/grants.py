@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from msgspec import Struct
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query.stages.namespaces import foreign_names
 from psdb_server.arguments.namespaces import BUCKETS
 from psdb_server.auth.accounts import Name, role_documents

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
-from psdb_base.session_id import SessionId
+from psdb_base.identifiers.session_id import SessionId
 from psdb_server.auth.accounts import Account
 from psdb_server.auth.resources import Privilege, allows
 

@@ -8,9 +8,9 @@ from bson.binary import Binary
 from bson.regex import Regex
 from msgspec.structs import replace
 
-from psdb_base import bson_codec
-from psdb_base.session_id import digest_of
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
+from psdb_base.identifiers.session_id import digest_of
 from psdb_server.arguments import namespaces
 from psdb_server.auth.resources import (
     ANY_RESOURCE,

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_server.auth import scram
 from psdb_server.auth.accounts import Name
 from psdb_server.auth.authorization import current_account

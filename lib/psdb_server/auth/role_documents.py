@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_server.auth.builtin_roles import ALL_ACTIONS
 from psdb_server.auth.resources import ANY_RESOURCE, BUCKETS, CLUSTER, Privileges, Resource, merge
 

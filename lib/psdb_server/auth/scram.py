@@ -22,8 +22,8 @@ from typing import Final
 
 from msgspec import Struct
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 
 SHA_1: Final = "SCRAM-SHA-1"
 SHA_256: Final = "SCRAM-SHA-256"

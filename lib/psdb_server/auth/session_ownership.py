@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Final
 
 from bson.binary import UUID_SUBTYPE, Binary
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 
 if TYPE_CHECKING:
     from psdb_server.dispatch.command import Command

@@ -13,8 +13,8 @@ from functools import lru_cache
 from hashlib import blake2b, sha256
 from typing import Any, Final, TypeAlias
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_world.hybrid_clock import timestamp_to_int
 from psdb_world.ports import World
 

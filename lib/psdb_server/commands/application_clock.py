@@ -6,8 +6,8 @@ from typing import Final
 
 from bson.datetime_ms import DatetimeMS
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Request
 

@@ -8,8 +8,8 @@ from typing import Any, Final
 
 from bson.binary import Binary
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_server.arguments.fields import CHECKS, Field, type_name
 from psdb_server.auth import scram
 from psdb_server.auth.accounts import EXTERNAL, Name

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from psdb_base.certificates import Certificate, name_of
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
+from psdb_base.identifiers.certificates import Certificate, name_of
 from psdb_server.arguments.fields import Field
 from psdb_server.auth import scram
 from psdb_server.auth.accounts import EXTERNAL, Name

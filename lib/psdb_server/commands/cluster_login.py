@@ -6,8 +6,8 @@ from typing import Final
 
 from bson.binary import Binary
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_server.arguments.fields import CHECKS, Field
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_wire.handshake import NONCE_BYTES, check_proofs, keys_of

@@ -9,8 +9,8 @@ import asyncio
 
 from bson.int64 import Int64
 
-from psdb_base.addresses import split_address
 from psdb_base.errors import Code, MongoError
+from psdb_base.identifiers.addresses import split_address
 from psdb_server.arguments.fields import CHECKS, Field
 from psdb_server.dispatch.command import Command, Reply, Request
 

@@ -14,9 +14,10 @@ from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 from bson.objectid import ObjectId
 
-from psdb_base import bson_codec, limits
+from psdb_base import limits
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_server.arguments.fields import Field
 from psdb_server.commands import authentication, cluster_login
 from psdb_server.dispatch.command import Command, Reply, Request, StreamReply

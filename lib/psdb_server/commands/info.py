@@ -9,8 +9,8 @@ from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 
 from psdb_base import limits
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_base.version import PSDB_VERSION
 from psdb_server.arguments.fields import Field
 from psdb_server.auth.accounts import role_documents

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Any, Final
 from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import MISSING, Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import MISSING, Document
 from psdb_query.context import CompileContext, make_env
 from psdb_query.describe import type_name
 from psdb_query.filters import compile_filter

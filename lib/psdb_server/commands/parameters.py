@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_server.arguments.fields import Field, FieldSet
 from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.dispatch.command import Command, Reply, Request

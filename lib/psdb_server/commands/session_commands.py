@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Any, Final
 from bson.binary import Binary
 from bson.datetime_ms import DatetimeMS
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.session_id import NO_USER_DIGEST, SessionId, digest_of
-from psdb_base.values import Document
+from psdb_base.identifiers.session_id import NO_USER_DIGEST, SessionId, digest_of
 from psdb_server.arguments.fields import CHECKS, Field, FieldSet
 from psdb_server.arguments.generic import parse_lsid
 from psdb_server.dispatch.command import Command, Reply, Request

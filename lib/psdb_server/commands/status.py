@@ -15,8 +15,8 @@ from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 
 from psdb_base import limits
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query.filters.operands import is_true
 from psdb_server.diagnostics import process_info
 from psdb_server.dispatch.command import Command, Reply, Request

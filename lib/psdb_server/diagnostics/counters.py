@@ -7,8 +7,8 @@ from typing import Final
 
 from bson.int64 import Int64
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code
-from psdb_base.values import Document
 
 READS: Final = frozenset({"aggregate", "count", "distinct", "find", "getMore"})
 WRITES: Final = frozenset({"bulkWrite", "delete", "findAndModify", "insert", "update"})

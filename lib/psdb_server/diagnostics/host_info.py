@@ -10,7 +10,7 @@ from typing import Final
 from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_server.diagnostics.process_info import cores_available, memory_total_bytes
 from psdb_world.platforms import system
 

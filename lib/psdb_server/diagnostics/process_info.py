@@ -7,7 +7,7 @@ import sys
 
 from bson.int64 import Int64
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_server.diagnostics import control_groups
 from psdb_world.platforms import system
 

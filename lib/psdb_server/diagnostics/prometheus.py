@@ -13,7 +13,7 @@ from typing import Any, Final
 from bson.datetime_ms import DatetimeMS
 from bson.timestamp import Timestamp
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 
 _SHORT: Final = {"serverStatus": "ss", "replSetGetStatus": "rs"}
 _LABELED_PATHS: Final = {

@@ -11,9 +11,9 @@ from collections import deque
 from datetime import UTC, datetime
 from typing import Any, Final
 
-from psdb_base import bson_codec, extjson
-from psdb_base.pausing import LARGE_BYTES
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec, extjson
+from psdb_base.scheduling.pausing import LARGE_BYTES
 
 ENTRIES_MAX: Final = 200
 COMMAND_BYTES_MAX: Final = 4096

@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from typing import TYPE_CHECKING
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_query import steps
 from psdb_server.dispatch.operations import Operation
 

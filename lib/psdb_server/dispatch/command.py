@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Any, Self, TypeAlias, TypeVar
 from msgspec import Struct
 from msgspec.structs import force_setattr
 
-from psdb_base.pausing import pausable
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.scheduling.pausing import pausable
 from psdb_server.arguments.fields import Field, FieldSet
 from psdb_server.arguments.shared_commands import SHARED_COMMANDS
 from psdb_server.auth.rule_table import rule_of

@@ -11,10 +11,10 @@ import asyncio
 from collections.abc import AsyncIterator, Coroutine
 from typing import TYPE_CHECKING, Any
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.large_requests import as_large_request, retain
-from psdb_base.pausing import LARGE_BYTES, hosted, pausable
-from psdb_base.values import Document
+from psdb_base.scheduling.large_requests import as_large_request, retain
+from psdb_base.scheduling.pausing import LARGE_BYTES, hosted, pausable
 from psdb_query import steps
 from psdb_server.diagnostics import slow_log
 from psdb_server.dispatch import exhaust, op_query, replies

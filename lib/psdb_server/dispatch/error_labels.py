@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_server.sessions.transactions import ENDING
 
 RETRYABLE_WRITE_ERROR: Final = "RetryableWriteError"

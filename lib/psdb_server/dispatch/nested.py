@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING, TypeVar
 
 from msgspec.structs import replace
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.dispatch.aliases import with_canonical_name
 

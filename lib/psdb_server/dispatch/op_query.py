@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from psdb_base import bson_codec
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_server.dispatch import replies
 from psdb_server.failpoints import fail_command

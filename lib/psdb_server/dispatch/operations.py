@@ -1,7 +1,7 @@
 """Running operations: their registry, time limits, interruption and cooperative yielding.
 
-Every command runs as an `Operation`. Long-running work calls `checkpoint(n)` after processing n
-documents. The checkpoint yields to the event loop and applies `maxTimeMS`, `killOp` and client
+Every command runs as an `Operation`. Long-running work calls `yield_point(n)` after processing n
+documents. That call yields to the event loop and applies `maxTimeMS`, `killOp` and client
 disconnects. It yields every `limits.YIELD_DOCUMENTS` documents, never after elapsed time, because
 CPU work takes no time in the simulator.
 """
@@ -17,11 +17,11 @@ from bson.int64 import Int64
 from bson.timestamp import Timestamp
 from msgspec import Struct
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.identifiers.session_id import SessionId
 from psdb_base.limits import YIELD_DOCUMENTS
-from psdb_base.pausing import Pause
-from psdb_base.session_id import SessionId
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import Pause
 from psdb_server.auth.secrets import without_secrets
 from psdb_server.diagnostics.counters import Counters
 from psdb_world.futures import retrieve_error, shield
@@ -200,7 +200,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         """Account for loop steps within one expression evaluation; see `psdb_query.steps`.
 
         Raises the errors of `check`, and Interrupted (11601) if the event loop is blocked for more
-        than `STEPS_MAX` steps. 0 steps report a pause; see `psdb_base.pausing`.
+        than `STEPS_MAX` steps. 0 steps report a pause; see `psdb_base.scheduling.pausing`.
         """
         if not steps:
             self.yields += 1
@@ -229,7 +229,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         if self._was_cut_short:
             self.check()
 
-    async def checkpoint(self, documents: int) -> None:
+    async def yield_point(self, documents: int) -> None:
         """Account for processed documents, and periodically yield and check for interruption."""
         self._documents += documents
         if self._documents >= YIELD_DOCUMENTS or Pause.is_overdue:
@@ -438,7 +438,7 @@ class Operations:
             task.cancel()
 
     def kill_all(self, error: MongoError) -> None:
-        """Make every running operation fail with this error at its next checkpoint."""
+        """Make every running operation fail with this error at its next yield point."""
         for op in list(self.running.values()):
             op.kill(error)
 

@@ -10,10 +10,10 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.limits import PIPELINE_STAGES_MAX
-from psdb_base.pausing import LARGE_BYTES, pausable
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import LARGE_BYTES, pausable
 
 if TYPE_CHECKING:
     from psdb_server.arguments.generic import Generic

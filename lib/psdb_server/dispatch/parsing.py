@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import LARGE_BYTES, paced, pausable
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import LARGE_BYTES, paced, pausable
 from psdb_server.arguments.generic import GENERIC_FIELDS, Generic, parse_generic
 from psdb_server.arguments.replacements import without_large_replacement
 from psdb_server.arguments.writes import check_batch_size

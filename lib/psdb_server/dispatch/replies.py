@@ -11,10 +11,10 @@ from typing import Final
 
 from bson.timestamp import Timestamp
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError, without_traceback
-from psdb_base.pausing import pausable
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import pausable
 from psdb_server.auth.time_proofs import Proof
 from psdb_wire.frames import BODY_AT, OP_MSG
 

@@ -14,10 +14,10 @@ from typing import Any, Final, Protocol
 from bson.code import Code as JavaScript
 from msgspec import Struct
 
-from psdb_base import order
+from psdb_base.documents import order
+from psdb_base.documents.values import UNDEFINED, Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.namespaces import check_database_name
-from psdb_base.values import UNDEFINED, Document
+from psdb_base.identifiers.namespaces import check_database_name
 from psdb_query.context import Env
 from psdb_query.describe import type_name
 from psdb_query.sizes import size_of

@@ -22,8 +22,8 @@ from typing import Any, Final, TypeVar
 
 import orjson
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query import steps
 from psdb_query.context import Env
 from psdb_query.scripts.values import from_script, function_result, to_script

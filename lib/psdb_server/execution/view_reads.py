@@ -7,9 +7,9 @@ from typing import Any, Final
 
 from bson.int64 import Int64
 
+from psdb_base.documents.paths import array_index
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.paths import array_index
-from psdb_base.values import Document
 from psdb_server.arguments.natural_order import split_natural
 from psdb_server.arguments.numbers import count_limit, with_whole
 

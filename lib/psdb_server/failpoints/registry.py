@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from bson.int64 import Int64
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_server.arguments.fields import is_number
 from psdb_wire.states import PeerKind
 

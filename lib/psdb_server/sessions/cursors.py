@@ -15,11 +15,11 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from itertools import accumulate
 from typing import Any, Final, Protocol
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.large_requests import retained
+from psdb_base.identifiers.session_id import SessionId
 from psdb_base.limits import CURSOR_IDLE_SECONDS_MAX, FIRST_BATCH_COUNT, REPLY_BATCH_BYTES_MAX
-from psdb_base.session_id import SessionId
-from psdb_base.values import Document
+from psdb_base.scheduling.large_requests import retained
 from psdb_server.arguments import numbers
 from psdb_server.dispatch.operations import Operation
 from psdb_world.collector import release_later

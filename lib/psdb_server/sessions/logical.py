@@ -6,8 +6,8 @@ The history of retryable writes is not kept here: it is part of the storage engi
 from __future__ import annotations
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.identifiers.session_id import SessionId
 from psdb_base.limits import SESSION_IDLE_MINUTES, SESSIONS_MAX
-from psdb_base.session_id import SessionId
 from psdb_world.ports import Clock
 
 

@@ -8,9 +8,9 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from psdb_base.bson_codec import decode_all_plain, decode_plain, encode
+from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import decode_all_plain, decode_plain, encode
 from psdb_base.numpy_import import np
-from psdb_base.values import Document
 from psdb_query.columnar.bson_projection import project
 from psdb_query.columnar.bson_reader import BsonValues
 from psdb_query.columnar.column import IN_HEAP, OBJECT, Column, Heap, Names, batch_of

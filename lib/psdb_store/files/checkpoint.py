@@ -26,11 +26,11 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 from bson.timestamp import Timestamp
 from msgspec import Struct
 
+from psdb_base.documents.values import Document
+from psdb_base.encoding.extjson import document_line
 from psdb_base.errors import Code, MongoError
-from psdb_base.extjson import document_line
-from psdb_base.pausing import hosted_for_all, pausable
-from psdb_base.session_id import SessionId
-from psdb_base.values import Document
+from psdb_base.identifiers.session_id import SessionId
+from psdb_base.scheduling.pausing import hosted_for_all, pausable
 from psdb_store.files import compaction
 from psdb_store.files.data_file import (
     THREAD,

@@ -22,8 +22,8 @@ import msgspec
 import orjson
 from msgspec import Struct, field
 
-from psdb_base.extjson import EXACT
-from psdb_base.values import MISSING
+from psdb_base.documents.values import MISSING
+from psdb_base.encoding.extjson import EXACT
 from psdb_store.errors import StorageDamagedError, newer_format
 from psdb_store.log.lines import PREFIX_BYTES, has_valid_checksum, seal, seal_all
 from psdb_world.ports import Disk, DiskFile

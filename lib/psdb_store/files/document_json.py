@@ -12,11 +12,11 @@ from typing import Any
 import orjson
 from bson.objectid import ObjectId
 
-from psdb_base import order
-from psdb_base.bson_codec import decode, encode
-from psdb_base.extjson import EXACT, LINE_SEPARATOR, from_json, joined_lines, raw_from_line
-from psdb_base.pausing import declare_pure
-from psdb_base.values import Document
+from psdb_base.documents import order
+from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import decode, encode
+from psdb_base.encoding.extjson import EXACT, LINE_SEPARATOR, from_json, joined_lines, raw_from_line
+from psdb_base.scheduling.pausing import declare_pure
 
 declare_pure(__name__)
 

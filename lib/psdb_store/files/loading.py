@@ -20,9 +20,9 @@ from itertools import accumulate, compress
 from operator import lt
 from typing import Any, Final
 
+from psdb_base.documents.values import MISSING, Document
+from psdb_base.encoding.extjson import EXACT
 from psdb_base.errors import MongoError
-from psdb_base.extjson import EXACT
-from psdb_base.values import MISSING, Document
 from psdb_store.errors import StorageDamagedError
 from psdb_store.files.data_file import (
     THREAD,

@@ -31,9 +31,9 @@ from typing import Any, Final
 import orjson
 from bson.timestamp import Timestamp
 
-from psdb_base.bson_codec import encode
-from psdb_base.extjson import document_line
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import encode
+from psdb_base.encoding.extjson import document_line
 from psdb_store.files.document_json import read_document
 from psdb_store.files.durable import read_metadata_file
 from psdb_store.log.lines import seal

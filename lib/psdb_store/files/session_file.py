@@ -15,7 +15,7 @@ import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
-from psdb_base.session_id import SessionId
+from psdb_base.identifiers.session_id import SessionId
 from psdb_store.files.data_file import FORMAT, DataFile, blocks, check_header, parse_block
 from psdb_store.files.file_writer import FileWriter, file_fields
 from psdb_store.files.loading import open_data_file

@@ -10,9 +10,9 @@ from collections.abc import Iterable
 from operator import add
 from typing import Any, Final
 
-from psdb_base import order
-from psdb_base.paths import array_index
-from psdb_base.values import UNDEFINED, Document
+from psdb_base.documents import order
+from psdb_base.documents.paths import array_index
+from psdb_base.documents.values import UNDEFINED, Document
 from psdb_store.indexes.keys import MultikeyPaths, component, is_descending
 
 _NO_FIELDS: Final[Document] = {}

@@ -13,9 +13,10 @@ from collections.abc import Awaitable, Callable
 from itertools import islice
 from typing import Final, TypeAlias
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError, is_interruption
 from psdb_base.limits import YIELD_DOCUMENTS
-from psdb_base.pausing import (
+from psdb_base.scheduling.pausing import (
     LONG_SCAN_BYTES,
     LargeDocuments,
     chunks,
@@ -23,7 +24,6 @@ from psdb_base.pausing import (
     paced,
     pausable,
 )
-from psdb_base.values import Document
 from psdb_store.indexes.btree import BTree, SortedRuns
 from psdb_store.indexes.index import Index, duplicate_key_error
 from psdb_store.indexes.keys import MultikeyPaths

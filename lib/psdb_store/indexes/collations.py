@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from psdb_base.order import Collation
-from psdb_base.values import Document
+from psdb_base.documents.order import Collation
+from psdb_base.documents.values import Document
 
 
 def compile_collation(spec: Document | None) -> Collation | None:

@@ -17,11 +17,11 @@ from typing import Any, Final, TypeAlias
 
 from bson.int64 import Int64
 
-from psdb_base import paths
+from psdb_base.documents import paths
+from psdb_base.documents.order import Collation, key
+from psdb_base.documents.values import MISSING, UNDEFINED, Document
 from psdb_base.errors import MongoError
-from psdb_base.order import Collation, key
-from psdb_base.pausing import declare_pure, paced
-from psdb_base.values import MISSING, UNDEFINED, Document
+from psdb_base.scheduling.pausing import declare_pure, paced
 from psdb_query.describe import text_of
 from psdb_query.geo.cells import LEVEL_MAX, children_of, leaf_of, number_of
 from psdb_query.geo.cover import cover_geometry

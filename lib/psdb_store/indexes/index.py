@@ -16,10 +16,10 @@ from typing import Any, Final
 
 from bson.datetime_ms import DatetimeMS
 
-from psdb_base import order, paths
+from psdb_base.documents import order, paths
+from psdb_base.documents.values import MISSING, UNDEFINED, Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import paced, pausable
-from psdb_base.values import MISSING, UNDEFINED, Document
+from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query.bounds.ranges import is_point
 from psdb_query.describe import text_of
 from psdb_store.indexes.batch_keys import batch_entries

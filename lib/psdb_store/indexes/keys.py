@@ -16,12 +16,12 @@ from typing import Any, Final, TypeAlias
 
 from bson.int64 import Int64
 
+from psdb_base.documents.order import Collation, descending, key
+from psdb_base.documents.paths import array_index
+from psdb_base.documents.values import MISSING, UNDEFINED, Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.order import Collation, descending, key
-from psdb_base.paths import array_index
-from psdb_base.pausing import CHUNK, declare_pure, paced
-from psdb_base.shard_hash import hash64
-from psdb_base.values import MISSING, UNDEFINED, Document
+from psdb_base.scheduling.pausing import CHUNK, declare_pure, paced
+from psdb_base.sharding.shard_hash import hash64
 
 declare_pure(__name__)
 

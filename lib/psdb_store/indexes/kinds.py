@@ -8,8 +8,8 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from psdb_base.order import Collation
-from psdb_base.values import Document
+from psdb_base.documents.order import Collation
+from psdb_base.documents.values import Document
 from psdb_store.indexes.collations import compile_collation
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.indexes.keys import KeyMaker, make_plain, sign_of

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_store.indexes.builds import keys_during_build, keys_or_none
 from psdb_store.indexes.index import Index, duplicate_key_error
 from psdb_store.indexes.keys import MultikeyPaths

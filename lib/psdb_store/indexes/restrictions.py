@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from psdb_base import paths
+from psdb_base.documents import paths
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.pausing import declare_pure, paced
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import declare_pure, paced
 from psdb_query.describe import text_of, type_name
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import MultikeyPaths

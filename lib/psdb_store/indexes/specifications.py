@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Any, Final
 from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 
-from psdb_base import order
+from psdb_base.documents import order
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import INDEX_FIELDS_MAX, INDEXES_PER_COLLECTION_MAX
-from psdb_base.values import Document
 from psdb_query.describe import text_of, type_name
 from psdb_query.numeric import as_integer
 from psdb_store.indexes import text_geo_specifications

@@ -9,10 +9,10 @@ from __future__ import annotations
 from itertools import product
 from typing import Final
 
+from psdb_base.documents.order import Collation, key
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.order import Collation, key
-from psdb_base.pausing import declare_pure, paced
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import declare_pure, paced
 from psdb_query.text.languages import find_language
 from psdb_query.text.scoring import TextFields
 from psdb_store.indexes.keys import KeyMaker, MultikeyPaths, make_plain, sign_of

@@ -8,8 +8,8 @@ from typing import Any, Final
 from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query.describe import text_of
 
 _NUMBERS: Final = (int, float, Int64, Decimal128)

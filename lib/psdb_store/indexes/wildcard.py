@@ -11,11 +11,11 @@ from __future__ import annotations
 
 from typing import Any
 
+from psdb_base.documents.order import Collation, descending, key
+from psdb_base.documents.paths import PathSet, split, values_along
+from psdb_base.documents.values import MISSING, UNDEFINED, Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.order import Collation, descending, key
-from psdb_base.paths import PathSet, split, values_along
-from psdb_base.pausing import declare_pure, pace
-from psdb_base.values import MISSING, UNDEFINED, Document
+from psdb_base.scheduling.pausing import declare_pure, pace
 from psdb_store.indexes.keys import KeyMaker, MultikeyPaths, WildcardPaths, make_plain, sign_of
 from psdb_store.indexes.wildcard_specifications import projected_paths
 

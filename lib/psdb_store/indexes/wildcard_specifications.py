@@ -11,10 +11,10 @@ from typing import Any, Final
 from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 
+from psdb_base.documents.paths import PathSet
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.paths import PathSet
-from psdb_base.pausing import paced
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import paced
 from psdb_query.context import DEFAULT_CONTEXT
 
 _FIELD_UNDER_WILDCARD: Final = 7246204

@@ -25,9 +25,11 @@ from typing import Any, Final
 import msgspec
 from bson.timestamp import Timestamp
 
+from psdb_base.encoding.extjson import from_json
 from psdb_base.errors import MongoError
-from psdb_base.extjson import from_json
-from psdb_base.pausing import (
+from psdb_base.identifiers.session_id import SessionId
+from psdb_base.possessive import any_number_of
+from psdb_base.scheduling.pausing import (
     LARGE_BYTES,
     LONG_SCAN_BYTES,
     LargeDocuments,
@@ -35,8 +37,6 @@ from psdb_base.pausing import (
     off_loop,
     pausable,
 )
-from psdb_base.possessive import any_number_of
-from psdb_base.session_id import SessionId
 from psdb_store.errors import unknown_kind
 from psdb_store.indexes.builds import index_entries, scanned_tree
 from psdb_store.indexes.index import IdIndex, Index

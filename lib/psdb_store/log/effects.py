@@ -12,13 +12,13 @@ from typing import Final
 
 from bson.objectid import ObjectId
 
-from psdb_base import diff as differences
-from psdb_base.bson_codec import encode
-from psdb_base.diff import WrittenPathsGetter
-from psdb_base.extjson import LINE_SEPARATOR, document_line, document_lines, joined_lines
-from psdb_base.pausing import declare_pure
-from psdb_base.shard_keys import KeyPattern
-from psdb_base.values import Document
+from psdb_base.documents import diff as differences
+from psdb_base.documents.diff import WrittenPathsGetter
+from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import encode
+from psdb_base.encoding.extjson import LINE_SEPARATOR, document_line, document_lines, joined_lines
+from psdb_base.scheduling.pausing import declare_pure
+from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_store.records.collection import Collection
 
 declare_pure(__name__)

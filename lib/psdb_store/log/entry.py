@@ -46,11 +46,11 @@ import orjson
 from bson.timestamp import Timestamp
 from msgspec import DecodeError, Raw, Struct, json
 
+from psdb_base.documents.values import Document
+from psdb_base.encoding.extjson import EXACT, from_json, raw_from_line
 from psdb_base.errors import Code, MongoError
-from psdb_base.extjson import EXACT, from_json, raw_from_line
-from psdb_base.pausing import BYTES_PER_STEP, LARGE_BYTES, declare_pure, pace, paced
-from psdb_base.session_id import SessionId
-from psdb_base.values import Document
+from psdb_base.identifiers.session_id import SessionId
+from psdb_base.scheduling.pausing import BYTES_PER_STEP, LARGE_BYTES, declare_pure, pace, paced
 from psdb_store.records.sessions import Run, read_runs, runs_json, unpack_runs
 
 declare_pure(__name__)
@@ -97,7 +97,7 @@ class Effect(Struct, frozen=True):
 
     @property
     def diff(self) -> Document | None:
-        """The diff, for `psdb_base.diff.apply`; None if the effect has none."""
+        """The diff, for `psdb_base.documents.diff.apply`; None if the effect has none."""
         return from_json(self.body["diff"]) if "diff" in self.body else None
 
     @property

@@ -6,7 +6,7 @@ import math
 from collections.abc import Callable
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import pausable
+from psdb_base.scheduling.pausing import pausable
 from psdb_store.log.entry import LogEntry
 from psdb_store.log.journal import Journal
 from psdb_store.records.mvcc import MvccStore

@@ -8,11 +8,11 @@ from typing import TypeAlias
 
 from bson.timestamp import Timestamp
 
-from psdb_base.bson_codec import encode
+from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import encode
+from psdb_base.encoding.extjson import document_line
 from psdb_base.errors import MongoError
-from psdb_base.extjson import document_line
-from psdb_base.shard_keys import KeyPattern
-from psdb_base.values import Document
+from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_store.files.checkpoint_schedule import CheckpointSchedule
 from psdb_store.log.entry import SessionPart, entry_fields
 from psdb_store.log.journal import Journal

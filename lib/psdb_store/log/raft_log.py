@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_store.files.checkpoint_schedule import CheckpointSchedule
 from psdb_store.log.journal import Journal
 from psdb_store.log.log_writer import LogWriter

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
-from psdb_base import diff as differences
-from psdb_base.bson_codec import encode, encode_plain
-from psdb_base.extjson import EXACT, from_json
-from psdb_base.pausing import pausable
-from psdb_base.values import Document
+from psdb_base.documents import diff as differences
+from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import encode, encode_plain
+from psdb_base.encoding.extjson import EXACT, from_json
+from psdb_base.scheduling.pausing import pausable
 from psdb_store.files.document_json import read_all_plain, read_document
 from psdb_store.indexes.builds import keys_during_build, keys_or_none
 from psdb_store.indexes.index import Index

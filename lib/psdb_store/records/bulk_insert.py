@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from itertools import repeat
 
-from psdb_base import order
-from psdb_base.values import MISSING, Document
+from psdb_base.documents import order
+from psdb_base.documents.values import MISSING, Document
 from psdb_store.indexes.maintenance import index_batch
 from psdb_store.records.collection import Collection
 from psdb_store.records.mvcc import Applied

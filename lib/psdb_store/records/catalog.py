@@ -27,8 +27,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
-from psdb_base.session_id import SessionId
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.identifiers.session_id import SessionId
 from psdb_store.files.data_file import DataFile
 from psdb_store.indexes.collations import compile_collation
 from psdb_store.indexes.index import IdIndex, Index

@@ -11,10 +11,10 @@ from collections.abc import Iterator, Mapping
 from itertools import repeat
 from typing import NamedTuple
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError, is_interruption
-from psdb_base.paced_sort import paced_sorted
-from psdb_base.pausing import chunks, pace, paced, pausable
-from psdb_base.values import Document
+from psdb_base.scheduling.paced_sort import paced_sorted
+from psdb_base.scheduling.pausing import chunks, pace, paced, pausable
 from psdb_store.indexes.btree import BTree
 from psdb_store.indexes.builds import keys_or_none
 from psdb_store.indexes.index import Index, duplicate_key_error

@@ -19,8 +19,8 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 import orjson
 from bson.binary import Binary
 
-from psdb_base import order
-from psdb_base.values import MISSING, Document
+from psdb_base.documents import order
+from psdb_base.documents.values import MISSING, Document
 from psdb_store.files.data_file import DataFile
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.latch import Latch

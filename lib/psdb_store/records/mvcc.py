@@ -19,8 +19,8 @@ from bson.timestamp import Timestamp
 from msgspec import Struct, field
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import uninterrupted
-from psdb_base.session_id import SessionId
+from psdb_base.identifiers.session_id import SessionId
+from psdb_base.scheduling.pausing import uninterrupted
 from psdb_store.indexes.btree import BTree
 from psdb_store.indexes.index import Index
 from psdb_store.log.segments import Position

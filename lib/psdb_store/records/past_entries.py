@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 from sortedcontainers import SortedDict, SortedList
 
 from psdb_base.errors import MongoError
-from psdb_base.pausing import pace, pausable, uninterrupted
+from psdb_base.scheduling.pausing import pace, pausable, uninterrupted
 from psdb_store.indexes.index import Index
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record

@@ -8,7 +8,7 @@ from itertools import chain
 from typing import TYPE_CHECKING, Any, Self
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import pausable
+from psdb_base.scheduling.pausing import pausable
 from psdb_store.indexes.index import Index
 from psdb_store.records.collection import Collection
 from psdb_store.records.past_entries import version_keys

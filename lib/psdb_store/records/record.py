@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 from msgspec import Struct
 
-from psdb_base.batching import cache_sized
-from psdb_base.bson_codec import decode, decode_all_plain, decode_plain, encode
-from psdb_base.pausing import pausable
-from psdb_base.raw_fields import FieldSelector
-from psdb_base.values import MISSING, Document
+from psdb_base.documents.values import MISSING, Document
+from psdb_base.encoding.bson_codec import decode, decode_all_plain, decode_plain, encode
+from psdb_base.encoding.raw_fields import FieldSelector
+from psdb_base.scheduling.batching import cache_sized
+from psdb_base.scheduling.pausing import pausable
 
 if TYPE_CHECKING:
     from psdb_store.records.record_cache import CachedFile

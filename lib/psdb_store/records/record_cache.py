@@ -19,7 +19,7 @@ from collections import deque
 from collections.abc import Iterator
 from typing import Final
 
-from psdb_base.bson_codec import encode_plain
+from psdb_base.encoding.bson_codec import encode_plain
 from psdb_base.errors import Code, MongoError
 from psdb_store.errors import StorageDamagedError
 from psdb_store.files.data_file import line_rid, parse_lines

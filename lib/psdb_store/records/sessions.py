@@ -9,10 +9,10 @@ from typing import Any, Final, TypeAlias
 
 from msgspec import Struct
 
-from psdb_base.bson_codec import decode, encode
-from psdb_base.extjson import document_line, from_json
-from psdb_base.session_id import SessionId
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import decode, encode
+from psdb_base.encoding.extjson import document_line, from_json
+from psdb_base.identifiers.session_id import SessionId
 
 _LINES: Final[dict[bytes, bytes]] = {}
 _LINES_MAX: Final = 256

@@ -10,8 +10,8 @@ from __future__ import annotations
 from itertools import chain
 from typing import Any, Final
 
-from psdb_base.bson_codec import decode
-from psdb_base.extjson import document_line
+from psdb_base.encoding.bson_codec import decode
+from psdb_base.encoding.extjson import document_line
 from psdb_store.files import data_file, relocation
 from psdb_store.files import manifest as manifests
 from psdb_store.files.directory_names import directory_name

@@ -14,10 +14,10 @@ from typing import Any, Final
 
 import msgspec
 
-from psdb_base import diff
-from psdb_base.bson_codec import decode, encode
+from psdb_base.documents import diff
+from psdb_base.encoding.bson_codec import decode, encode
+from psdb_base.encoding.extjson import from_json
 from psdb_base.errors import MongoError
-from psdb_base.extjson import from_json
 from psdb_store.errors import StorageDamagedError
 from psdb_store.files import manifest as manifests
 from psdb_store.files.document_json import read_document

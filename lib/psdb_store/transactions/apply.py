@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import orjson
 
-from psdb_base.bson_codec import encode
-from psdb_base.diff import WrittenPathsGetter
-from psdb_base.extjson import document_line
-from psdb_base.pausing import BYTES_PER_STEP, pace, pausable
-from psdb_base.values import Document
+from psdb_base.documents.diff import WrittenPathsGetter
+from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import encode
+from psdb_base.encoding.extjson import document_line
+from psdb_base.scheduling.pausing import BYTES_PER_STEP, pace, pausable
 from psdb_store.records.change_set import Version
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record

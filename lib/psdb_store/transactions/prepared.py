@@ -27,10 +27,10 @@ import orjson
 from bson.timestamp import Timestamp
 from msgspec import Struct
 
-from psdb_base import diff as differences
-from psdb_base.extjson import from_json
-from psdb_base.session_id import SessionId
-from psdb_base.values import Document
+from psdb_base.documents import diff as differences
+from psdb_base.documents.values import Document
+from psdb_base.encoding.extjson import from_json
+from psdb_base.identifiers.session_id import SessionId
 from psdb_store.latch import Latch
 from psdb_store.log.record_effects import apply_effect
 from psdb_store.records.mvcc import Applied, TailEntry, purge_superseded

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from psdb_base.pausing import pausable
+from psdb_base.scheduling.pausing import pausable
 from psdb_store.indexes.index import Index
 from psdb_store.records.collection import Collection
 from psdb_store.records.read_view import ReadView

@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 from sortedcontainers import SortedSet
 
-from psdb_base.paced_sort import paced_sorted
-from psdb_base.pausing import chunks, paced, pausable
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.scheduling.paced_sort import paced_sorted
+from psdb_base.scheduling.pausing import chunks, paced, pausable
 from psdb_store.indexes.index import Index, duplicate_key_error
 from psdb_store.indexes.restrictions import restriction_error
 from psdb_store.records.collection import Collection

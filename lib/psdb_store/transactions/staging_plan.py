@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from psdb_base.diff import WrittenPathsGetter
-from psdb_base.pausing import pausable
-from psdb_base.values import Document
+from psdb_base.documents.diff import WrittenPathsGetter
+from psdb_base.documents.values import Document
+from psdb_base.scheduling.pausing import pausable
 from psdb_store.records.change_set import Version
 from psdb_store.records.collection import Collection
 from psdb_store.transactions.apply import Step

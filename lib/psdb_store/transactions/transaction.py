@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING, Any, Final, Self
 
 from bson.timestamp import Timestamp
 
-from psdb_base.bson_codec import decode, is_plain
-from psdb_base.diff import WrittenPathsGetter
+from psdb_base.documents.diff import WrittenPathsGetter
+from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import decode, is_plain
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import LARGE_BYTES, hosted, pausable
-from psdb_base.session_id import SessionId
-from psdb_base.values import Document
+from psdb_base.identifiers.session_id import SessionId
+from psdb_base.scheduling.pausing import LARGE_BYTES, hosted, pausable
 from psdb_store.latch import Latch
 from psdb_store.log.entry import SessionPart
 from psdb_store.log.segments import WITH_PREPARED

@@ -10,8 +10,8 @@ from psdb.dashboard.document_text import format_value
 from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.queries import database_of, exact, parse_field, required_text
 from psdb.dashboard.sessions import Session
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code
-from psdb_base.values import Document
 
 
 def list_accounts(session: Session, _request: Document) -> Document:

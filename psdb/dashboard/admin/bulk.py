@@ -14,8 +14,9 @@ from psdb.dashboard.queries import Query, collection_of, exact, parse_field
 from psdb.dashboard.sessions import Session
 from psdb.tools.transfer.importing.rejections import describe_rejection
 from psdb.tools.transfer.raw_documents import encode_document
-from psdb_base import bson_codec, order
-from psdb_base.values import Document
+from psdb_base.documents import order
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 
 _PREVIEW_DOCUMENTS: Final = 3
 _UPDATE_STAGES: Final = frozenset(

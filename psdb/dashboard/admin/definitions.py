@@ -8,7 +8,7 @@ from psdb.dashboard.document_text import format_value
 from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.queries import collection_of, exact, parse_field, required_text
 from psdb.dashboard.sessions import Session
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 
 
 def definition(session: Session, request: Document) -> Document:

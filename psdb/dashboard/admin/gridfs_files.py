@@ -16,8 +16,8 @@ from psdb.dashboard.editing import document_key, id_of
 from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.queries import Query, database_of, required_text
 from psdb.dashboard.sessions import Session
-from psdb_base import bson_codec
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 
 _PAGE_FILES: Final = 50
 _METADATA_CHARACTERS: Final = 300

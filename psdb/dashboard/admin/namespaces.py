@@ -8,7 +8,7 @@ from psdb.dashboard.collection_info import list_collections, statistics
 from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.queries import collection_of, database_of, parse_field, required_text
 from psdb.dashboard.sessions import Session
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 
 _SYSTEM_DATABASES: Final = ("admin", "config", "local")
 

@@ -14,7 +14,7 @@ from pymongo.errors import ConfigurationError, InvalidName
 from psdb.tools.connecting import arguments
 from psdb.tools.transfer.errors import UsageError
 from psdb.tools.transfer.exporting.exporter import parse_argument
-from psdb_base import bson_codec
+from psdb_base.encoding import bson_codec
 
 _SERVER_SELECTION_MS: Final = 10_000
 _WRITE_CONCERN: Final = {"w": "w", "j": "journal", "wtimeout": "wTimeoutMS", "fsync": "fsync"}

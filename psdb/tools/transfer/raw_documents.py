@@ -7,8 +7,8 @@ from typing import Any, Final
 from bson.codec_options import CodecOptions
 from bson.raw_bson import RawBSONDocument
 
-from psdb_base import bson_codec
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 
 RAW_OPTIONS: Final[CodecOptions[Any]] = bson_codec.OPTIONS.with_options(
     document_class=RawBSONDocument

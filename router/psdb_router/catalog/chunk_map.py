@@ -11,9 +11,9 @@ from typing import Any
 
 from bson.timestamp import Timestamp
 
-from psdb_base.shard_keys import KeyPattern, Range
-from psdb_base.shard_versions import RoutingMetadata, ShardVersion
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.sharding.shard_keys import KeyPattern, Range
+from psdb_base.sharding.shard_versions import RoutingMetadata, ShardVersion
 from psdb_query.measurements import with_sorted_metadata
 
 ChunkRange = tuple[bytes, bytes, Document, Document]

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from bson.binary import Binary
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import RoutingTable
 from psdb_router.servers.shards import Shard

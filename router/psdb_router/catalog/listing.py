@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_router.catalog.routing_table import RoutingTable
 from psdb_router.servers.shards import Shard
 

@@ -12,9 +12,9 @@ import contextlib
 from collections.abc import Callable
 from typing import Any, Final, TypeGuard
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_versions import CONFIG_SHARD, UNSHARDED, RoutingMetadata
-from psdb_base.values import Document
+from psdb_base.sharding.shard_versions import CONFIG_SHARD, UNSHARDED, RoutingMetadata
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.servers.shards import Shard
 from psdb_wire.connectors import Connectors

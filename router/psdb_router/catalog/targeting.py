@@ -12,10 +12,10 @@ from typing import Any, Final
 from bson.int64 import Int64
 from bson.regex import Regex
 
-from psdb_base import order, paths
-from psdb_base.shard_hash import hash64
-from psdb_base.shard_keys import KeyPattern, Range
-from psdb_base.values import MISSING, Document, RawRegex
+from psdb_base.documents import order, paths
+from psdb_base.documents.values import MISSING, Document, RawRegex
+from psdb_base.sharding.shard_hash import hash64
+from psdb_base.sharding.shard_keys import KeyPattern, Range
 from psdb_query.bounds.index import IndexField, Predicates, index_bounds
 from psdb_query.bounds.intervals import ALL, FieldBounds, Interval
 from psdb_query.context import CompileContext, Env

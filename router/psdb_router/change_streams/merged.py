@@ -11,9 +11,10 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from psdb_base import bson_codec, resume_tokens
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
+from psdb_base.identifiers import resume_tokens
 from psdb_query.context import Env
 from psdb_query.event_pipeline import EventPipeline, check_size, with_full_document
 from psdb_query.stages.model import Run

@@ -11,9 +11,9 @@ from typing import Final
 from bson.int64 import Int64
 from bson.timestamp import Timestamp
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError, without_traceback
-from psdb_base.values import Document
 from psdb_router.passthrough import Passthrough
 from psdb_router.servers.messages import decoded, read_batch
 from psdb_router.servers.shards import Shard

@@ -13,9 +13,9 @@ from typing import Any, Final, TypeAlias
 
 from msgspec.structs import replace
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_router import snapshot_reads
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import REROUTE_CODES, Target

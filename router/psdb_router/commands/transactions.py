@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_versions import CONFIG_SHARD
-from psdb_base.values import Document
+from psdb_base.sharding.shard_versions import CONFIG_SHARD
 from psdb_router.foreign.database import ForeignDatabase, outcome_unknown
 from psdb_router.foreign.transactions import ForeignTransaction
 from psdb_router.passthrough import Passthrough

@@ -12,7 +12,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final, cast
 
-from psdb_base import bson_codec
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
 from psdb_router.catalog.routing_table import REROUTE_CODES, RoutingTable, Target
 from psdb_router.query_sampler import QuerySampler

@@ -7,7 +7,7 @@ events on the old engine, such as the drop of its copy, are never returned.
 
 from __future__ import annotations
 
-from psdb_base import bson_codec
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_server.dispatch.replies import cursor_elements
 

@@ -7,9 +7,9 @@ databases, and runs under the lease of each.
 
 from __future__ import annotations
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_router.foreign.database import (
     ForeignChannel,
     ForeignDatabase,

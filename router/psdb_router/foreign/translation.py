@@ -6,8 +6,8 @@ from typing import Final
 
 from bson.int64 import Int64
 
-from psdb_base import bson_codec
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_server.dispatch.replies import close_body, document_elements
 
 _CLUSTER_FIELDS: Final = frozenset(

@@ -10,12 +10,12 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable
 from typing import Any, Final, TypeVar
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import MISSING, Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.numpy_support import has_numpy
-from psdb_base.shard_versions import RoutingMetadata
-from psdb_base.values import MISSING, Document
+from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.collation.spec import Collation as Compiled
 from psdb_query.context import Collation, Env
 from psdb_query.pipeline_compiler import compile_pipeline
@@ -84,8 +84,8 @@ class RouterPorts(RowPorts):
         """The operation that currently runs the pipeline: the aggregate, then each getMore."""
         return self.passthrough.op
 
-    async def checkpoint(self, documents: int) -> None:
-        await self.op.checkpoint(documents)
+    async def yield_point(self, documents: int) -> None:
+        await self.op.yield_point(documents)
 
     async def apply(self, work: Callable[[], T]) -> T:
         """Run `work` on the script thread if the pipeline calls JavaScript."""
@@ -294,7 +294,7 @@ async def documents_of(stream: ShardCursor, ports: RouterPorts) -> AsyncIterator
         stream.prefetch()
         for start in range(0, len(raws), _BATCH_DOCUMENTS):
             yield with_scores(bson_codec.decode_all(raws[start : start + _BATCH_DOCUMENTS]))
-            await ports.checkpoint(min(_BATCH_DOCUMENTS, len(raws) - start))
+            await ports.yield_point(min(_BATCH_DOCUMENTS, len(raws) - start))
 
 
 class RoutedSource(BatchSource):
@@ -406,4 +406,4 @@ async def _encoded(ports: RouterPorts, batches: AsyncIterator[Batch]) -> AsyncIt
     async for batch in batches:
         for at in range(0, len(batch), YIELD_DOCUMENTS):
             yield [bson_codec.encode(document) for document in batch[at : at + YIELD_DOCUMENTS]]
-            await ports.checkpoint(YIELD_DOCUMENTS)
+            await ports.yield_point(YIELD_DOCUMENTS)

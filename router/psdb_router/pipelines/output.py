@@ -8,9 +8,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query.collation.spec import Collation
 from psdb_query.context import Env
 from psdb_query.stages.output import (
@@ -84,7 +84,7 @@ class PipelineOutput:
                 for at in range(0, len(batch), _BATCH_DOCUMENTS):
                     part = batch[at : at + _BATCH_DOCUMENTS]
                     await self._insert(db, name, part)
-                    await self._passthrough.op.checkpoint(len(part))
+                    await self._passthrough.op.yield_point(len(part))
             self._passthrough.op.check()
             await self._replace(primary, placement, f"{db}.{name}", target, before)
         except BaseException:
@@ -154,7 +154,7 @@ class PipelineOutput:
             part = statements[at : at + _BATCH_DOCUMENTS]
             error = await self._merge_part(target, part)
             failed = failed or error
-            await self._passthrough.op.checkpoint(len(part))
+            await self._passthrough.op.yield_point(len(part))
         return failed
 
     async def _merge_part(

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from psdb_base.documents.values import Document
 from psdb_base.limits import FIRST_BATCH_COUNT
-from psdb_base.values import Document
 from psdb_query.context import CompileContext, Env
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH, hash_of, shape_of_command
 from psdb_query.stages.meta import META, SCORE_FIELD, asks_for_score

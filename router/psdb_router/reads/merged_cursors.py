@@ -16,11 +16,11 @@ from typing import Any, Final
 
 from bson.int64 import Int64
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError, without_traceback
 from psdb_base.limits import FIRST_BATCH_COUNT, REPLY_BATCH_BYTES_MAX
-from psdb_base.shard_versions import RoutingMetadata
-from psdb_base.values import Document
+from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_router.passthrough import Passthrough
 from psdb_router.servers.messages import read_batch
 from psdb_router.servers.shards import Shard
@@ -241,7 +241,7 @@ class MergedSource:
                 raw = bson_codec.encode(self._shape(bson_codec.decode(raw)))
             found.append(raw)
             size += len(raw)
-            await op.checkpoint(1)
+            await op.yield_point(1)
         if self._remaining is not None:
             self._remaining -= len(found)
             if not self._remaining:

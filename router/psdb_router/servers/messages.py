@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_server.dispatch.replies import read_times
 from psdb_wire.channel import check_reply, error_of
 from psdb_wire.frames import Message, append_fields

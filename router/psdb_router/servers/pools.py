@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_wire.pool import ConnectionPool
 
 IDLE_SECONDS_MAX: Final = 60.0

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from bson.int64 import Int64
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_server.dispatch.replies import read_cursor
 from psdb_server.sessions.transactions import ENDING
 from psdb_wire.frames import BODY_AT

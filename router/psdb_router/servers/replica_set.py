@@ -15,10 +15,10 @@ from typing import Any, Final
 
 from bson.int64 import Int64
 
-from psdb_base import bson_codec
-from psdb_base.addresses import split_address
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
+from psdb_base.identifiers.addresses import split_address
 from psdb_router.servers import topology
 from psdb_router.servers.messages import NOT_OK, as_forwarded
 from psdb_router.servers.pools import IDLE_SECONDS_MAX

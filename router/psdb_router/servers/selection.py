@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_router.servers.topology import PRIMARY, SECONDARY, ReplicaSet, Server
 from psdb_server.sessions.transactions import ENDING
 

@@ -6,10 +6,10 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, Protocol
 
-from psdb_base.addresses import split_address
-from psdb_base.bson_codec import decode
+from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import decode
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
+from psdb_base.identifiers.addresses import split_address
 from psdb_router.servers.messages import as_forwarded
 from psdb_router.servers.pools import IDLE_SECONDS_MAX
 from psdb_router.servers.priorities import RequestPriorities

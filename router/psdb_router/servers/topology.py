@@ -15,7 +15,7 @@ from bson.objectid import ObjectId
 from msgspec import Struct
 from msgspec.structs import replace
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 
 UNKNOWN: Final = "Unknown"
 PRIMARY: Final = "RSPrimary"

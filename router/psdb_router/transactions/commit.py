@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_router.transactions.sessions import RoutedTransaction, abort_participants
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
 

@@ -14,11 +14,11 @@ from typing import Any, Final
 from bson.int64 import Int64
 from msgspec.structs import replace
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.session_id import SessionId
-from psdb_base.shard_versions import CONFIG_SHARD
-from psdb_base.values import Document
+from psdb_base.identifiers.session_id import SessionId
+from psdb_base.sharding.shard_versions import CONFIG_SHARD
 from psdb_router.catalog.routing_table import STALE_CODES, RoutingTable
 from psdb_router.foreign.database import ForeignDatabase
 from psdb_router.foreign.transactions import ForeignTransaction, moved_during_transaction

@@ -12,10 +12,10 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_versions import RoutingMetadata
-from psdb_base.values import Document
+from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import STALE_CODES, RoutingTable
 from psdb_router.catalog.stale_retry import retry_on_stale

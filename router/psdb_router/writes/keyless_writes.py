@@ -23,12 +23,12 @@ from typing import Final
 from bson.binary import Binary
 from msgspec import Struct
 
-from psdb_base import order
+from psdb_base.documents import order
+from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.large_requests import paced_repr
-from psdb_base.shard_keys import KeyPattern
-from psdb_base.shard_versions import RoutingMetadata
-from psdb_base.values import MISSING, Document
+from psdb_base.scheduling.large_requests import paced_repr
+from psdb_base.sharding.shard_keys import KeyPattern
+from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.context import CompileContext
 from psdb_query.filters import compile_filter, tree
 from psdb_query.filters.restricted import reject_special

@@ -24,12 +24,12 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import pace, paced, pausable
-from psdb_base.shard_keys import cross_shard_upsert_error
-from psdb_base.shard_versions import RoutingMetadata, original_uuid
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import pace, paced, pausable
+from psdb_base.sharding.shard_keys import cross_shard_upsert_error
+from psdb_base.sharding.shard_versions import RoutingMetadata, original_uuid
 from psdb_router.catalog import targeting
 from psdb_router.catalog.chunk_map import ChunkMap, ChunkRange
 from psdb_router.catalog.routing_table import STALE_CODES, RoutingTable, Target

@@ -7,9 +7,9 @@ from typing import Any, Final
 from bson.int64 import Int64
 from msgspec import Struct, field
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import paced, pausable
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import paced, pausable
 from psdb_router.catalog.chunk_map import ChunkRange
 from psdb_router.catalog.routing_table import STALE_CODES
 from psdb_server.dispatch.replies import write_error

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 
-from psdb_base import order
-from psdb_base.values import Document
+from psdb_base.documents import order
+from psdb_base.documents.values import Document
 from psdb_server.auth.accounts import Account, Name, effective_roles, names_in
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.core.storage import Storage

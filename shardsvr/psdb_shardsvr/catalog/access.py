@@ -11,8 +11,8 @@ from __future__ import annotations
 import asyncio
 from typing import Any, Protocol
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_server.auth.grants import Access
 from psdb_server.dispatch.operations import Operation
 from psdb_server.parameters import Parameters

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query.filters import Filter
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.core.query_contexts import QueryContexts

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from psdb_base import bson_codec, order
+from psdb_base.documents import order
+from psdb_base.encoding import bson_codec
 from psdb_server.parameters import PARAMETERS
 from psdb_shardsvr.core.shard_identity import VERSION_COLLECTION
 from psdb_store.engine import Engine

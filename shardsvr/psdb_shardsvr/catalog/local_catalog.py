@@ -7,8 +7,8 @@ from collections.abc import Coroutine
 from contextlib import nullcontext, suppress
 from typing import Any, Final, TypeVar
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query.stored_definitions import upgraded
 from psdb_server.arguments.namespaces import check_new_collection_name
 from psdb_server.dispatch.operations import Operation

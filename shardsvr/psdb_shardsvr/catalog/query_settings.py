@@ -11,8 +11,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH, hash_of, shape_of_command
 from psdb_server.dispatch.command import Request
 from psdb_shardsvr.catalog.settings import PARAMETERS, Settings

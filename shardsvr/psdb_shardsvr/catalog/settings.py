@@ -15,8 +15,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-from psdb_base import order
-from psdb_base.values import Document
+from psdb_base.documents import order
+from psdb_base.documents.values import Document
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.core.storage import Storage
 

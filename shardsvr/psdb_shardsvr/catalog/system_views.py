@@ -5,8 +5,8 @@ from __future__ import annotations
 from hashlib import blake2b
 from typing import Final
 
-from psdb_base import bson_codec
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_server.arguments.namespaces import BUCKETS
 from psdb_shardsvr.catalog.collections import VIEWS
 from psdb_store.indexes.kinds import make_index

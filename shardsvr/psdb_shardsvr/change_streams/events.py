@@ -15,9 +15,11 @@ from bson.binary import UUID_SUBTYPE, Binary
 from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 
-from psdb_base import bson_codec, diff, order, resume_tokens
-from psdb_base.pausing import paced, pausable
-from psdb_base.values import Document
+from psdb_base.documents import diff, order
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
+from psdb_base.identifiers import resume_tokens
+from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query.stages.change_stream import ChangeStreamOptions
 from psdb_server.arguments.namespaces import BUCKETS
 from psdb_shardsvr.change_streams import updates

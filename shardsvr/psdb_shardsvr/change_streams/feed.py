@@ -15,8 +15,8 @@ from contextvars import Context
 from typing import TYPE_CHECKING, Any, Final
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import LARGE_BYTES, hosted_for_all, pace_bytes, pausable
-from psdb_base.resume_tokens import history_lost
+from psdb_base.identifiers.resume_tokens import history_lost
+from psdb_base.scheduling.pausing import LARGE_BYTES, hosted_for_all, pace_bytes, pausable
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog.settings import OPLOG_NOTE
 from psdb_shardsvr.change_streams.events import Change, changes_of

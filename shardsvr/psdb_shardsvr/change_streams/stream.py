@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from psdb_base import bson_codec, order, paths, resume_tokens
+from psdb_base.documents import order, paths
+from psdb_base.documents.values import MISSING, Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
+from psdb_base.identifiers import resume_tokens
 from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX
-from psdb_base.pausing import pausable
-from psdb_base.values import MISSING, Document
+from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import Env
 from psdb_query.event_pipeline import EventPipeline, check_size, with_full_document
 from psdb_query.stages.change_stream import ChangeStreamOptions
@@ -185,7 +187,7 @@ class ChangeStreamSource:
             if self._resumed is not None:
                 await self._check_resumed(entries)
             self._take(entries)
-            await op.checkpoint(sum(1 + entry.size // _BYTES_PER_DOCUMENT for entry in entries))
+            await op.yield_point(sum(1 + entry.size // _BYTES_PER_DOCUMENT for entry in entries))
         found: list[bytes] = []
         ready = self._ready
         while ready and (not count or len(found) < count):
@@ -273,7 +275,7 @@ class ChangeStreamSource:
         ):
             changes = [queued.popleft() for _ in range(count)]
             self._ready.extend([(change.data, change.raw) for change in changes])
-            await op.checkpoint(count)
+            await op.yield_point(count)
             return
         events: list[Document] = []
         looked_up_bytes = 0
@@ -286,7 +288,7 @@ class ChangeStreamSource:
             events.append(self._invalidation)
             self._invalidation = None
         await self._emit(events)
-        await op.checkpoint(len(events) + looked_up_bytes // _BYTES_PER_DOCUMENT)
+        await op.yield_point(len(events) + looked_up_bytes // _BYTES_PER_DOCUMENT)
 
     @pausable
     async def _emit(self, events: list[Document]) -> None:

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import Final
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 
 Path = tuple[str | int, ...]
 _DIGITS: Final = frozenset("0123456789")
 
 
 def describe(delta: Document, *, expanded: bool) -> Document:
-    """Return the `updateDescription` of a diff (`psdb_base.diff`).
+    """Return the `updateDescription` of a diff (`psdb_base.documents.diff`).
 
     With `expanded`, it includes `disambiguatedPaths`.
     """

@@ -7,8 +7,8 @@ from collections.abc import Callable, Coroutine
 from functools import wraps
 from typing import Any, Final, TypeAlias, TypeVar
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_server.dispatch.command import Reply, Request
 from psdb_shardsvr.coordination.coordinator import Kind
 from psdb_shardsvr.member import Member

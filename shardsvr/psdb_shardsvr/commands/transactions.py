@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import hosted
+from psdb_base.scheduling.pausing import hosted
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.sessions.transactions import check_read_concern

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 
-from psdb_base.session_id import SessionId
+from psdb_base.identifiers.session_id import SessionId
 
 
 class SessionCheckout:

@@ -41,9 +41,10 @@ from weakref import WeakValueDictionary
 from bson.binary import Binary
 from msgspec import Struct
 
-from psdb_base import bson_codec, order
+from psdb_base.documents import order
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
 from psdb_server.dispatch.operations import Operation, Operations
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_wire.connectors import Connectors, Peer
 from psdb_world.hybrid_clock import HybridClock

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING
 from bson.datetime_ms import DatetimeMS
 from bson.timestamp import Timestamp
 
-from psdb_base.bson_codec import encode
-from psdb_base.extjson import document_line
-from psdb_base.pausing import pausable
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import encode
+from psdb_base.encoding.extjson import document_line
+from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import Collation, CompileContext, Env, make_env
 from psdb_server.auth.grants import user_roles
 from psdb_server.dispatch.operations import Operation

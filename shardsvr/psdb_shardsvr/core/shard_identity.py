@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from psdb_base import order
-from psdb_base.values import Document
+from psdb_base.documents import order
+from psdb_base.documents.values import Document
 from psdb_shardsvr.core.storage import Storage
 from psdb_store.records.record import Record
 

@@ -16,10 +16,10 @@ from typing import Any, ClassVar, Final
 
 from msgspec import Struct
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError, without_traceback
-from psdb_base.shard_versions import RoutingMetadata
-from psdb_base.values import Document
+from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_server.diagnostics.counters import Counters
 from psdb_server.diagnostics.slow_log import is_slow
 from psdb_server.dispatch.error_labels import labeled

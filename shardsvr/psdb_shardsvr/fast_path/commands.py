@@ -5,9 +5,10 @@ from __future__ import annotations
 from functools import partial
 from typing import Any, Final
 
-from psdb_base import bson_codec, order
-from psdb_base.pausing import LARGE_BYTES
-from psdb_base.shard_versions import UNSHARDED, RoutingMetadata
+from psdb_base.documents import order
+from psdb_base.encoding import bson_codec
+from psdb_base.scheduling.pausing import LARGE_BYTES
+from psdb_base.sharding.shard_versions import UNSHARDED, RoutingMetadata
 from psdb_query.updates import Update
 from psdb_query.updates.templates import UpdateTemplates
 from psdb_server.diagnostics.counters import Counters

@@ -13,12 +13,13 @@ from typing import Any, Final, cast
 from bson.int64 import Int64
 from msgspec import Struct, field
 
-from psdb_base import bson_codec, order
+from psdb_base.documents import order
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
 from psdb_base.limits import FIRST_BATCH_COUNT, YIELD_BYTES
-from psdb_base.pausing import LARGE_BYTES
-from psdb_base.shard_versions import RoutingMetadata
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import LARGE_BYTES
+from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query import steps
 from psdb_query.context import DEFAULT_CONTEXT, CompileContext
 from psdb_query.pipeline_compiler import compile_pipeline

@@ -6,7 +6,7 @@ A transaction may have written to any collection, so its log entries end the met
 from __future__ import annotations
 
 from psdb_base.errors import MongoError
-from psdb_base.session_id import SessionId
+from psdb_base.identifiers.session_id import SessionId
 from psdb_server.diagnostics.counters import Counters
 from psdb_server.dispatch.replies import document_elements
 from psdb_server.dispatch.templates import Answer, RequestTemplate

@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Final
 from bson.datetime_ms import DatetimeMS
 from msgspec import Struct
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_server.auth.secrets import without_secrets
 from psdb_server.dispatch.operations import Operation, Statement
 from psdb_shardsvr.catalog.collections import PROFILE

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from bson.int64 import Int64
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_shardsvr.catalog import compatibility
 from psdb_shardsvr.concurrency.fsync_lock import FsyncLock
 from psdb_shardsvr.maintenance.ttl import TtlMonitor

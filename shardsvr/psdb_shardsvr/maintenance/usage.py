@@ -11,7 +11,7 @@ from typing import Final
 
 from bson.int64 import Int64
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_server.arguments.numbers import shortest
 from psdb_server.diagnostics.counters import WRITES, kind_of
 

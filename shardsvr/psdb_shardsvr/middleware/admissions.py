@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 from bson.timestamp import Timestamp
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_versions import RoutingMetadata
+from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.numeric import clamp_to_long
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.templates import RequestTemplate

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from psdb_base.shard_versions import RoutingMetadata
+from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_server.dispatch.command import Command
 from psdb_server.dispatch.middleware import Admission, Middleware, MiddlewareStack
 from psdb_server.dispatch.templates import RequestTemplate

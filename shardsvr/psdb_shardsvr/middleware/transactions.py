@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Awaitable
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_versions import RoutingMetadata
+from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_server.dispatch.command import Reply, Request
 from psdb_server.dispatch.error_labels import is_transient
 from psdb_server.dispatch.middleware import AdmissionCheck, Run

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_server.arguments.write_concerns import parse_write_concern
 from psdb_server.dispatch.command import Reply, Request
 from psdb_server.dispatch.middleware import Run

@@ -6,8 +6,8 @@ from collections.abc import AsyncIterator, Callable
 from typing import Any, Final
 
 from psdb_base.limits import YIELD_DOCUMENTS
-from psdb_base.pausing import LARGE_BYTES
-from psdb_base.shard_keys import KeyPattern, Ranges
+from psdb_base.scheduling.pausing import LARGE_BYTES
+from psdb_base.sharding.shard_keys import KeyPattern, Ranges
 from psdb_shardsvr.writes import units
 from psdb_store.indexes.index import Index
 from psdb_store.records.collection import Collection

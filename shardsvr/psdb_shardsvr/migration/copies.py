@@ -12,10 +12,10 @@ import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import LARGE_BYTES
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import LARGE_BYTES
 from psdb_shardsvr.migration.large_copies import PlannedCopy, decoded, plan_copy
 from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.documents import try_plain_documents

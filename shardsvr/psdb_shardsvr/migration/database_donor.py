@@ -12,8 +12,8 @@ from typing import Any, Final, TypeAlias
 
 from bson.binary import Binary
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog.collections import dropped
 from psdb_shardsvr.migration.context import Migrations
@@ -99,7 +99,7 @@ async def _clone(op: Operation, send: Send, identifier: Any, collection: Collect
                 "documents": Binary(b"".join(raws)),
             }
         )
-        await op.checkpoint(len(raws))
+        await op.yield_point(len(raws))
 
 
 async def drop_moved_collections(

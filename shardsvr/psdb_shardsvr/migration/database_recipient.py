@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_shardsvr.migration.context import IncomingDatabase, Migrations
 from psdb_shardsvr.migration.recipient import make_collection, put_copies, store_session
 

@@ -25,10 +25,10 @@ from typing import Any, Final, TypeAlias, TypeVar
 from bson.binary import Binary
 from bson.int64 import Int64
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.session_id import SessionId
-from psdb_base.values import Document
+from psdb_base.identifiers.session_id import SessionId
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
 from psdb_shardsvr.coordination.coordinator import Kind, Phase, PrimaryOnlyService
 from psdb_shardsvr.core.storage import Storage
@@ -216,7 +216,12 @@ class MigrationSource(SectionHolder):
         if part.collection.data_size_bytes <= limit:
             return
         size, _count = await size_of(
-            part.collection, part.own.pattern, part.low, part.high, self.op.checkpoint, enough=limit
+            part.collection,
+            part.own.pattern,
+            part.low,
+            part.high,
+            self.op.yield_point,
+            enough=limit,
         )
         if size > limit:
             raise MongoError(
@@ -286,7 +291,7 @@ class MigrationSource(SectionHolder):
         copies: list[Record] = []
         size = 0
         async for records in records_in(
-            part.collection, part.own.pattern, part.low, part.high, self.op.checkpoint
+            part.collection, part.own.pattern, part.low, part.high, self.op.yield_point
         ):
             copies += records
             size += sum([len(record.raw) for record in records])
@@ -324,7 +329,7 @@ class MigrationSource(SectionHolder):
             if copies or removed or sessions:
                 await self._send(copies, removed, sessions)
                 self.counts["catchup"] += len(copies) + len(removed)
-            await self.op.checkpoint(len(entries))
+            await self.op.yield_point(len(entries))
         if part.collection.search_indexes is not self._search_indexes:
             raise MongoError(
                 Code.CONFLICTING_OPERATION_IN_PROGRESS,

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
-from psdb_base.pausing import hosted_for_all, pausable
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import hosted_for_all, pausable
 from psdb_store.records.change_set import NotPlannableError, Version
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record

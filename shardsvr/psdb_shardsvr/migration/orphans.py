@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from psdb_base.pausing import LARGE_BYTES
+from psdb_base.scheduling.pausing import LARGE_BYTES
 from psdb_shardsvr.migration.large_copies import plan_copy
 from psdb_shardsvr.writes import units
 from psdb_store.records.collection import Collection

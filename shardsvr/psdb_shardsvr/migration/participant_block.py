@@ -11,8 +11,8 @@ import asyncio
 import contextlib
 from typing import Any, Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
 from psdb_shardsvr.coordination.coordinator import Kind, Phase
 from psdb_shardsvr.migration import outcomes, replacement

@@ -9,9 +9,9 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any, Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.shard_keys import KeyPattern
-from psdb_base.values import Document
+from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_server.dispatch.operations import Operations
 from psdb_server.sessions.cursors import Cursors
 from psdb_shardsvr.core.role import ReplicationRole
@@ -158,7 +158,7 @@ class RangeDeleter:
             await self._announce(task)
             op = self._operations.begin(None, "rangeDeleter", collection.db)
             try:
-                async for found in records_in(collection, pattern, low, high, op.checkpoint):
+                async for found in records_in(collection, pattern, low, high, op.yield_point):
                     if collection.dropped:
                         break
                     await self._delete(collection, found)

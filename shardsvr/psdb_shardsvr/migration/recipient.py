@@ -14,12 +14,13 @@ from typing import Any, Final
 
 from bson.binary import Binary
 
-from psdb_base import bson_codec, order
+from psdb_base.documents import order
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import LARGE_BYTES
-from psdb_base.session_id import SessionId
-from psdb_base.shard_keys import KeyPattern
-from psdb_base.values import Document
+from psdb_base.identifiers.session_id import SessionId
+from psdb_base.scheduling.pausing import LARGE_BYTES
+from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.migration import outcomes

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_shardsvr.catalog.collections import dropped
 from psdb_shardsvr.migration.context import Migrations
 from psdb_shardsvr.sharding import documents as names

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, PrimaryOnlyService
 from psdb_shardsvr.migration.context import Migrations
 from psdb_shardsvr.sharding.critical_sections import Section

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.numpy_support import has_numpy
-from psdb_base.pausing import pausable
+from psdb_base.scheduling.pausing import pausable
 from psdb_query.stages.pipeline import Pipeline, gains_from_columns
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.pipelines.source_planning import PlannedSource
@@ -70,7 +70,7 @@ class ColumnSource:
             if execution.done:
                 return
             size += len(records[0].raw) * len(records) if records else 0
-            await op.checkpoint(YIELD_DOCUMENTS)
+            await op.yield_point(YIELD_DOCUMENTS)
 
     @pausable
     async def batches(self, current_op: Callable[[], Operation]) -> AsyncIterator[Column]:
@@ -83,7 +83,7 @@ class ColumnSource:
             while not execution.done:
                 if len(batch := execution.next_columns()):
                     yield batch
-                await current_op().checkpoint(YIELD_DOCUMENTS)
+                await current_op().yield_point(YIELD_DOCUMENTS)
             return
         self._query.filter.context.note_vectorized()
         reader = ColumnReader(self._query.state)

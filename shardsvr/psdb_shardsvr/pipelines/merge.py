@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import SCALAR_TYPES
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import LARGE_BYTES, Pause, pausable, raise_if_interrupted
-from psdb_base.values import SCALAR_TYPES
+from psdb_base.scheduling.pausing import LARGE_BYTES, Pause, pausable, raise_if_interrupted
 from psdb_query.context import Env
 from psdb_query.filters import compile_filter
 from psdb_query.stages.output import (
@@ -123,7 +123,7 @@ class MergeExecutor(Struct):
                 failed = failed or error
             for _ in range(done or 1):
                 pending.popleft()
-            await op.checkpoint(done or 1)
+            await op.yield_point(done or 1)
         return failed
 
     async def _merged_into(

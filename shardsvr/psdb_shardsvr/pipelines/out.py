@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Iterable, Iterator
 from typing import TYPE_CHECKING, Final
 
-from psdb_base import bson_codec
-from psdb_base.batching import cache_sized
-from psdb_base.pausing import LARGE_BYTES, pausable
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
+from psdb_base.scheduling.batching import cache_sized
+from psdb_base.scheduling.pausing import LARGE_BYTES, pausable
 from psdb_query.context import Env
 from psdb_query.stages.output import OutTarget
 from psdb_query.stages.ports import Batch, EncodedBatch
@@ -137,7 +137,7 @@ class OutExecutor:
                     unit.insert(collection, raw, whole)
             finally:
                 unit.commit()
-            await op.checkpoint(UNIT_DOCUMENTS)
+            await op.yield_point(UNIT_DOCUMENTS)
 
 
 @pausable

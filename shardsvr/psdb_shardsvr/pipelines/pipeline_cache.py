@@ -6,8 +6,8 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from psdb_base import bson_codec
-from psdb_base.pausing import pausable
+from psdb_base.encoding import bson_codec
+from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import CompileContext
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.stages.match import MatchStage, make_match

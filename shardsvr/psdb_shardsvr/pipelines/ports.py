@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 from bson.objectid import ObjectId
 from msgspec.structs import replace
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.limits import YIELD_BYTES, YIELD_DOCUMENTS
-from psdb_base.pausing import pausable
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import Collation, CompileContext, Env
 from psdb_query.filters import compile_filter
 from psdb_query.pipeline_compiler import compile_pipeline
@@ -147,9 +147,9 @@ class Ports:
         """Return the state of a collection that the pipeline reads."""
         return self.runner.collections.state_of(self.op, collection)
 
-    async def checkpoint(self, documents: int) -> None:
-        """Count work; see `Operation.checkpoint`."""
-        await self.op.checkpoint(documents)
+    async def yield_point(self, documents: int) -> None:
+        """Count work; see `Operation.yield_point`."""
+        await self.op.yield_point(documents)
 
     async def apply(self, work: Callable[[], T]) -> T:
         """Run `work`, on the script thread if the pipeline uses JavaScript."""
@@ -275,7 +275,7 @@ class Foreign:
             if lookup is not None and (records := lookup.records(KEYS_MAX + 1)) is not None:
                 lookup.count_access()
                 documents = documents_of(records)
-                await self._ports.checkpoint(len(values) + len(records))
+                await self._ports.yield_point(len(values) + len(records))
                 return documents
         chosen = compile_filter(
             spec,
@@ -289,7 +289,7 @@ class Foreign:
         found: Batch = []
         while not execution.done:
             found += [record.document() for record in execution.next_batch(YIELD_DOCUMENTS)]
-            await self._ports.checkpoint(YIELD_DOCUMENTS)
+            await self._ports.yield_point(YIELD_DOCUMENTS)
         return found
 
     async def _planned_lookup(
@@ -348,7 +348,7 @@ async def scan(
             yield [_EMPTY] * len(records)
         if execution.done:
             return
-        await ports.checkpoint(YIELD_DOCUMENTS)
+        await ports.yield_point(YIELD_DOCUMENTS)
 
 
 async def nothing() -> AsyncIterator[Batch]:
@@ -410,7 +410,7 @@ async def _stored_documents(ports: Ports, execution: Any) -> AsyncIterator[Batch
     while not execution.done:
         if records := await next_records(execution, ports.op, YIELD_DOCUMENTS):
             yield EncodedBatch([record.raw for record in records])
-        await ports.checkpoint(len(records) or YIELD_DOCUMENTS)
+        await ports.yield_point(len(records) or YIELD_DOCUMENTS)
 
 
 @pausable

@@ -6,8 +6,8 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from psdb_base.large_requests import paced_repr
-from psdb_base.pausing import pausable
+from psdb_base.scheduling.large_requests import paced_repr
+from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import Env
 from psdb_query.filters import compile_filter, tree
 from psdb_query.filters.filter import walk

@@ -5,8 +5,8 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import Any, Final
 
-from psdb_base.paced_sort import paced_sorted
-from psdb_base.pausing import paced, pausable
+from psdb_base.scheduling.paced_sort import paced_sorted
+from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query.context import DEFAULT_CONTEXT, Env
 from psdb_query.filters import Filter
 from psdb_query.projection import Projection, compile_projection

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from psdb_base import paths
-from psdb_base.pausing import declare_pure, paced
-from psdb_base.values import MISSING, UNDEFINED, Document
+from psdb_base.documents import paths
+from psdb_base.documents.values import MISSING, UNDEFINED, Document
+from psdb_base.scheduling.pausing import declare_pure, paced
 
 declare_pure(__name__)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from psdb_base.pausing import declare_pure, paced
+from psdb_base.scheduling.pausing import declare_pure, paced
 from psdb_query.bounds.expr import ExprComparison
 from psdb_query.bounds.index import IndexField, Predicates
 from psdb_query.filters import tree

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-from psdb_base.pausing import pausable
+from psdb_base.scheduling.pausing import pausable
 from psdb_shardsvr.planning.cardinality import has_sort
 from psdb_shardsvr.planning.nodes import Node
 from psdb_shardsvr.planning.query import Query

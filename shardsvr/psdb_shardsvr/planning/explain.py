@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_shardsvr.planning.execution import Execution
 from psdb_shardsvr.planning.filter_text import filter_document
 from psdb_shardsvr.planning.index_filters import has_filter

@@ -6,7 +6,7 @@ from typing import Final
 
 from bson.regex import Regex
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_query.describe import text_of
 from psdb_query.filters import tree
 from psdb_shardsvr.planning.nodes import Fetch, IndexScan, Limit, Node, Project

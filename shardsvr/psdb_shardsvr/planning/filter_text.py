@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
-from psdb_base.pausing import declare_pure
-from psdb_base.values import Document, RawRegex
+from psdb_base.documents.values import Document, RawRegex
+from psdb_base.scheduling.pausing import declare_pure
 from psdb_query.filters import tree
 from psdb_query.filters.normalization import normalize_filter
 from psdb_query.filters.types import TYPE_NAMES

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_shardsvr.planning.indexes import is_identified_by
 from psdb_shardsvr.planning.query import Query, QuerySettingsHint
 from psdb_shardsvr.planning.shapes import Shape, shape_of_query

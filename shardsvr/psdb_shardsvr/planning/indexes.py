@@ -10,10 +10,10 @@ from weakref import WeakKeyDictionary
 from msgspec import Struct
 from msgspec.structs import replace
 
-from psdb_base import order
+from psdb_base.documents import order
 from psdb_base.errors import Code, MongoError
-from psdb_base.large_requests import retain
-from psdb_base.pausing import pausable
+from psdb_base.scheduling.large_requests import retain
+from psdb_base.scheduling.pausing import pausable
 from psdb_query.bounds import intervals as bounds
 from psdb_query.bounds.index import IndexBounds, IndexField, Predicates, index_bounds
 from psdb_query.bounds.intervals import FieldBounds

@@ -10,9 +10,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.pausing import pausable
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import Env
 from psdb_query.sorting import Sorter, key_values
 from psdb_server.dispatch.operations import Operation
@@ -83,7 +83,7 @@ class ScriptedExecution:
         if not self._accepted:
             records = self._recheck or self._inner.next_batch(self._batch_size(count))
             self._recheck = []
-            await op.checkpoint(len(records))
+            await op.yield_point(len(records))
             if records:
                 documents = [record.document() for record in records]
                 kept = await self._scripts.run(op, lambda: self._select(records, documents))

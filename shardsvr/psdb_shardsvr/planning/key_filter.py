@@ -11,8 +11,8 @@ from __future__ import annotations
 import struct
 from typing import Any, Final
 
-from psdb_base import order
-from psdb_base.values import MISSING, Document
+from psdb_base.documents import order
+from psdb_base.documents.values import MISSING, Document
 from psdb_query.bounds import keys
 from psdb_query.filters import tree
 from psdb_query.filters.build import Match, compile_match

@@ -19,9 +19,9 @@ from typing import Any, Final, TypeAlias
 
 from msgspec import Struct
 
-from psdb_base import order
-from psdb_base.paths import array_index
-from psdb_base.values import SCALAR_TYPES, Document
+from psdb_base.documents import order
+from psdb_base.documents.paths import array_index
+from psdb_base.documents.values import SCALAR_TYPES, Document
 from psdb_query.bounds.intervals import Scope, all_of, field_bounds
 from psdb_query.bounds.ranges import PREFIX_END, FieldEncoding, Range, is_point, key_ranges
 from psdb_query.context import DEFAULT_CONTEXT

@@ -7,8 +7,8 @@ from typing import Final
 
 from msgspec import Struct
 
-from psdb_base.pausing import pausable
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.scheduling.pausing import pausable
 from psdb_shardsvr.planning import cardinality
 from psdb_shardsvr.planning.execution import Execution
 from psdb_shardsvr.planning.nodes import Node

@@ -7,8 +7,8 @@ from typing import Any
 
 from msgspec import Struct
 
-from psdb_base.pausing import paced, pausable
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query.bounds.formatting import bounds_text
 from psdb_query.bounds.index import IndexBounds
 from psdb_query.bounds.intervals import FieldBounds

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_shardsvr.planning import cardinality, explain
 from psdb_shardsvr.planning.execution import Execution
 from psdb_shardsvr.planning.multi_planner import Outcome

@@ -16,7 +16,7 @@ from weakref import WeakKeyDictionary
 
 from msgspec import Struct, field
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_shardsvr.planning.query import Query
 from psdb_shardsvr.planning.shapes import Shape, shape_of_query
 from psdb_store.records.collection import Collection

@@ -6,10 +6,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from psdb_base.documents.values import SCALAR_TYPES
 from psdb_base.errors import Code, MongoError
-from psdb_base.large_requests import retain
-from psdb_base.pausing import paced, pausable
-from psdb_base.values import SCALAR_TYPES
+from psdb_base.scheduling.large_requests import retain
+from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query.bounds.index import Predicates
 from psdb_query.filters import tree
 from psdb_query.filters.normalization import fold_constants

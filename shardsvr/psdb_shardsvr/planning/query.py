@@ -6,8 +6,8 @@ from typing import Any
 
 from msgspec import Struct
 
+from psdb_base.documents.values import Document
 from psdb_base.limits import SORT_MEMORY_BYTES_MAX
-from psdb_base.values import Document
 from psdb_query.context import Collation, Env
 from psdb_query.filters import Filter, tree
 from psdb_query.projection import Projection

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from psdb_base.collection_definitions import INTERNAL_DATABASES
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_query.context import CompileContext
 from psdb_shardsvr.planning.query import Query
 from psdb_store.records.collection import Collection

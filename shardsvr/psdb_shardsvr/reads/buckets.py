@@ -12,9 +12,10 @@ from typing import Any, Final
 from bson.datetime_ms import DatetimeMS
 from bson.objectid import ObjectId
 
-from psdb_base import bson_codec, bson_column, order
+from psdb_base.documents import order
+from psdb_base.documents.values import MISSING, Document
+from psdb_base.encoding import bson_codec, bson_column
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import MISSING, Document
 from psdb_server.arguments.namespaces import BUCKETS
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation

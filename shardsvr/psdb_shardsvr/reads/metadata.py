@@ -8,8 +8,8 @@ from typing import Any, Final
 
 from bson.int64 import Int64
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_query.context import Env
 from psdb_query.filters import Filter
 from psdb_query.projection import Projection

@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Any, Final
 from bson.int64 import Int64
 from bson.timestamp import Timestamp
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_query.context import Env
 from psdb_query.filters import Filter
 from psdb_query.projection import Projection
@@ -145,7 +145,7 @@ class OplogSource:
             while self._skip and held:
                 held.popleft()
                 self._skip -= 1
-            await op.checkpoint(_SLICE)
+            await op.yield_point(_SLICE)
         found = [held.popleft() for _ in range(min(wanted, len(held)))]
         if self._left is not None:
             self._left -= len(found)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from psdb_base import bson_codec
-from psdb_base.pausing import pausable
-from psdb_base.raw_fields import FieldSelector
+from psdb_base.encoding import bson_codec
+from psdb_base.encoding.raw_fields import FieldSelector
+from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import Env
 from psdb_query.projection import Projection
 from psdb_query.projections import tree

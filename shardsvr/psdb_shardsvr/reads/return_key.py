@@ -7,10 +7,10 @@ from typing import Any, Final
 
 from bson.int64 import Int64
 
-from psdb_base import order, paths
+from psdb_base.documents import order, paths
+from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_hash import hash64
-from psdb_base.values import MISSING, Document
+from psdb_base.sharding.shard_hash import hash64
 from psdb_query.bounds.intervals import FieldBounds, contains
 from psdb_shardsvr.planning import Plan
 from psdb_shardsvr.planning.nodes import GeoNear, IdLookup, IndexScan, Node

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from typing import Any, Final
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
-from psdb_base.values import Document
 from psdb_query.context import Env
 from psdb_query.filters import Filter
 from psdb_query.projection import Projection
@@ -104,7 +104,7 @@ class TailSource:
                     found.append(self._shown(record))
                     if len(found) == wanted:
                         break
-            await op.checkpoint(YIELD_DOCUMENTS)
+            await op.yield_point(YIELD_DOCUMENTS)
             self._check_position()
         if self._left is not None:
             self._left -= len(found)

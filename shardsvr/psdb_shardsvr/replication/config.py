@@ -14,8 +14,8 @@ from bson.int64 import Int64
 from bson.objectid import ObjectId
 from msgspec import Struct, field
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_server.arguments.fields import CHECKS, Field, FieldSet, is_number
 
 MEMBERS_MAX: Final = 50

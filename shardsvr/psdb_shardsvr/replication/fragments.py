@@ -12,8 +12,8 @@ from collections.abc import Iterator
 from io import BytesIO
 from typing import Final
 
-from psdb_base.bson_codec import decode, encode, with_size
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import decode, encode, with_size
 
 FRAME_BYTES_MAX: Final = 8 * 1024 * 1024
 """The maximum size of a message between members. Larger messages are fragmented."""

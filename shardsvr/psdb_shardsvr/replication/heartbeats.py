@@ -14,8 +14,8 @@ from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 from bson.timestamp import Timestamp
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_shardsvr.replication import log_format, seed_data
 from psdb_shardsvr.replication.links import Peers
 from psdb_shardsvr.replication.peer_view import PeerView, op_time

@@ -13,8 +13,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_shardsvr.replication.heartbeats import describe
 from psdb_world.futures import shield
 

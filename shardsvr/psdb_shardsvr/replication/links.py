@@ -14,9 +14,9 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from psdb_base.addresses import split_address
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
+from psdb_base.identifiers.addresses import split_address
 from psdb_shardsvr.replication.fragments import FRAME_BYTES_MAX, fragments
 from psdb_wire.client_connection import ClientConnection, open_connection
 from psdb_wire.frames import MORE_TO_COME, build_op_msg

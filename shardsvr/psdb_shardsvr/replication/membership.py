@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_shardsvr.replication import identity, log_format
 from psdb_shardsvr.replication.config import MemberConfig, ReplSetConfig
 from psdb_shardsvr.replication.peer_view import PeerView

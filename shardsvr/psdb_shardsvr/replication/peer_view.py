@@ -6,7 +6,7 @@ from bson.int64 import Int64
 from bson.timestamp import Timestamp
 from msgspec import Struct
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 
 
 class PeerView(Struct):

@@ -9,8 +9,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_raft.messages import InstallSnapshot
 from psdb_raft.values import RoleChange
 from psdb_server.dispatch.command import Request

@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from bson.int64 import Int64
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_server.dispatch.command import Reply, Request
 from psdb_server.dispatch.middleware import Run
 from psdb_server.sessions.transactions import ENDING

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_server.node import Node
 from psdb_shardsvr.replication import identity, membership, status, stepdown, transport
 from psdb_shardsvr.replication.oplog import periodic_noops

@@ -13,8 +13,8 @@ from typing import Any, Final
 
 from bson.binary import Binary
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_raft.messages import InstallSnapshot, from_fields, to_fields
 from psdb_shardsvr.replication.config import ReplSetConfig
 from psdb_shardsvr.replication.consensus.raft_config import raft_config

@@ -9,7 +9,7 @@ from bson.int64 import Int64
 from bson.objectid import ObjectId
 from bson.timestamp import Timestamp
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_shardsvr.replication import states
 from psdb_shardsvr.replication.config import MemberConfig, ReplSetConfig
 from psdb_shardsvr.replication.peer_view import PeerView, op_time

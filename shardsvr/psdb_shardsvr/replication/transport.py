@@ -8,10 +8,10 @@ from typing import Any, Final
 
 from bson.timestamp import Timestamp
 
-from psdb_base.addresses import split_address
-from psdb_base.bson_codec import decode, encode
+from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import decode, encode
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
+from psdb_base.identifiers.addresses import split_address
 from psdb_raft.messages import Append, Heartbeat, HeartbeatResponse, Message, from_fields, to_fields
 from psdb_server.arguments.fields import CHECKS
 from psdb_server.dispatch import templates

@@ -6,8 +6,8 @@ import asyncio
 
 from bson.timestamp import Timestamp
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import shutting_down
 from psdb_shardsvr.replication import write_concern as concerns

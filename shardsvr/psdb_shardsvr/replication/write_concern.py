@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code
-from psdb_base.values import Document
 from psdb_query.describe import text_of
 from psdb_server.arguments.fields import is_number
 from psdb_shardsvr.replication.config import MemberConfig, ReplSetConfig

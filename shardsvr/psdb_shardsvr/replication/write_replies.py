@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, code_name
-from psdb_base.values import Document
 from psdb_server.arguments.fields import is_number
 from psdb_server.dispatch.command import RawReply, Reply, Request
 from psdb_server.dispatch.replies import document_elements

@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Final
 
 from bson.binary import Binary
 
-from psdb_base.shard_keys import KeyPattern, Ranges
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.sharding.shard_keys import KeyPattern, Ranges
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
 

@@ -10,7 +10,7 @@ from typing import Final
 
 from bson.binary import Binary
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_shardsvr.coordination.coordinator import AttemptAbortedError
 from psdb_shardsvr.migration.context import Migrations, ReshardingTarget
 from psdb_shardsvr.migration.copies import Copies

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import closing
 from typing import Final
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_query.search.engines import parse_definition
 from psdb_server.dispatch.operations import Operations
 from psdb_shardsvr.search.synonyms import SynonymSources

@@ -6,10 +6,10 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.numpy_support import has_numpy
-from psdb_base.values import Document
 from psdb_server.dispatch.operations import Operation, Operations
 from psdb_server.parameters import Parameters
 from psdb_shardsvr.core.tasks import BackgroundTasks
@@ -31,7 +31,7 @@ def specs_of(collection: Collection) -> list[Document]:
 
 def pause_of(op: Operation) -> Callable[[], Awaitable[None]]:
     """Return a function that yields to the event loop and checks `op` for interruption."""
-    return partial(op.checkpoint, YIELD_DOCUMENTS)
+    return partial(op.yield_point, YIELD_DOCUMENTS)
 
 
 class SearchIndexes:

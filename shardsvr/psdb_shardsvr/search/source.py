@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Any, Final
 
+from psdb_base.documents.values import Document
 from psdb_base.limits import YIELD_DOCUMENTS
-from psdb_base.shard_keys import Ranges
-from psdb_base.values import Document
+from psdb_base.sharding.shard_keys import Ranges
 from psdb_query.search import model
 from psdb_shardsvr.catalog.collections import dropped
 from psdb_shardsvr.migration.cloning import rids_in
@@ -77,7 +77,7 @@ class LocalSource:
         return index.contents, model.Scope(orphans, self._shard if is_partial else "", limit)
 
     async def _pause(self) -> None:
-        await self._ports.checkpoint(YIELD_DOCUMENTS)
+        await self._ports.yield_point(YIELD_DOCUMENTS)
 
     async def _orphans(self) -> set[int]:
         """Return the ids of the records outside the ranges that this shard owns."""
@@ -86,7 +86,7 @@ class LocalSource:
             own = self._guard.ownership
             foreign = _ALL_KEYS.minus(own.ranges)
             async for rids in rids_in(
-                self._collection, own.pattern, foreign, self._ports.checkpoint
+                self._collection, own.pattern, foreign, self._ports.yield_point
             ):
                 found.update(rids)
         return found

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
 
+from psdb_base.documents.values import Document
 from psdb_base.limits import YIELD_DOCUMENTS
-from psdb_base.values import Document
 from psdb_query.search.model import Contents
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record

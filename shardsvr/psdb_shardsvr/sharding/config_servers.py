@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from psdb_base import order
+from psdb_base.documents import order
 from psdb_base.errors import MongoError
 from psdb_shardsvr.core.peers import ClusterPeers
 from psdb_shardsvr.core.role import ReplicationRole

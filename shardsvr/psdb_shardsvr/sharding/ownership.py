@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from psdb_base import order
-from psdb_base.shard_keys import KeyPattern, Range, Ranges
-from psdb_base.shard_versions import ShardVersion
-from psdb_base.values import Document
+from psdb_base.documents import order
+from psdb_base.documents.values import Document
+from psdb_base.sharding.shard_keys import KeyPattern, Range, Ranges
+from psdb_base.sharding.shard_versions import ShardVersion
 
 
 class Ownership:

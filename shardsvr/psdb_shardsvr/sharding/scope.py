@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_versions import RoutingMetadata
-from psdb_base.values import Document
+from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.filters import Filter
 from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_shardsvr.sharding.shard_filter import ShardFilter

@@ -13,9 +13,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_keys import KeyPattern, Ranges
-from psdb_base.values import Document
+from psdb_base.sharding.shard_keys import KeyPattern, Ranges
 from psdb_shardsvr.sharding import documents as names
 from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_shardsvr.sharding.state import ShardingState

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from psdb_base.shard_keys import KeyPattern
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_shardsvr.core.peers import ClusterPeers
 from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_shardsvr.core.storage import Storage

@@ -10,10 +10,10 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any, Final
 
-from psdb_base import order
+from psdb_base.documents import order
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_versions import UNSHARDED, RoutingMetadata, ShardVersion
-from psdb_base.values import Document
+from psdb_base.sharding.shard_versions import UNSHARDED, RoutingMetadata, ShardVersion
 from psdb_server.dispatch.command import Request
 from psdb_shardsvr.core.role import ReplicationRole
 from psdb_shardsvr.core.shard_identity import ShardIdentity

@@ -5,7 +5,7 @@ from __future__ import annotations
 from bson.int64 import Int64
 from msgspec import Struct
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 
 
 class TransactionMetrics(Struct):

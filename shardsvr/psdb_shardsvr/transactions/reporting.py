@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from bson.int64 import Int64
 from bson.timestamp import Timestamp
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_world.log import Logger
 from psdb_world.ports import Clock
 

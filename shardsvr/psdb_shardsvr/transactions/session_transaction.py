@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
-from psdb_base.session_id import SessionId
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.identifiers.session_id import SessionId
 from psdb_store.transactions.transaction import Transaction
 from psdb_wire.connection import Connection
 

@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 from bson.binary import UUID_SUBTYPE, Binary
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.session_id import SessionId
-from psdb_base.values import Document
+from psdb_base.identifiers.session_id import SessionId
 from psdb_server.dispatch.command import Request
 from psdb_server.parameters import Parameters
 from psdb_server.sessions.cursors import Cursors

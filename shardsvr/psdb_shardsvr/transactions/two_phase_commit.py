@@ -25,10 +25,10 @@ from typing import Any, Final, TypeVar
 from bson.int64 import Int64
 from bson.timestamp import Timestamp
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.session_id import SessionId
-from psdb_base.shard_versions import CONFIG_SHARD
-from psdb_base.values import Document
+from psdb_base.identifiers.session_id import SessionId
+from psdb_base.sharding.shard_versions import CONFIG_SHARD
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
 from psdb_server.parameters import Parameters
 from psdb_server.sessions.transactions import not_supported

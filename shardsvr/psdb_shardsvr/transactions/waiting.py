@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable
 from typing import Any, Final
 
-from psdb_base.session_id import SessionId
+from psdb_base.identifiers.session_id import SessionId
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.concurrency.session_checkout import SessionCheckout

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from psdb_base.pausing import LARGE_BYTES, pausable
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.scheduling.pausing import LARGE_BYTES, pausable
 from psdb_server.dispatch.command import Request
 from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.sharding.critical_sections import CriticalSections
@@ -190,5 +190,5 @@ class DeleteExecutor:
                 batch = still_matching(collection, execution, batch[done:])
             if matches.done:
                 return deleted
-            await request.op.checkpoint(units.DOCUMENTS_MAX)
+            await request.op.yield_point(units.DOCUMENTS_MAX)
             await self._selector.resume(request, collection, selection)

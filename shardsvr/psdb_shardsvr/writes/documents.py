@@ -8,12 +8,12 @@ from typing import Any, Final
 from bson.objectid import ObjectId
 from bson.regex import Regex
 
-from psdb_base import bson_codec, extjson
+from psdb_base.documents.values import MISSING, UNDEFINED, Document, RawRegex
+from psdb_base.encoding import bson_codec, extjson
+from psdb_base.encoding.exact_codec import NESTED_LEVEL_BYTES_MIN
 from psdb_base.errors import Code, MongoError
-from psdb_base.exact_codec import NESTED_LEVEL_BYTES_MIN
 from psdb_base.limits import DOCUMENT_BYTES_MAX, NESTING_STORED_MAX
-from psdb_base.pausing import LARGE_BYTES, pausable
-from psdb_base.values import MISSING, UNDEFINED, Document, RawRegex
+from psdb_base.scheduling.pausing import LARGE_BYTES, pausable
 from psdb_query.describe import type_name
 from psdb_query.updates.update import Kind
 from psdb_server.arguments.empty_timestamps import with_current_time

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from psdb_base.batching import cache_sized
+from psdb_base.documents.values import Document
+from psdb_base.encoding.wide_documents import try_wide_document
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import LARGE_BYTES, hosted, pausable
-from psdb_base.values import Document
-from psdb_base.wide_documents import try_wide_document
+from psdb_base.scheduling.batching import cache_sized
+from psdb_base.scheduling.pausing import LARGE_BYTES, hosted, pausable
 from psdb_query.context import Env
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import INTERRUPTION_CODES
@@ -119,7 +119,7 @@ class InsertRun:
                 await ended(request.op, conflict)
             if stopped or self.done == len(raws):
                 return
-            await request.op.checkpoint(units.DOCUMENTS_MAX)
+            await request.op.yield_point(units.DOCUMENTS_MAX)
 
     def _needs_preparing(self, raw: bytes) -> bool:
         return len(raw) >= LARGE_BYTES and (

@@ -12,10 +12,10 @@ from typing import Final
 
 from msgspec import Struct
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
-from psdb_base.pausing import LARGE_BYTES, hosted, pausable
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import LARGE_BYTES, hosted, pausable
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.writes.documents import DocumentPreparer

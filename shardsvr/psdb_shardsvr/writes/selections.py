@@ -11,10 +11,10 @@ from typing import Any, Final
 from bson.regex import Regex
 from msgspec import Struct
 
-from psdb_base import order
+from psdb_base.documents import order
+from psdb_base.documents.values import MISSING, Document, RawRegex
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import pausable
-from psdb_base.values import MISSING, Document, RawRegex
+from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import Filter, compile_filter
 from psdb_server.arguments.natural_order import split_natural
@@ -265,7 +265,7 @@ class DocumentSelector:
             execution = await planned(state, selection, limit=1)
             op.ran(execution)
             while not (found := await next_records(execution, op, 1)):
-                await op.checkpoint(units.DOCUMENTS_MAX)
+                await op.yield_point(units.DOCUMENTS_MAX)
                 if execution.done:
                     return None
                 await self.resume(request, collection, selection)
@@ -276,7 +276,7 @@ class DocumentSelector:
                 latest is not None and _is_as_good(execution, selection, record, latest)
             ):
                 return latest
-            await op.checkpoint(1)
+            await op.yield_point(1)
 
     async def resume(self, request: Request, collection: Collection, selection: Selection) -> None:
         """Wait until a statement that has yielded may write to its collection again.

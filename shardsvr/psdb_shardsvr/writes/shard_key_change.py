@@ -10,9 +10,9 @@ from __future__ import annotations
 
 from typing import Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_keys import KeyPattern, cross_shard_upsert_error
-from psdb_base.values import Document
+from psdb_base.sharding.shard_keys import KeyPattern, cross_shard_upsert_error
 from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.writes.writer import TransactionWriter, Writer
 

@@ -12,10 +12,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, TypeAlias
 
-from psdb_base import order
+from psdb_base.documents import order
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.pausing import LARGE_BYTES
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import LARGE_BYTES
 from psdb_query.context import DEFAULT_CONTEXT
 from psdb_query.updates import Update, check_id, compile_update
 from psdb_query.updates.templates import UpdateTemplates

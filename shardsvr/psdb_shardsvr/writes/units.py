@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from psdb_base.pausing import LARGE_BYTES
+from psdb_base.scheduling.pausing import LARGE_BYTES
 
 DOCUMENTS_MAX: Final = 256
 BYTES_MAX: Final = 1024 * 1024

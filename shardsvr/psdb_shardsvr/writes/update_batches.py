@@ -9,10 +9,10 @@ from __future__ import annotations
 from itertools import compress
 from operator import is_not
 
-from psdb_base import bson_codec, raw_fields
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec, raw_fields
+from psdb_base.encoding.raw_fields import FieldSelector
 from psdb_base.errors import MongoError
-from psdb_base.raw_fields import FieldSelector
-from psdb_base.values import Document
 from psdb_query.context import Env
 from psdb_query.updates import Update
 from psdb_shardsvr.writes import documents, units

@@ -11,9 +11,9 @@ from collections.abc import Callable
 
 from bson.objectid import ObjectId
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.pausing import pausable
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import CompileContext, Env
 from psdb_query.updates import Update
 from psdb_server.dispatch.operations import INTERRUPTION_CODES, Operation

@@ -7,9 +7,9 @@ from typing import Any
 
 from msgspec import Struct
 
+from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import LARGE_BYTES, pausable
-from psdb_base.values import MISSING, Document
+from psdb_base.scheduling.pausing import LARGE_BYTES, pausable
 from psdb_query.context import Env
 from psdb_query.updates import Update, check_id, compile_update
 from psdb_query.updates.state import HAS_VALIDATOR
@@ -207,7 +207,7 @@ class _Updater:
                     await ended(request.op, conflict)
                     await self._resume(request)
                     batch = still_matching(self.collection, execution, ready[done:] + batch)
-            await request.op.checkpoint(units.DOCUMENTS_MAX)
+            await request.op.yield_point(units.DOCUMENTS_MAX)
             if matches.done:
                 return
             await self._resume(request)
@@ -415,7 +415,7 @@ class UpdateExecutor:
                     selection.filter.tree, selection.context.collation, error
                 ):
                     raise
-            await request.op.checkpoint(units.DOCUMENTS_MAX)
+            await request.op.yield_point(units.DOCUMENTS_MAX)
 
     async def _update_once(
         self,

@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Final
 
-from psdb_base import order
+from psdb_base.documents import order
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query.filters.tree import And, Compare, Guard, Node
 
 ATTEMPTS_MAX: Final = 100

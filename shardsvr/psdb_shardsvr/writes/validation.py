@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from weakref import WeakKeyDictionary
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError, is_interruption
-from psdb_base.pausing import pausable
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import Filter, compile_filter
 from psdb_query.stored_definitions import upgraded

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from psdb_base.pausing import pausable
-from psdb_base.values import Document
-from psdb_base.wide_documents import WideDocument, fields_of
+from psdb_base.documents.values import Document
+from psdb_base.encoding.wide_documents import WideDocument, fields_of
+from psdb_base.scheduling.pausing import pausable
 from psdb_server.dispatch.command import Request
 from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.writes import wide_writes

@@ -10,11 +10,11 @@ from typing import Any
 
 from msgspec import Struct
 
+from psdb_base.documents.values import Document
+from psdb_base.encoding.wide_documents import WideDocument, fields_of
 from psdb_base.errors import MongoError
 from psdb_base.limits import DOCUMENT_BYTES_MAX
-from psdb_base.pausing import pausable
-from psdb_base.values import Document
-from psdb_base.wide_documents import WideDocument, fields_of
+from psdb_base.scheduling.pausing import pausable
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.writes import documents

@@ -18,7 +18,7 @@ from psdb.launch.child_arguments import command_line
 from psdb.launch.layout import Layout
 from psdb.launch.serve import store_options
 from psdb.launch.shape import Shape
-from psdb_base.bson_codec import encode
+from psdb_base.encoding.bson_codec import encode
 from psdb_wire.frames import build_op_msg
 from support.forking import run_psdb
 from support.servers import Server

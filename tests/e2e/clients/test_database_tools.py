@@ -19,7 +19,7 @@ from pymongo import MongoClient
 
 from e2e.cluster.up import Cluster
 from psdb.cli import main
-from psdb_base import bson_codec
+from psdb_base.encoding import bson_codec
 from support.replication_kit import free_ports
 from support.servers import ROOT, Server
 from support.waiting import wait_until

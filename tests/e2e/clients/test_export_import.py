@@ -18,8 +18,8 @@ from bson.raw_bson import RawBSONDocument
 from pymongo import MongoClient
 
 from psdb.cli import main
-from psdb_base import bson_codec
-from psdb_base.values import UNDEFINED, DBPointer, Symbol
+from psdb_base.documents.values import UNDEFINED, DBPointer, Symbol
+from psdb_base.encoding import bson_codec
 from support.replication_kit import free_ports
 from support.servers import Server
 

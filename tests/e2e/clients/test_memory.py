@@ -95,7 +95,7 @@ BOUNDED = {
     "ServerConnection.templates": "as RequestTemplate",
     "ShardVersionCheck._admitted": "what 10,000 unsharded collections rest on",
     "SlowQueries._entries": "the last 200 slow operations of getLog",
-    "psdb_base.namespaces._VALID_NAMES": "1024 legal names",
+    "psdb_base.identifiers.namespaces._VALID_NAMES": "1024 legal names",
 }
 """Bounded structures that may still refer to a dropped collection."""
 

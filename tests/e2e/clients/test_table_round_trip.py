@@ -24,8 +24,9 @@ from psdb.tools.transfer.importing.loader import LoadResult, load
 from psdb.tools.transfer.importing.reader import read_input
 from psdb.tools.transfer.options import ReadOptions, WriteOptions
 from psdb.tools.transfer.raw_documents import encode_document
-from psdb_base import bson_codec, order
-from psdb_base.values import UNDEFINED, DBPointer, RawRegex, Symbol
+from psdb_base.documents import order
+from psdb_base.documents.values import UNDEFINED, DBPointer, RawRegex, Symbol
+from psdb_base.encoding import bson_codec
 from support.servers import Server
 from support.slices import examples
 from support.transfer_kit import export, same_bson

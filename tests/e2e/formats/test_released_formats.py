@@ -22,7 +22,7 @@ from e2e.cluster.up import Cluster
 from e2e.formats.contents import Ask, answer, ask_for, contents, validated
 from psdb.cli import main
 from psdb.launch.cluster import LocalCluster
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_configsvr.server import ConfigServer
 from psdb_router.commands.table import ROUTER_COMMANDS
 from psdb_router.server import Router

@@ -12,7 +12,7 @@ from bson.int64 import Int64
 from pymongo import MongoClient
 
 from integration.access.conftest import logged_in
-from psdb_base.session_id import digest_of
+from psdb_base.identifiers.session_id import digest_of
 from support.errors import code_of
 from support.servers import Server
 

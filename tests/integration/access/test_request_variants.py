@@ -15,7 +15,7 @@ from pymongo import MongoClient
 from integration.access import matrix
 from integration.access.conftest import create_user, deployments, logged_in, spread
 from integration.access.variants import AuthenticatedSocket, variant
-from psdb_base import bson_codec
+from psdb_base.encoding import bson_codec
 from psdb_server.auth.builtin_roles import builtin_role
 from support.servers import Server
 from support.slices import seeds, size

@@ -15,7 +15,8 @@ from bson.raw_bson import RawBSONDocument
 from pymongo.database import Database
 from pymongo.errors import OperationFailure
 
-from psdb_base import bson_codec, order
+from psdb_base.documents import order
+from psdb_base.encoding import bson_codec
 from support.case_tables import modules, rows
 from support.filter_kit import with_ids
 from unit.query import expression_cases

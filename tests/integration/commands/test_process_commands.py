@@ -13,7 +13,7 @@ import pytest
 from pymongo import MongoClient
 from pymongo.errors import AutoReconnect, OperationFailure
 
-from psdb_base.session_id import NO_USER_DIGEST
+from psdb_base.identifiers.session_id import NO_USER_DIGEST
 from support.servers import Server
 
 

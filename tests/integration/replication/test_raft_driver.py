@@ -7,10 +7,10 @@ import asyncio
 import pytest
 from bson.objectid import ObjectId
 
-from psdb_base import pausing
-from psdb_base.bson_codec import encode
+from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import Code
-from psdb_base.values import Document
+from psdb_base.scheduling import pausing
 from psdb_raft.messages import Append
 from psdb_shardsvr.replication.config import MEMBER_IDS, ReplSetConfig
 from psdb_shardsvr.replication.consensus.driver import Driver

@@ -11,7 +11,7 @@ import msgspec
 import pytest
 from pymongo import AsyncMongoClient, ReadPreference
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_raft.values import Settings
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from psdb_shardsvr.member import Member

@@ -14,7 +14,7 @@ import pytest
 from bson import Binary, Int64
 
 from psdb.launch.cluster import LocalCluster
-from psdb_base import bson_codec
+from psdb_base.encoding import bson_codec
 from psdb_router.servers.shards import LocalShard
 from psdb_router.writes.statements import Write
 from psdb_shardsvr.migration.recipient import store_session

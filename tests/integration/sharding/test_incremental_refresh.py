@@ -9,7 +9,7 @@ from bson import MaxKey, MinKey, ObjectId, Timestamp
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from psdb_base.shard_keys import KeyPattern
+from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_shardsvr.sharding.ownership import Ownership
 

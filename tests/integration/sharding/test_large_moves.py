@@ -10,8 +10,8 @@ from bson.binary import Binary
 from bson.int64 import Int64
 from pymongo import MongoClient
 
-from psdb_base import bson_codec
-from psdb_base.session_id import SessionId
+from psdb_base.encoding import bson_codec
+from psdb_base.identifiers.session_id import SessionId
 from psdb_shardsvr.migration.donor import MigrationSource
 from psdb_store.records.sessions import pack_statements
 

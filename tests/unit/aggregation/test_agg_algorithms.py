@@ -13,9 +13,10 @@ from bson.int64 import Int64
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from psdb_base import bson_codec, order
+from psdb_base.documents import order
+from psdb_base.documents.values import Symbol
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
-from psdb_base.values import Symbol
 from psdb_query.accumulators.core import compile_named_accumulator
 from psdb_query.accumulators.keys import key_of
 from psdb_query.accumulators.sums import Total

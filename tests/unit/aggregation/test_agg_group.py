@@ -13,7 +13,7 @@ from bson.int64 import Int64
 from bson.min_key import MinKey
 from bson.objectid import ObjectId
 
-from psdb_base.values import UNDEFINED
+from psdb_base.documents.values import UNDEFINED
 from support.agg_kit import Case, Fails, case, check, params, run_case
 
 Doc = dict[str, Any]

@@ -8,7 +8,7 @@ import pytest
 from bson.int64 import Int64
 from bson.regex import Regex
 
-from psdb_base.values import UNDEFINED
+from psdb_base.documents.values import UNDEFINED
 from support.agg_kit import Case, Fails, case, check, make_world, params, run_case
 
 Doc = dict[str, Any]

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from bson.int64 import Int64
 
+from psdb_base.documents.values import MISSING
 from psdb_base.errors import MongoError
-from psdb_base.values import MISSING
 from psdb_query.context import CompileContext, make_env
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.pipeline_split import split_pipeline

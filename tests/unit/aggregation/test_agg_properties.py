@@ -217,7 +217,7 @@ def test_any_distribution_gives_the_same_documents(
 
 def _without_representatives(docs: list[Doc]) -> list[bytes]:
     """Sort by id. Either of two equal values (1 and 1.0) may represent the group."""
-    from psdb_base import order
+    from psdb_base.documents import order
 
     return sorted(order.key(doc) for doc in docs)
 

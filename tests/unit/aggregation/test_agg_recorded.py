@@ -10,8 +10,8 @@ from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 from bson.regex import Regex
 
+from psdb_base.documents.values import UNDEFINED
 from psdb_base.errors import MongoError
-from psdb_base.values import UNDEFINED
 from support.agg_kit import Case, Doc, Fails, case, encoded, params, run_case
 
 INF, NAN = float("inf"), float("nan")

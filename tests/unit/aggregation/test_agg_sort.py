@@ -16,7 +16,7 @@ from bson.objectid import ObjectId
 from bson.regex import Regex
 from bson.timestamp import Timestamp
 
-from psdb_base.values import UNDEFINED
+from psdb_base.documents.values import UNDEFINED
 from support.agg_kit import Case, Fails, case, check, params
 
 Doc = dict[str, Any]

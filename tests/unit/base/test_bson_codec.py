@@ -17,10 +17,10 @@ from bson.regex import Regex
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from psdb_base import bson_codec, exact_codec
+from psdb_base.documents.values import MISSING, UNDEFINED, DBPointer, RawRegex, Symbol
+from psdb_base.encoding import bson_codec, exact_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import NESTING_MESSAGE_MAX, NESTING_REPLY_MAX
-from psdb_base.values import MISSING, UNDEFINED, DBPointer, RawRegex, Symbol
 from support.strategies import bson_documents, plain_documents
 
 

@@ -14,7 +14,7 @@ from typing import Any
 import orjson
 import pytest
 
-from psdb_base import bson_codec, exact_codec, extjson
+from psdb_base.encoding import bson_codec, exact_codec, extjson
 from psdb_base.errors import Code, MongoError
 
 pytestmark = pytest.mark.external

@@ -14,8 +14,8 @@ from cryptography.x509.oid import NameOID
 from hypothesis import given
 from hypothesis import strategies as st
 
-from psdb_base import certificates
-from psdb_base.certificates import membership, name_of, read_certificate
+from psdb_base.identifiers import certificates
+from psdb_base.identifiers.certificates import membership, name_of, read_certificate
 
 
 def der(issued: trustme.LeafCert) -> bytes:

@@ -9,7 +9,8 @@ from bson.int64 import Int64
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from psdb_base import bson_codec, diff
+from psdb_base.documents import diff
+from psdb_base.encoding import bson_codec
 from support.slices import size
 from support.strategies import bson_documents, bson_values, names
 

@@ -21,9 +21,9 @@ from bson.timestamp import Timestamp
 from hypothesis import given
 from hypothesis import strategies as st
 
-from psdb_base import bson_codec, decimal_bits, extjson
+from psdb_base.documents.values import UNDEFINED, DBPointer, RawRegex, Symbol
+from psdb_base.encoding import bson_codec, decimal_bits, extjson
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import UNDEFINED, DBPointer, RawRegex, Symbol
 from support.strategies import any_decimals, bson_documents, finite_floats, plain_documents
 
 OID = ObjectId("0123456789abcdef01234567")

@@ -22,8 +22,9 @@ from bson.timestamp import Timestamp
 from hypothesis import given
 from hypothesis import strategies as st
 
-from psdb_base import bson_codec, order
-from psdb_base.values import MISSING, UNDEFINED, DBPointer, RawRegex, Symbol
+from psdb_base.documents import order
+from psdb_base.documents.values import MISSING, UNDEFINED, DBPointer, RawRegex, Symbol
+from psdb_base.encoding import bson_codec
 from support.strategies import bson_values, numbers
 
 D = Decimal128

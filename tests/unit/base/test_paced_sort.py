@@ -7,7 +7,7 @@ from operator import itemgetter
 
 import pytest
 
-from psdb_base import paced_sort
+from psdb_base.scheduling import paced_sort
 
 
 @pytest.mark.parametrize("distinct", [1, 5, 10_000])

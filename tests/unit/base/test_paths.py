@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from psdb_base import paths
-from psdb_base.values import MISSING
+from psdb_base.documents import paths
+from psdb_base.documents.values import MISSING
 from support.strategies import bson_documents
 
 

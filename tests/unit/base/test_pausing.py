@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from psdb_base.errors import MongoError
-from psdb_base.pausing import (
+from psdb_base.scheduling.pausing import (
     BYTES_PER_STEP,
     CHECK,
     PAUSE_STEPS,

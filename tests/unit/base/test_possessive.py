@@ -8,7 +8,7 @@ from re import _parser
 
 import pytest
 
-from psdb_base import raw_fields
+from psdb_base.encoding import raw_fields
 from psdb_base.possessive import any_number_of
 from support.sources import modules
 

@@ -6,8 +6,8 @@ import random
 
 from bson import Binary, Code, DatetimeMS, Decimal128, Int64, MinKey, ObjectId, Regex
 
-from psdb_base import bson_codec, raw_fields
-from psdb_base.raw_fields import FieldSelector
+from psdb_base.encoding import bson_codec, raw_fields
+from psdb_base.encoding.raw_fields import FieldSelector
 
 NAMES = ["a", "ba", "ab", "_id", "é", "\x10a", "0", ""]
 # Several values contain bytes that look like an element named `a`.

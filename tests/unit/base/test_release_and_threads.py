@@ -11,11 +11,11 @@ from typing import Any
 
 import pytest
 
-from psdb_base import pausing
-from psdb_base.diff import diff
+from psdb_base.documents.diff import diff
 from psdb_base.errors import MongoError
-from psdb_base.large_requests import as_large_request, paced_repr, retain
-from psdb_base.pausing import CHECK, Pause, hosted, pausable
+from psdb_base.scheduling import pausing
+from psdb_base.scheduling.large_requests import as_large_request, paced_repr, retain
+from psdb_base.scheduling.pausing import CHECK, Pause, hosted, pausable
 from psdb_query.context import CompileContext
 from psdb_query.expressions.core import compile_expression
 from psdb_query.regex import engine

@@ -5,7 +5,7 @@ from bson.decimal128 import Decimal128
 from hypothesis import given
 from hypothesis import strategies as st
 
-from psdb_base import shard_hash
+from psdb_base.sharding import shard_hash
 
 LONGS = st.integers(-(2**63), 2**63 - 1)
 

@@ -5,10 +5,10 @@ import random
 import pytest
 from bson import Binary, DatetimeMS, Decimal128, Int64, ObjectId, Regex, Timestamp
 
-from psdb_base import bson_codec, extjson, wide_documents
+from psdb_base.documents.values import UNDEFINED, Symbol
+from psdb_base.encoding import bson_codec, extjson, wide_documents
+from psdb_base.encoding.wide_documents import fields_of, try_wide_document
 from psdb_base.errors import MongoError
-from psdb_base.values import UNDEFINED, Symbol
-from psdb_base.wide_documents import fields_of, try_wide_document
 
 # Strings and nested documents that look like top-level elements mislead the search for a boundary.
 DISGUISED = "\0" + "\x10a\0abcd" * 30

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from psdb_base import resume_tokens
-from psdb_base.bson_codec import decode, encode
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import decode, encode
+from psdb_base.identifiers import resume_tokens
 from psdb_query.event_pipeline import EventPipeline
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.change_streams import feed
@@ -37,7 +37,7 @@ class Member:
     def watch(self, *stages: Document, **options: Any) -> ChangeStreamSource:
         """Open a stream at the start of the log."""
         pipeline = EventPipeline([{"$changeStream": options}, *stages], CTX, "d", "things")
-        ports: Any = SimpleNamespace(checkpoint=self.op.checkpoint)
+        ports: Any = SimpleNamespace(yield_point=self.op.yield_point)
         mark = resume_tokens.high_water_mark(1)
         start = Start(0, mark, mark)
         return ChangeStreamSource(self.streams, pipeline, ports, {}, start, is_part=False)

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from psdb_base.errors import MongoError
-from psdb_base.resume_tokens import (
+from psdb_base.identifiers.resume_tokens import (
     event_token,
     fragment_token,
     high_water_mark,

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from bson.datetime_ms import DatetimeMS
 
-from psdb_base import diff
+from psdb_base.documents import diff
 from psdb_query.context import CompileContext, make_env
 from psdb_query.updates import compile_update
 from psdb_shardsvr.change_streams.updates import describe

@@ -5,9 +5,9 @@ import random
 import pytest
 from bson import Binary, Code, Decimal128, MaxKey, MinKey, ObjectId, Regex, Timestamp
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import UNDEFINED, Symbol
+from psdb_base.encoding import bson_codec
 from psdb_base.numpy_import import np
-from psdb_base.values import UNDEFINED, Symbol
 from psdb_query.columnar import bson_writer
 from psdb_query.columnar.bson_reader import Buffer
 from support.stall_kit import on_deployment

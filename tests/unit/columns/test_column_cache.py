@@ -7,7 +7,7 @@ from weakref import WeakSet
 
 import pytest
 
-from psdb_base.bson_codec import encode
+from psdb_base.encoding.bson_codec import encode
 from psdb_query.columnar.column import batch_of
 from psdb_store.columns import cache, reader
 from psdb_store.columns.budget import COLUMN_BUDGET

@@ -7,7 +7,7 @@ from decimal import Decimal
 import pytest
 from bson import Decimal128
 
-from psdb_base.bson_codec import encode
+from psdb_base.encoding.bson_codec import encode
 from psdb_query import numeric
 from psdb_query.accumulators.sums import Total
 from psdb_query.columnar.pipeline import ColumnPipeline

@@ -12,8 +12,8 @@ from collections import Counter
 import pytest
 from bson import Int64, ObjectId
 
-from psdb_base import order
-from psdb_base.bson_codec import encode
+from psdb_base.documents import order
+from psdb_base.encoding.bson_codec import encode
 from psdb_base.numpy_import import np
 from psdb_query.accumulators import table as accumulator_table
 from psdb_query.columnar import ordering, windows

@@ -9,7 +9,7 @@ from contextlib import suppress
 import pytest
 from bson import DatetimeMS
 
-from psdb_base.bson_codec import encode
+from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import MongoError
 from psdb_query.columnar import ordering
 from psdb_query.columnar import pipeline as column_pipeline

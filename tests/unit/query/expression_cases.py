@@ -18,9 +18,9 @@ from bson.int64 import Int64
 from bson.timestamp import Timestamp
 from msgspec.structs import replace
 
-from psdb_base.bson_codec import encode
+from psdb_base.documents.values import MISSING
+from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import MongoError
-from psdb_base.values import MISSING
 from psdb_query.context import DEFAULT_CONTEXT, CompileContext, Env, make_env
 from psdb_query.expressions.core import compile_expression
 

@@ -16,7 +16,7 @@ from bson.regex import Regex
 from hypothesis import HealthCheck, given, reject, settings
 from hypothesis import strategies as st
 
-from psdb_base import order
+from psdb_base.documents import order
 from psdb_base.errors import MongoError
 from psdb_query.bounds import intervals as bounds
 from psdb_query.bounds.formatting import bounds_text, value_text

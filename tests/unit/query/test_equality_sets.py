@@ -12,7 +12,7 @@ from bson.int64 import Int64
 from bson.max_key import MaxKey
 from bson.min_key import MinKey
 
-from psdb_base.values import Symbol
+from psdb_base.documents.values import Symbol
 from psdb_query.filters import compile_filter
 from support.filter_kit import CTX, scanned
 from support.work import calls_of

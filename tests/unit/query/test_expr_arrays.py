@@ -8,8 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from psdb_base import order
-from psdb_base.values import UNDEFINED
+from psdb_base.documents import order
+from psdb_base.documents.values import UNDEFINED
 from psdb_query.context import DEFAULT_CONTEXT
 from support.strategies import bson_values
 from unit.query.expression_cases import DEC, Case, Fails, L, check, environment, exact, run, table

@@ -12,7 +12,7 @@ from bson.timestamp import Timestamp
 from hypothesis import given
 from hypothesis import strategies as st
 
-from psdb_base.values import UNDEFINED
+from psdb_base.documents.values import UNDEFINED
 from psdb_query.dates import calendar
 from unit.query.expression_cases import DEC, Case, Fails, L, check, day, exact, run, table
 

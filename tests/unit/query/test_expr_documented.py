@@ -12,7 +12,7 @@ from bson.objectid import ObjectId
 from bson.regex import Regex
 from bson.timestamp import Timestamp
 
-from psdb_base.values import MISSING
+from psdb_base.documents.values import MISSING
 from support.expression_kit import Case, Err, check, table
 
 CASES: list[Case] = [

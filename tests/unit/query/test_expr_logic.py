@@ -18,7 +18,7 @@ from bson.objectid import ObjectId
 from bson.regex import Regex
 from bson.timestamp import Timestamp
 
-from psdb_base.values import MISSING, UNDEFINED
+from psdb_base.documents.values import MISSING, UNDEFINED
 from psdb_query.context import CompileContext
 from support.expression_kit import Case, Err, check, run, table
 

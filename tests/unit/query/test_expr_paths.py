@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from bson.int64 import Int64
 
+from psdb_base.documents.values import MISSING
 from psdb_base.errors import MongoError
-from psdb_base.values import MISSING
 from psdb_query.context import CompileContext, make_env
 from psdb_query.expressions.core import compile_expression
 from psdb_query.expressions.table import OPERATORS, SYSTEM_VARIABLES

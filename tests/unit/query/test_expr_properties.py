@@ -11,8 +11,8 @@ from bson.timestamp import Timestamp
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from psdb_base.documents.values import MISSING
 from psdb_base.errors import MongoError
-from psdb_base.values import MISSING
 from psdb_query.context import CompileContext, make_env
 from psdb_query.describe import TYPE_NAMES
 from psdb_query.expressions.core import compile_expression

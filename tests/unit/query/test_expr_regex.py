@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 from bson.regex import Regex
 
+from psdb_base.documents.values import UNDEFINED, RawRegex
 from psdb_base.errors import MongoError
-from psdb_base.values import UNDEFINED, RawRegex
 from support.expression_kit import Case, Err, check, run, table
 
 

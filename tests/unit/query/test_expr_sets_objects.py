@@ -13,10 +13,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from psdb_base import order
-from psdb_base.bson_codec import encode
+from psdb_base.documents import order
+from psdb_base.documents.values import MISSING, UNDEFINED
+from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import MongoError
-from psdb_base.values import MISSING, UNDEFINED
 from psdb_query.context import DEFAULT_CONTEXT
 from psdb_query.expressions.core import compile_expression
 from support.strategies import bson_documents, bson_values

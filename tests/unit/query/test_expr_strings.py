@@ -16,7 +16,7 @@ from bson.timestamp import Timestamp
 from hypothesis import given
 from hypothesis import strategies as st
 
-from psdb_base.values import UNDEFINED, Symbol
+from psdb_base.documents.values import UNDEFINED, Symbol
 from support.expression_kit import Case, Err, check, run, table
 
 D = Decimal128

@@ -13,7 +13,7 @@ from bson.objectid import ObjectId
 from bson.regex import Regex
 from bson.timestamp import Timestamp
 
-from psdb_base.values import UNDEFINED, DBPointer, Symbol
+from psdb_base.documents.values import UNDEFINED, DBPointer, Symbol
 from unit.query.expression_cases import Case, Fails, check, table
 
 INF, NAN = float("inf"), float("nan")

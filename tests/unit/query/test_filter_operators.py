@@ -16,7 +16,7 @@ from bson.min_key import MinKey
 from bson.regex import Regex
 from bson.timestamp import Timestamp
 
-from psdb_base.values import Symbol
+from psdb_base.documents.values import Symbol
 from psdb_query.filters import compile_filter
 from support.filter_kit import CTX, ENV, scanned, table
 from support.filter_values import DOCUMENTS, OID1, OID2

@@ -11,8 +11,8 @@ import pytest
 from bson.int64 import Int64
 from bson.regex import Regex
 
+from psdb_base.documents.values import UNDEFINED
 from psdb_base.errors import MongoError
-from psdb_base.values import UNDEFINED
 from psdb_query.filters import compile_filter
 from support.filter_kit import CTX, ENV, FilterCase, check_filter, table
 

@@ -14,9 +14,9 @@ from bson.regex import Regex
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from psdb_base import order
+from psdb_base.documents import order
+from psdb_base.documents.values import MISSING, UNDEFINED
 from psdb_base.errors import MongoError
-from psdb_base.values import MISSING, UNDEFINED
 from psdb_query.context import CompileContext
 from psdb_query.describe import type_name
 from psdb_query.filters import compile_filter

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 from bson import DatetimeMS, Int64
 
-from psdb_base import bson_codec
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
 from psdb_query.search.fulltext import contents, slices, sorting
 from psdb_query.search.fulltext.query import parse_query

@@ -15,7 +15,7 @@ from bson.objectid import ObjectId
 from bson.regex import Regex
 from bson.timestamp import Timestamp
 
-from psdb_base.values import UNDEFINED, Symbol
+from psdb_base.documents.values import UNDEFINED, Symbol
 from psdb_query.filters import compile_filter
 from support.expression_kit import Err
 from support.filter_kit import CTX, ENV, agrees, find, table

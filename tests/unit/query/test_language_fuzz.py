@@ -8,9 +8,10 @@ from typing import Any
 
 import pytest
 
-from psdb_base import bson_codec, order
+from psdb_base.documents import order
+from psdb_base.documents.values import MISSING, Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
-from psdb_base.values import MISSING, Document
 from psdb_query.bounds.index import IndexField, Predicates, index_bounds
 from psdb_query.collation.spec import Collation
 from psdb_query.columnar.column import batch_of

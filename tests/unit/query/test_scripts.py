@@ -20,9 +20,9 @@ from bson.objectid import ObjectId
 from bson.regex import Regex
 from bson.timestamp import Timestamp
 
-from psdb_base import order
+from psdb_base.documents import order
+from psdb_base.documents.values import UNDEFINED, Symbol
 from psdb_base.errors import MongoError
-from psdb_base.values import UNDEFINED, Symbol
 from psdb_query.context import CompileContext
 from psdb_query.expressions.core import compile_expression
 from psdb_query.filters import compile_filter

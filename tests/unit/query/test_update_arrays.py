@@ -9,7 +9,7 @@ from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 from bson.regex import Regex
 
-from psdb_base.values import Symbol
+from psdb_base.documents.values import Symbol
 from support.update_kit import SAME, Case, Fails, case, check
 
 

@@ -12,9 +12,10 @@ from bson.objectid import ObjectId
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from psdb_base import bson_codec, order
+from psdb_base.documents import order
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_query.context import DEFAULT_CONTEXT
 from psdb_query.updates import compile_update
 from support.slices import examples

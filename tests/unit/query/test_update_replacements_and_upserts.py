@@ -8,7 +8,7 @@ import pytest
 from bson.int64 import Int64
 from bson.regex import Regex
 
-from psdb_base.values import UNDEFINED
+from psdb_base.documents.values import UNDEFINED
 from support.update_kit import NEW_ID, NOW, SAME, Case, Fails, case, check
 
 

@@ -11,7 +11,7 @@ import pytest
 from bson import Int64
 from bson.objectid import ObjectId
 
-from psdb_base.bson_codec import decode, encode
+from psdb_base.encoding.bson_codec import decode, encode
 from psdb_base.errors import MongoError
 from psdb_router.servers.replica_set import ReplicaSetShard
 from psdb_server.dispatch import replies

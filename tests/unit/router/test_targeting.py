@@ -11,7 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from psdb_base.errors import MongoError
-from psdb_base.shard_keys import KeyPattern, Ranges, check_pattern
+from psdb_base.sharding.shard_keys import KeyPattern, Ranges, check_pattern
 from psdb_query.collation.spec import Collation
 from psdb_query.context import CompileContext
 from psdb_query.filters import compile_filter

@@ -8,7 +8,7 @@ from contextlib import suppress
 import pytest
 from bson import Binary, Code, ObjectId, Timestamp
 
-from psdb_base.bson_codec import decode, encode
+from psdb_base.encoding.bson_codec import decode, encode
 from psdb_base.errors import MongoError
 from psdb_shardsvr.reads.buckets import unpacked
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from psdb_base.bson_codec import decode, encode
+from psdb_base.encoding.bson_codec import decode, encode
 from psdb_shardsvr.replication import fragments, links
 from psdb_shardsvr.replication.fragments import Reassembler, with_lines
 from psdb_wire.frames import parse

@@ -8,8 +8,8 @@ from collections.abc import Awaitable
 import pytest
 from bson import DatetimeMS
 
-from psdb_base import pausing
-from psdb_base.pausing import LARGE_BYTES
+from psdb_base.scheduling import pausing
+from psdb_base.scheduling.pausing import LARGE_BYTES
 from psdb_shardsvr.writes import units
 from psdb_store.indexes import index, merging_tree
 from support.stall_kit import IN_TRANSACTION, Deployment, Doc, on_deployment

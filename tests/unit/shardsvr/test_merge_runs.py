@@ -5,7 +5,8 @@ import random
 
 import pytest
 
-from psdb_base import bson_codec, pausing
+from psdb_base.encoding import bson_codec
+from psdb_base.scheduling import pausing
 from psdb_shardsvr.pipelines import merge
 from support.stall_kit import on_deployment
 

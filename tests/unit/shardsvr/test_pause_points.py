@@ -15,9 +15,9 @@ from typing import Any
 
 import pytest
 
-from psdb_base import paced_sort, pausing
 from psdb_base.limits import PIPELINE_STAGES_MAX
-from psdb_base.pausing import LargeDocuments
+from psdb_base.scheduling import paced_sort, pausing
+from psdb_base.scheduling.pausing import LargeDocuments
 from psdb_query.expressions import core
 from psdb_query.stages import lookup_plans
 from psdb_shardsvr.planning.access_paths import text

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from support.planner_kit import Kit
 from support.slices import size
 

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_query.bounds.index import Predicates
 from psdb_query.collation.spec import Collation
 from psdb_query.context import DEFAULT_CONTEXT, CompileContext

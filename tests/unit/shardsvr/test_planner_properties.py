@@ -11,9 +11,9 @@ import pytest
 from hypothesis import HealthCheck, event, given, settings
 from hypothesis import strategies as st
 
-from psdb_base import order, paths
+from psdb_base.documents import order, paths
+from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import MongoError
-from psdb_base.values import MISSING, Document
 from psdb_query.context import DEFAULT_CONTEXT
 from psdb_query.filters import compile_filter
 from psdb_query.sorting import compile_sort

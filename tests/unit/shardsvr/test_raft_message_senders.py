@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from psdb_base.bson_codec import decode, encode
+from psdb_base.encoding.bson_codec import decode, encode
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from psdb_shardsvr.member import Member
 from psdb_wire.connection import Connection

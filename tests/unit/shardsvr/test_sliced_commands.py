@@ -7,8 +7,9 @@ from typing import Any
 
 import pytest
 
-from psdb_base import bson_codec, paced_sort, pausing
-from psdb_base.pausing import LARGE_BYTES
+from psdb_base.encoding import bson_codec
+from psdb_base.scheduling import paced_sort, pausing
+from psdb_base.scheduling.pausing import LARGE_BYTES
 from psdb_query.stages.group import GroupTable
 from psdb_router.commands.routed import bulk_write
 from psdb_router.writes import sharded_writes

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_query.text.languages import NAMES, find_language
 from psdb_query.text.scoring import TextFields
 from psdb_query.text.search import parse_search

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from psdb_base import pausing
+from psdb_base.scheduling import pausing
 from support.stall_kit import Deployment, Doc, on_deployment
 from support.work import LoopWork
 

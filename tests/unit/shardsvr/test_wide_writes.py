@@ -5,8 +5,9 @@ import asyncio
 import pytest
 from bson import Int64, Timestamp
 
-from psdb_base import bson_codec, pausing
-from psdb_base.pausing import LARGE_BYTES
+from psdb_base.encoding import bson_codec
+from psdb_base.scheduling import pausing
+from psdb_base.scheduling.pausing import LARGE_BYTES
 from psdb_shardsvr.writes import wide_writes
 from support.stall_kit import IN_TRANSACTION, on_deployment
 

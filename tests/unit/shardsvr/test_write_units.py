@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from psdb_base.pausing import LARGE_BYTES
+from psdb_base.scheduling.pausing import LARGE_BYTES
 from psdb_shardsvr.writes.units import next_sizes
 
 

@@ -10,10 +10,10 @@ from itertools import pairwise
 import msgspec
 import pytest
 
-from psdb_base.bson_codec import encode
+from psdb_base.documents.order import key
+from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import MongoError
-from psdb_base.order import key
-from psdb_base.session_id import SessionId
+from psdb_base.identifiers.session_id import SessionId
 from psdb_store.errors import StorageDamagedError
 from psdb_store.log.lines import seal
 from psdb_world.ports import World

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from psdb_base.bson_codec import encode
-from psdb_base.diff import apply as apply_diff
-from psdb_base.shard_keys import KeyPattern
+from psdb_base.documents.diff import apply as apply_diff
+from psdb_base.encoding.bson_codec import encode
+from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_store.engine import Engine
 from psdb_store.log.entry import Effect
 from psdb_world.ports import World

@@ -10,11 +10,11 @@ import pytest
 from bson import ObjectId
 from bson.int64 import Int64
 
-from psdb_base.bson_codec import encode
+from psdb_base.documents.order import key
+from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import MongoError
-from psdb_base.order import key
-from psdb_base.session_id import SessionId
-from psdb_base.values import Document
+from psdb_base.identifiers.session_id import SessionId
 from psdb_store.engine import Engine, StoreOptions
 from psdb_store.log.segment_reader import SegmentReader
 from psdb_store.records.sessions import unpack_runs

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 from bson.decimal128 import Decimal128
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_store.indexes.specifications import check, same_or_conflict
 
 REFUSED: list[tuple[Document, int, str]] = [

@@ -13,11 +13,11 @@ from bson.int64 import Int64
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from psdb_base import order
-from psdb_base.bson_codec import encode
+from psdb_base.documents import order
+from psdb_base.documents.values import UNDEFINED, Document
+from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import MongoError
-from psdb_base.shard_hash import hash64
-from psdb_base.values import UNDEFINED, Document
+from psdb_base.sharding.shard_hash import hash64
 from psdb_store.engine import Engine
 from psdb_store.indexes.index import Index, after_prefix
 from psdb_store.indexes.keys import component

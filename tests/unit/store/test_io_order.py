@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from psdb_base.bson_codec import encode
+from psdb_base.encoding.bson_codec import encode
 from psdb_store.engine import Engine
 from psdb_world.ports import World
 from support.simdisk import SimDisk

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from psdb_base.bson_codec import encode
+from psdb_base.encoding.bson_codec import encode
 from psdb_store.engine import Engine
 from psdb_store.records import mvcc
 from psdb_store.records.collection import Collection

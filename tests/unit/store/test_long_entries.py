@@ -9,7 +9,7 @@ import msgspec
 import orjson
 import pytest
 
-from psdb_base.bson_codec import encode
+from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import Code, MongoError
 from psdb_store.engine import Engine
 from psdb_store.log import entry, lines, log_writer, segment_reader

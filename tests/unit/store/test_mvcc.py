@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
-from psdb_base.bson_codec import decode, encode
+from psdb_base.documents.order import key
+from psdb_base.encoding.bson_codec import decode, encode
 from psdb_base.errors import MongoError
-from psdb_base.order import key
-from psdb_base.session_id import SessionId
+from psdb_base.identifiers.session_id import SessionId
 from psdb_store.engine import Engine
 from psdb_store.records.collection import Collection
 from psdb_store.records.read_view import ReadView

@@ -10,10 +10,10 @@ import pytest
 from bson import encode
 from bson.timestamp import Timestamp
 
+from psdb_base.documents.order import key
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.order import key
-from psdb_base.session_id import SessionId
-from psdb_base.values import Document
+from psdb_base.identifiers.session_id import SessionId
 from psdb_store.engine import Engine
 from psdb_store.files.snapshot import IncomingSnapshot, pin
 from psdb_store.records.collection import Collection

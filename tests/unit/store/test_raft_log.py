@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from bson.objectid import ObjectId
 
-from psdb_base.bson_codec import encode
+from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import Code, MongoError
 from psdb_store.engine import Engine
 from psdb_store.files import snapshot

@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from psdb_base.bson_codec import encode
+from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import MongoError
 from psdb_store.engine import Engine, StoreOptions
 from psdb_world.ports import World
@@ -102,7 +102,7 @@ def test_padding_exists_only_while_the_journal_is_busy(tmp_path: Path) -> None:
 
 CHILD = """
 import asyncio, os, sys
-from psdb_base.bson_codec import encode
+from psdb_base.encoding.bson_codec import encode
 from psdb_world.real import real_world
 from psdb_store.engine import Engine, StoreOptions
 

@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-from psdb_base.bson_codec import encode
+from psdb_base.documents.order import key
+from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import MongoError
-from psdb_base.order import key
 from psdb_store.engine import Engine
 from psdb_store.errors import StorageDamagedError
 from psdb_store.records.collection import Collection

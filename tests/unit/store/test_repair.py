@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from psdb_base.bson_codec import encode
+from psdb_base.encoding.bson_codec import encode
 from psdb_store.errors import StorageDamagedError
 from psdb_store.repair.rebuild import rebuild
 from psdb_store.repair.salvage import Salvage

@@ -7,7 +7,7 @@ from typing import Any
 import orjson
 import pytest
 
-from psdb_base.session_id import SessionId
+from psdb_base.identifiers.session_id import SessionId
 from psdb_store.engine import Engine
 from psdb_store.log.lines import seal
 from psdb_store.records.sessions import unpack_runs

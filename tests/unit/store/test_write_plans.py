@@ -11,12 +11,12 @@ import msgspec
 import orjson
 import pytest
 
-from psdb_base import pausing
-from psdb_base.bson_codec import encode
+from psdb_base.documents.order import key
+from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import MongoError
-from psdb_base.order import key
-from psdb_base.pausing import hosted
-from psdb_base.session_id import SessionId
+from psdb_base.identifiers.session_id import SessionId
+from psdb_base.scheduling import pausing
+from psdb_base.scheduling.pausing import hosted
 from psdb_store.engine import Engine
 from psdb_store.indexes import index
 from psdb_store.log.entry import SessionPart

@@ -7,9 +7,9 @@ import errno
 
 import pytest
 
-from psdb_base.bson_codec import encode
+from psdb_base.documents.order import key
+from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import Code, MongoError
-from psdb_base.order import key
 from support.simdisk import SimDisk
 from support.store_kit import DBPATH, by_id, check_lines, open_engine, put, run, state_of
 

@@ -15,9 +15,9 @@ from psdb.sync.job import Job
 from psdb.sync.masking import Masker
 from psdb.sync.selection import Selection
 from psdb.sync.transfer import BATCH_BYTES, batches
-from psdb_base import order
-from psdb_base.bson_codec import decode, encode
-from psdb_base.values import DBPointer, Symbol
+from psdb_base.documents import order
+from psdb_base.documents.values import DBPointer, Symbol
+from psdb_base.encoding.bson_codec import decode, encode
 
 SECRET = "00" * 16
 DAY_MS = 86_400_000

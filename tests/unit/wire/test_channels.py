@@ -9,9 +9,9 @@ import bson
 import pytest
 import uvloop
 
-from psdb_base.addresses import split_address
-from psdb_base.bson_codec import decode, encode
+from psdb_base.encoding.bson_codec import decode, encode
 from psdb_base.errors import MongoError
+from psdb_base.identifiers.addresses import split_address
 from psdb_wire.channel import LocalChannel
 from psdb_wire.client_connection import open_connection
 from psdb_wire.frames import MORE_TO_COME, build_op_msg, parse

@@ -38,7 +38,7 @@ print(max(looked_at), gc.collect())
 
 LONG_REQUEST = """
 import asyncio, gc
-from psdb_base.pausing import PAUSE_STEPS, Pause, hosted, pace, pausable
+from psdb_base.scheduling.pausing import PAUSE_STEPS, Pause, hosted, pace, pausable
 from psdb_world import collector
 
 @pausable
@@ -59,8 +59,8 @@ asyncio.run(hosted(request()))
 
 CROWDED_DOCUMENT = """
 import gc
-from psdb_base import bson_codec
-from psdb_base.pausing import LargeDocuments
+from psdb_base.encoding import bson_codec
+from psdb_base.scheduling.pausing import LargeDocuments
 from psdb_world import collector
 
 raw = bson_codec.encode({"a": [{"n": n} for n in range(150_000)]})

@@ -8,7 +8,7 @@ import pytest
 from bson.binary import Binary
 from msgspec.structs import replace
 
-from psdb_base.bson_codec import decode, encode
+from psdb_base.encoding.bson_codec import decode, encode
 from psdb_base.errors import MongoError
 from psdb_wire.frames import build_op_msg, parse
 from psdb_wire.handshake import NONCE_BYTES, check_proofs, client_handshake, member_handshake

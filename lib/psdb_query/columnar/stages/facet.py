@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_query.columnar.column import batch_of
 from psdb_query.columnar.pipeline import ColumnPipeline
 from psdb_query.columnar.stages.model import Batches, ColumnStage

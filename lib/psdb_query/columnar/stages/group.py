@@ -7,8 +7,8 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from psdb_base.documents.values import MISSING
 from psdb_base.numpy_import import np
-from psdb_base.values import MISSING
 from psdb_query.accumulators.core import Accumulator
 from psdb_query.accumulators.table import VECTORIZED
 from psdb_query.columnar.accumulators import REDUCERS, Groups, contenders
@@ -77,7 +77,7 @@ class Group(ColumnStage[GroupStage]):
         """Yield the inputs of one step at a time, or else documents for row code."""
         pending: list[_Inputs] = []
         async for batch in source:
-            await run.ports.checkpoint(len(batch))
+            await run.ports.yield_point(len(batch))
             inputs = attempt(self._evaluate, Scope(batch, run.env))
             if inputs is not None:
                 self.vectorized_rows += len(batch)
@@ -116,7 +116,7 @@ class Group(ColumnStage[GroupStage]):
             if accumulator.name in VECTORIZED:
                 count_kernel(len(values))
                 REDUCERS[accumulator.name](states, values, groups)
-                await run.ports.checkpoint(len(groups))
+                await run.ports.yield_point(len(groups))
             else:
                 await _take_documents(accumulator, states, values, groups, run)
         are_scalars = all(c.kinds.isdisjoint(IN_HEAP) for c in (*inputs.keys, *inputs.arguments))

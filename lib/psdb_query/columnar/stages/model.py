@@ -7,8 +7,8 @@ from typing import ClassVar, Final, Generic, TypeAlias, TypeVar
 
 from msgspec import Struct
 
+from psdb_base.documents.values import Document
 from psdb_base.limits import YIELD_DOCUMENTS
-from psdb_base.values import Document
 from psdb_query.columnar.column import Column, batch_of
 from psdb_query.columnar.fallback import attempt
 from psdb_query.columnar.nested import pruned
@@ -127,7 +127,7 @@ class ColumnTransform(ColumnStage[S]):
 
     async def process(self, batch: Column, run: Run) -> Batches:
         for part in attempt(self.split, batch) or [batch]:
-            await run.ports.checkpoint(len(part))
+            await run.ports.yield_point(len(part))
             result = attempt(self.transform, part, run.env)
             if result is None:
                 async for result in self.fall_back(stream_of([part]), run):
@@ -170,6 +170,6 @@ async def materialized(source: Batches, needs: Needs, run: Run) -> AsyncIterator
     async for batch in source:
         for start in range(0, len(batch), DECODE_ROWS):
             documents = needs.documents(batch.take(slice(start, start + DECODE_ROWS)))
-            await run.ports.checkpoint(len(documents))
+            await run.ports.yield_point(len(documents))
             for at in range(0, len(documents), YIELD_DOCUMENTS):
                 yield documents[at : at + YIELD_DOCUMENTS]

@@ -43,7 +43,7 @@ class Match(ColumnTransform[MatchStage]):
             async for result in super().process(batch, run):
                 yield result
             return
-        await run.ports.checkpoint(len(batch))
+        await run.ports.yield_point(len(batch))
         candidates = attempt(self.transform, batch, run.env)
         try:
             matches = None if candidates is None else await _matching(rest, candidates, run)
@@ -107,7 +107,7 @@ class Sample(ColumnStage[SampleStage]):
         documents: Batch = []
         keys = np.zeros(0)
         async for batch in source:
-            await run.ports.checkpoint(len(batch))
+            await run.ports.yield_point(len(batch))
             self.vectorized_rows += len(batch)
             keys = np.concatenate((keys, generator.random(len(batch))))
             count = len(documents)

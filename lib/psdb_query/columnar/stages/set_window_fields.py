@@ -7,8 +7,8 @@ from typing import Final
 
 from msgspec import Struct
 
+from psdb_base.documents.values import MISSING, Document
 from psdb_base.numpy_import import np
-from psdb_base.values import MISSING, Document
 from psdb_query.columnar.column import ARRAY, Column
 from psdb_query.columnar.expressions.core import Scope, evaluate, is_vectorizable
 from psdb_query.columnar.fallback import attempt, require

@@ -42,7 +42,7 @@ class Sort(ColumnStage[SortStage]):
         documents = Column.concat(batches) if batches else batch_of([])
         step = 1 + _BATCH_BYTES // self._document_bytes
         for rows in order:
-            await run.ports.checkpoint(YIELD_DOCUMENTS)
+            await run.ports.yield_point(YIELD_DOCUMENTS)
             for start in range(0, len(rows), step):
                 result = documents.take(rows[start : start + step])
                 yield batch_of(self.needs.documents(result)) if self._keeps_few else result
@@ -55,7 +55,7 @@ class Sort(ColumnStage[SortStage]):
         """Read the input into `kept` and return its order. None means that row code must go on."""
         keys, size_bytes, read = SortKeys(self.stage.sorter, self.stage.limit), 0, 0
         async for batch in source:
-            await run.ports.checkpoint(len(batch))
+            await run.ports.yield_point(len(batch))
             read += len(batch)
             rows = attempt(keys.add, batch, run.env)
             if rows is None:

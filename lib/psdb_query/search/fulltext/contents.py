@@ -7,9 +7,9 @@ from collections import deque
 from collections.abc import Iterator, Mapping
 from typing import Final
 
+from psdb_base.documents.values import Document
 from psdb_base.numpy_import import np
-from psdb_base.pausing import uninterrupted
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import uninterrupted
 from psdb_query.search.fulltext.analysis.tokens import Analyzer
 from psdb_query.search.fulltext.columns import Column, stored, view
 from psdb_query.search.fulltext.indexer import Indexer

@@ -8,7 +8,7 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_query.search.fulltext.analysis import autocomplete
 from psdb_query.search.fulltext.analysis.analyzers import STANDARD, Analyzers
 from psdb_query.search.fulltext.analysis.tokenizers import gram_sizes

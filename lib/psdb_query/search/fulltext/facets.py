@@ -11,9 +11,9 @@ from typing import Any, Final, TypeAlias
 from bson.int64 import Int64
 from msgspec import Struct
 
+from psdb_base.documents.values import Document
 from psdb_base.numpy_import import np
-from psdb_base.pausing import paced
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import paced
 from psdb_query.search.fulltext.columns import Array, IntegerColumn, KeywordColumn
 from psdb_query.search.fulltext.indexer import type_name
 from psdb_query.search.fulltext.matches import distinct

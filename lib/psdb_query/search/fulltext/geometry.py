@@ -11,7 +11,7 @@ from itertools import pairwise
 from typing import Any, Final, TypeAlias
 
 from psdb_base.numpy_import import np
-from psdb_base.pausing import paced
+from psdb_base.scheduling.pausing import paced
 from psdb_query.geo.geojson import on_sphere
 from psdb_query.search.fulltext.columns import Array
 from psdb_query.search.fulltext.slices import Meter

@@ -14,8 +14,8 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from psdb_base.documents.values import Document
 from psdb_base.numpy_import import np
-from psdb_base.values import Document
 from psdb_query.search.fulltext import phrases
 from psdb_query.search.fulltext.analysis.tokens import Token
 from psdb_query.search.fulltext.mappings import TextType, values_at

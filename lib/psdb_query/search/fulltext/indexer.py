@@ -10,8 +10,8 @@ from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 from bson.objectid import ObjectId
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_query.search.fulltext.analysis.tokenizers import TERM_LENGTH_MAX
 from psdb_query.search.fulltext.columns import (
     IntegerColumn,

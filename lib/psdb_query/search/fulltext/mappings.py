@@ -7,7 +7,7 @@ from typing import Any, Final, TypeAlias
 
 from msgspec import Struct
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_query.search.fulltext.analysis.token_filters import lowercase
 from psdb_query.search.fulltext.analysis.tokens import Analyzer
 from psdb_query.search.fulltext.stored_source import StoredSource

@@ -7,8 +7,8 @@ from typing import Final, SupportsFloat, TypeAlias
 
 from msgspec import Struct
 
+from psdb_base.documents.values import Document
 from psdb_base.numpy_import import np
-from psdb_base.values import Document
 from psdb_query.search.fulltext.columns import Array
 
 Explain: TypeAlias = Callable[[int], Document]

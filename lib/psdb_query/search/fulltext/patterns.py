@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from psdb_base.errors import MongoError
-from psdb_base.pausing import pace
+from psdb_base.scheduling.pausing import pace
 from psdb_query.search.model import search_error
 
 _NOTHING: Final = 0

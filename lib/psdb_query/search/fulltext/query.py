@@ -9,10 +9,10 @@ from typing import Any, Final
 from bson.int64 import Int64
 from msgspec import Struct
 
-from psdb_base import order
+from psdb_base.documents import order
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.numpy_import import np
-from psdb_base.values import Document
 from psdb_query.search.fulltext.contents import FullTextContents
 from psdb_query.search.fulltext.facets import Facet, parse_facets
 from psdb_query.search.fulltext.highlights import (

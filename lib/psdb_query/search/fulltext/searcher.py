@@ -8,8 +8,8 @@ from typing import Any, Final, TypeAlias
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from psdb_base.documents.values import Document
 from psdb_base.numpy_import import np
-from psdb_base.values import Document
 from psdb_query.search.fulltext.analysis.tokens import Analyzer, Token
 from psdb_query.search.fulltext.columns import Array, Column, view
 from psdb_query.search.fulltext.contents import FullTextContents

@@ -16,7 +16,8 @@ from bson.int64 import Int64
 from bson.max_key import MaxKey
 from msgspec import Struct
 
-from psdb_base import bson_codec, order
+from psdb_base.documents import order
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
 from psdb_base.numpy_import import np
 from psdb_query.search.fulltext.columns import Array, KeywordColumn

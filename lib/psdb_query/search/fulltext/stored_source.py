@@ -6,7 +6,7 @@ from typing import Any, TypeAlias
 
 from msgspec import Struct
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_query.search.options import Options
 
 _Tree: TypeAlias = "dict[str, _Tree | None]"

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import TypeAlias
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_query.search.fulltext.analysis.tokens import Analyzer, Token
 from psdb_query.search.fulltext.slices import Meter
 from psdb_query.search.model import Steps, search_error

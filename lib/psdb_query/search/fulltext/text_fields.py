@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterable, Sequence
 from itertools import pairwise
 from typing import Final
 
+from psdb_base.documents.values import Document
 from psdb_base.numpy_import import np
-from psdb_base.values import Document
 from psdb_query.search.fulltext import phrases
 from psdb_query.search.fulltext.columns import POSITION_BITS, POSITION_MASK, Array, TextColumn, view
 from psdb_query.search.fulltext.fuzzy import Fuzzy, similar_terms

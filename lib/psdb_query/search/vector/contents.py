@@ -7,8 +7,8 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from psdb_base import paths
-from psdb_base.values import MISSING, Document
+from psdb_base.documents import paths
+from psdb_base.documents.values import MISSING, Document
 from psdb_query.search.model import Steps
 from psdb_query.search.vector.filters import Cell, cell_of
 from psdb_query.search.vector.matrix import Matrix

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query.search.options import Options
 from psdb_query.search.vector.contents import VectorContents, VectorField
 from psdb_query.search.vector.similarity import SIMILARITIES

@@ -16,8 +16,8 @@ from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 from bson.objectid import ObjectId
 
-from psdb_base import order
-from psdb_base.pausing import paced
+from psdb_base.documents import order
+from psdb_base.scheduling.pausing import paced
 from psdb_query.search.model import search_error
 from psdb_query.search.vector.values import Array
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
-from psdb_base import order
+from psdb_base.documents import order
+from psdb_base.documents.values import Document
 from psdb_base.numpy_import import np
-from psdb_base.values import Document
 from psdb_query.search.model import Hit, Scope, Steps, search_error
 from psdb_query.search.options import INT32_MAX, Options
 from psdb_query.search.vector.contents import VectorContents, VectorField

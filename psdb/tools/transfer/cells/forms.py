@@ -19,8 +19,8 @@ from bson.datetime_ms import DatetimeMS
 
 from psdb.tools.transfer.extended_json.values import parse_value
 from psdb.tools.transfer.extended_json.writer import to_json
-from psdb_base.exact_codec import make_regex, regex_options
-from psdb_base.values import MISSING, RawRegex, Symbol
+from psdb_base.documents.values import MISSING, RawRegex, Symbol
+from psdb_base.encoding.exact_codec import make_regex, regex_options
 
 PARSE_ERRORS: Final = (ArithmeticError, LookupError, ValueError)
 """Raised by a parser for text that is not of its type."""

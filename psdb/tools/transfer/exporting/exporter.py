@@ -19,8 +19,8 @@ from psdb.tools.transfer.spool import DocumentSpool
 from psdb.tools.transfer.tables.delimited_writer import DelimitedWriter
 from psdb.tools.transfer.tables.field_paths import find_field
 from psdb.tools.transfer.workbooks.writer import COLUMNS_MAX, write_workbook
-from psdb_base import bson_codec
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 
 _BATCH_DOCUMENTS: Final = 5000
 """A full 16 MB batch of small documents would take over 100 MB in the driver."""

@@ -12,7 +12,7 @@ from bson.datetime_ms import DatetimeMS
 from psdb.tools.transfer.cells.forms import worksheet_cell
 from psdb.tools.transfer.cells.kinds import NUMBERS, Kind, classify
 from psdb.tools.transfer.errors import listing
-from psdb_base.values import MISSING
+from psdb_base.documents.values import MISSING
 from psdb_query.describe import type_name
 
 _READ_AS_NUMBER: Final = NUMBERS["."] | {Kind.BLANK, Kind.MISSING}

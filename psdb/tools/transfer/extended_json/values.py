@@ -14,9 +14,9 @@ from psdb.tools import notation
 from psdb.tools.constructors import CONSTRUCTORS, Constructor
 from psdb.tools.transfer.doubles import is_rounded, may_be_rounded
 from psdb.tools.transfer.errors import excerpt
-from psdb_base import bson_codec, extjson
+from psdb_base.documents.values import UNDEFINED, Symbol
+from psdb_base.encoding import bson_codec, extjson
 from psdb_base.errors import MongoError
-from psdb_base.values import UNDEFINED, Symbol
 
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
 _DEPRECATED_TYPES: Final = frozenset({"$dbPointer", "$symbol", "$undefined"})
@@ -140,7 +140,7 @@ def _normalize(value: Any, losses: Losses) -> Any:
 
 
 class _LegacyParser(notation.Parser):
-    """Produces the types of `psdb_base.values`, which include those that PyMongo lacks."""
+    """Produces the types of `psdb_base.documents.values`, including those that PyMongo lacks."""
 
     keywords = notation.Parser.keywords | {"undefined": UNDEFINED}
     constructors = CONSTRUCTORS | {

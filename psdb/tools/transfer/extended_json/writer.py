@@ -12,7 +12,7 @@ from bson.code import Code
 from bson.codec_options import DatetimeConversion
 
 from psdb.tools.transfer.options import ExportOptions
-from psdb_base.values import DBPointer, Document, RawRegex, Symbol, Undefined
+from psdb_base.documents.values import DBPointer, Document, RawRegex, Symbol, Undefined
 
 _MODES: Final = {
     canonical: mode.with_options(datetime_conversion=DatetimeConversion.DATETIME_MS)

@@ -21,8 +21,9 @@ from psdb.tools.transfer.importing.rows import TableRow, stored_field
 from psdb.tools.transfer.raw_documents import encode_document
 from psdb.tools.transfer.tables.columns import Column
 from psdb.tools.transfer.tables.field_paths import set_path
-from psdb_base import bson_codec, order
-from psdb_base.values import MISSING, UNDEFINED, Document
+from psdb_base.documents import order
+from psdb_base.documents.values import MISSING, UNDEFINED, Document
+from psdb_base.encoding import bson_codec
 
 _Readings: TypeAlias = dict[bytes, Any]
 """The values that a key may have, by their sort keys."""

@@ -16,8 +16,8 @@ from psdb.tools.transfer.errors import Problem, excerpt
 from psdb.tools.transfer.importing.rows import TableRow, stored_field
 from psdb.tools.transfer.tables.columns import Column
 from psdb.tools.transfer.tables.field_paths import FieldPath, value_at
-from psdb_base import order
-from psdb_base.values import MISSING, Document
+from psdb_base.documents import order
+from psdb_base.documents.values import MISSING, Document
 from psdb_query.describe import type_name
 
 _PLACEHOLDERS: Final = (kinds.Kind.BLANK, kinds.Kind.MISSING)

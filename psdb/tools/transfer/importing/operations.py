@@ -17,8 +17,9 @@ from psdb.tools.transfer.importing.rows import TableRow
 from psdb.tools.transfer.options import WriteOptions
 from psdb.tools.transfer.raw_documents import encode_document, raw_document
 from psdb.tools.transfer.tables.field_paths import FieldPath, dotted, value_at
-from psdb_base import bson_codec, order
-from psdb_base.values import Document
+from psdb_base.documents import order
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 
 _BATCH_DOCUMENTS: Final = 1000
 _BATCH_BYTES: Final = 8 * 1024 * 1024

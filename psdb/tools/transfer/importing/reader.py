@@ -28,10 +28,10 @@ from psdb.tools.transfer.text_encoding import (
     read_text,
 )
 from psdb.tools.transfer.workbooks.reader import is_workbook, open_workbook
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
 from psdb_base.limits import DOCUMENT_BYTES_MAX, NESTING_STORED_MAX
-from psdb_base.values import Document
 
 T = TypeVar("T")
 

@@ -11,8 +11,8 @@ from bson.datetime_ms import DatetimeMS
 from psdb.tools.transfer.cells.forms import unescape_formula
 from psdb.tools.transfer.tables.columns import Column
 from psdb.tools.transfer.tables.field_paths import FieldPath, find_field, value_at
-from psdb_base import bson_codec
-from psdb_base.values import MISSING, Document
+from psdb_base.documents.values import MISSING, Document
+from psdb_base.encoding import bson_codec
 
 
 class TableRow(NamedTuple):

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final, TypeAlias
 
 from psdb.tools.transfer.errors import TransferError, excerpt
-from psdb_base.values import MISSING
+from psdb_base.documents.values import MISSING
 
 FieldPath: TypeAlias = tuple[str | int, ...]
 """Field names and array indexes."""

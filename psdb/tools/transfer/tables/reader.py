@@ -19,7 +19,7 @@ from psdb.tools.transfer.tables.columns import Column, check_columns, make_colum
 from psdb.tools.transfer.tables.field_paths import set_path
 from psdb.tools.transfer.tables.header import SAMPLE_ROWS, doubt_about_header, find_header
 from psdb.tools.transfer.tables.table import Row, Table, is_blank
-from psdb_base import bson_codec
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
 
 _NOT_DATA: Final = re.compile(r"(?i:(?:grand |sub)?totals?|sum):?|```.*")

@@ -9,7 +9,7 @@ from typing import Any, BinaryIO, Final
 
 from psdb.tools.transfer.cells.forms import worksheet_cell
 from psdb.tools.transfer.errors import TransferError
-from psdb_base.values import MISSING
+from psdb_base.documents.values import MISSING
 
 ROWS_MAX: Final = 1_048_576
 COLUMNS_MAX: Final = 16_384

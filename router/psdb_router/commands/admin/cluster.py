@@ -8,9 +8,9 @@ from bson.binary import Binary
 from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import MISSING, Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import MISSING, Document
 from psdb_query.context import CompileContext, make_env
 from psdb_query.filters.restricted import compile_restricted
 from psdb_query.stages.diagnostics import check_read_concern

@@ -9,9 +9,9 @@ from typing import Any
 
 from bson.int64 import Int64
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.shard_keys import KeyPattern
-from psdb_base.values import Document
+from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_router.catalog import targeting
 from psdb_router.commands.admin.sharding import on_config
 from psdb_router.query_context import QueryContexts
@@ -39,7 +39,7 @@ async def analyze(request: Request[Router]) -> Reply:
     for row in await router.sampler.saved({"collectionUuid": ranges["uuid"]}):
         with suppress(MongoError):  # the sampled query was invalid
             (reads if row["cmdName"] in READS else writes).add(row["cmdName"], row["cmd"])
-        await request.op.checkpoint(1)
+        await request.op.yield_point(1)
     extra_kinds = ("ShardKeyUpdates", "SingleWritesWithoutShardKey", "MultiWritesWithoutShardKey")
     return {
         **reply,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from bson.int64 import Int64
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_router.server import Router
 from psdb_router.servers.shards import Shard
 from psdb_server.arguments.fields import CHECKS, Field, sample_rate

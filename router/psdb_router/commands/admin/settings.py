@@ -10,8 +10,8 @@ from typing import Final
 
 from bson.timestamp import Timestamp
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_router.server import Router
 from psdb_router.servers.messages import without_times
 from psdb_router.servers.shards import Shard

@@ -7,9 +7,9 @@ from typing import Any
 
 from bson.int64 import Int64
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import list_indexes
 from psdb_router.passthrough import Passthrough

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from psdb_base.pausing import pausable
+from psdb_base.scheduling.pausing import pausable
 from psdb_query.search.synonyms import uses_synonyms
 from psdb_query.stages.change_stream import is_change_stream
 from psdb_query.stages.namespaces import foreign_names

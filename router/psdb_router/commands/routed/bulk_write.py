@@ -6,12 +6,12 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.large_requests import retain
-from psdb_base.pausing import pace, paced, pausable
-from psdb_base.shard_versions import RoutingMetadata
-from psdb_base.values import Document
+from psdb_base.scheduling.large_requests import retain
+from psdb_base.scheduling.pausing import pace, paced, pausable
+from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import STALE_CODES, Target
 from psdb_router.passthrough import Passthrough

@@ -10,9 +10,9 @@ from typing import Any, Final
 
 from bson.int64 import Int64
 
-from psdb_base import order
+from psdb_base.documents import order
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query.describe import text_of
 from psdb_query.filters.operands import is_true
 from psdb_router.catalog.chunk_map import ChunkMap

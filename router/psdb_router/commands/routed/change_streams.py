@@ -7,9 +7,10 @@ from typing import Any, Final
 
 from bson.timestamp import Timestamp
 
-from psdb_base import bson_codec, resume_tokens
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError, without_traceback
-from psdb_base.values import Document
+from psdb_base.identifiers import resume_tokens
 from psdb_query.event_pipeline import EventPipeline
 from psdb_query.stages.change_stream import NAME, check_stream_read_concern
 from psdb_router.change_streams.merged import MergedEvents, find_move, shards_changed_error

@@ -6,9 +6,9 @@ from typing import Any, Final
 
 from bson.int64 import Int64
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_router.reads.batches import next_batch
 from psdb_router.server import Router
 from psdb_router.servers.shards import Shard

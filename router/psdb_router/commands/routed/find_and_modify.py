@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.stale_retry import retry_on_stale
 from psdb_router.catalog.targeting import shards_for

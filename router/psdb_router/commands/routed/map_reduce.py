@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import Target
 from psdb_router.passthrough import Passthrough

@@ -8,10 +8,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from psdb_base import order
+from psdb_base.documents import order
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import FIRST_BATCH_COUNT
-from psdb_base.values import Document
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.targeting import shards_for
 from psdb_router.commands.routed.catalog import rewritten

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.stale_retry import retry_on_stale
 from psdb_router.commands.routed.catalog import on_all, run_on_shards

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.pipeline_split import split_pipeline
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH, hash_of, shape_of_command

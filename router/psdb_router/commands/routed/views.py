@@ -9,9 +9,9 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
 from psdb_router.servers.messages import decoded

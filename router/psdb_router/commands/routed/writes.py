@@ -5,10 +5,10 @@ from __future__ import annotations
 from itertools import count, repeat
 from typing import Any
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
-from psdb_base.pausing import pace, paced, pausable
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import pace, paced, pausable
 from psdb_router.catalog import targeting
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.passthrough import Passthrough

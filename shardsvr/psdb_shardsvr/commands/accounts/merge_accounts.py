@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_server.arguments.fields import CHECKS
 from psdb_server.auth.accounts import Name, read_name
 from psdb_server.auth.restrictions import check_restrictions

@@ -6,9 +6,9 @@ from typing import Any, Final
 
 from bson.binary import Binary
 
-from psdb_base import certificates
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
+from psdb_base.identifiers import certificates
 from psdb_query.filters import compile_filter
 from psdb_server.auth import scram
 from psdb_server.auth.accounts import (

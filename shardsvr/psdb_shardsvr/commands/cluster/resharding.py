@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine
 from typing import Any, Final
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_keys import KeyPattern
-from psdb_base.values import Document
+from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Handler, Reply, Request
 from psdb_shardsvr.commands.cluster.sharding import internal
@@ -45,7 +45,7 @@ async def sample_keys(request: Request[Member]) -> Reply:
                 size += len(bson_codec.encode(values[-1]))
                 if size > _KEYS_BYTES_MAX or len(values) == _SLICE:
                     return {"values": values, "after": rid}
-        await request.op.checkpoint(len(rids))
+        await request.op.yield_point(len(rids))
     return {"values": values, "after": None}
 
 

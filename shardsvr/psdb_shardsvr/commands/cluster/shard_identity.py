@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from psdb_base import resume_tokens
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
+from psdb_base.identifiers import resume_tokens
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.change_streams.events import changes_of
@@ -89,7 +89,7 @@ async def last_event(request: Request[Member]) -> Reply:
         if found:
             return {"token": max(found)}
         at, time = after, entries[0].time
-        await request.op.checkpoint(READ_ENTRIES)
+        await request.op.yield_point(READ_ENTRIES)
     return {"token": resume_tokens.high_water_mark(timestamp_to_int(time)) if first > 1 else ""}
 
 

@@ -8,10 +8,10 @@ from typing import Any, Final
 from bson.int64 import Int64
 from bson.timestamp import Timestamp
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_keys import KeyPattern
-from psdb_base.shard_versions import NO_EPOCH
-from psdb_base.values import Document
+from psdb_base.sharding.shard_keys import KeyPattern
+from psdb_base.sharding.shard_versions import NO_EPOCH
 from psdb_query.numeric import clamp_to_long, to_double
 from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import split_namespace
@@ -257,7 +257,7 @@ async def range_size(request: Request[Member]) -> Reply:
     if collection is None:
         return {"size": Int64(0), "count": Int64(0)}
     size, count = await cloning.size_of(
-        collection, *_range(request.args), request.op.checkpoint, enough=request.args.get("enough")
+        collection, *_range(request.args), request.op.yield_point, enough=request.args.get("enough")
     )
     return {"size": Int64(size), "count": Int64(count)}
 
@@ -275,7 +275,7 @@ async def auto_split(request: Request[Member]) -> Reply:
             bytes_max=args["bytesMax"],
             documents_max=None,
             points_max=args.get("limit"),
-            pause=request.op.checkpoint,
+            pause=request.op.yield_point,
         )
     }
 
@@ -285,7 +285,7 @@ async def median(request: Request[Member]) -> Reply:
     collection = _collection(request)
     assert collection is not None
     pattern, low, high = _range(request.args)
-    _size, count = await cloning.size_of(collection, pattern, low, high, request.op.checkpoint)
+    _size, count = await cloning.size_of(collection, pattern, low, high, request.op.yield_point)
     points = await cloning.split_points(
         collection,
         pattern,
@@ -294,7 +294,7 @@ async def median(request: Request[Member]) -> Reply:
         bytes_max=2**62,
         documents_max=max(1, count // 2),
         points_max=1,
-        pause=request.op.checkpoint,
+        pause=request.op.yield_point,
     )
     found = [point for point in points if pattern.bound_key(point) > low]
     return {"median": found[0] if found else None}
@@ -326,7 +326,7 @@ async def split_vector(request: Request[Member]) -> Reply:
         bytes_max=limit,
         documents_max=args.get("maxChunkObjects", 250_000),
         points_max=1 if args.get("force") else args.get("maxSplitPoints"),
-        pause=request.op.checkpoint,
+        pause=request.op.yield_point,
     )
     return {"splitKeys": points}
 
@@ -395,7 +395,7 @@ async def orphans(request: Request[Member]) -> Reply:
                 own.pattern,
                 key(task["range"]["min"]),
                 key(task["range"]["max"]),
-                request.op.checkpoint,
+                request.op.yield_point,
             )
             size, count = size + some, count + found
         rows.append(

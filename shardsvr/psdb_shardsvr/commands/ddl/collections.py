@@ -7,11 +7,11 @@ from typing import Any, Final
 
 from bson.int64 import Int64
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
+from psdb_base.identifiers.namespaces import check_database_name, check_new_namespace
 from psdb_base.limits import NAMESPACE_BYTES_MAX, YIELD_BYTES
-from psdb_base.namespaces import check_database_name, check_new_namespace
-from psdb_base.values import Document
 from psdb_query.filters.restricted import compile_restricted
 from psdb_query.stages.namespaces import foreign_names
 from psdb_server.arguments.fields import Field

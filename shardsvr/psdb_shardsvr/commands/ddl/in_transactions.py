@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query.describe import text_of
 from psdb_server.dispatch.command import Request
 from psdb_server.sessions.transactions import not_supported

@@ -11,9 +11,9 @@ from typing import Any, Final
 
 from bson.int64 import Int64
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
-from psdb_base.values import Document
 from psdb_query.describe import text_of
 from psdb_query.numeric import clamp_to_long
 from psdb_server.dispatch.command import Request
@@ -218,7 +218,7 @@ async def _violations(
             close()
             return groups
         after = found[-1]
-        await request.op.checkpoint(YIELD_DOCUMENTS)
+        await request.op.yield_point(YIELD_DOCUMENTS)
 
 
 def _id_of(collection: Collection, rid: int) -> Any:

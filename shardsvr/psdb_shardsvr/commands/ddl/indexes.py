@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query.describe import text_of
 from psdb_query.numeric import clamp_to_long, to_double
 from psdb_server.arguments.fields import Field, is_number, type_name

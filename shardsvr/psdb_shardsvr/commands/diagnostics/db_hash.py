@@ -10,11 +10,11 @@ from __future__ import annotations
 import hashlib
 from typing import Any, Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_BYTES, YIELD_DOCUMENTS
-from psdb_base.paced_sort import paced_sorted
-from psdb_base.pausing import pausable
-from psdb_base.values import Document
+from psdb_base.scheduling.paced_sort import paced_sorted
+from psdb_base.scheduling.pausing import pausable
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.operations import Operation
@@ -42,7 +42,7 @@ async def _digest_of(op: Operation, view: ReadView, c: Collection) -> str:
             found += [(b"", record.raw) for record in records]
         else:
             found += [(c.key_of(record.peek(), record.rid), record.raw) for record in records]
-        await op.checkpoint(len(records))
+        await op.yield_point(len(records))
     if not c.is_capped:
         found = paced_sorted(found, _first)
     digest, size = _new_digest(), 0
@@ -50,7 +50,7 @@ async def _digest_of(op: Operation, view: ReadView, c: Collection) -> str:
         digest.update(raw)
         size += len(raw)
         if size > YIELD_BYTES:
-            await op.checkpoint(YIELD_DOCUMENTS)
+            await op.yield_point(YIELD_DOCUMENTS)
             size = 0
     return str(digest.hexdigest())
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from typing import Any, Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.identifiers.namespaces import check_database_name
 from psdb_base.limits import YIELD_DOCUMENTS
-from psdb_base.namespaces import check_database_name
-from psdb_base.values import Document
 from psdb_query.filters import compile_filter
 from psdb_query.sorting import compile_sort
 from psdb_server.arguments.fields import Field, FieldSet, is_number, type_name
@@ -49,7 +49,7 @@ async def _chunks(request: Request[Member], name: str) -> AsyncIterator[list[Doc
     execution = plan_query(query).open()
     while not execution.done:
         yield [record.document() for record in execution.next_batch(YIELD_DOCUMENTS)]
-        await request.op.checkpoint(YIELD_DOCUMENTS)
+        await request.op.yield_point(YIELD_DOCUMENTS)
 
 
 async def lock_info(request: Request[Member]) -> Reply:

@@ -6,8 +6,8 @@ from typing import Any
 
 from bson.int64 import Int64
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query.stages.ports import Batch
 from psdb_server.arguments.numbers import at_least
 from psdb_server.auth.listings import own_rows

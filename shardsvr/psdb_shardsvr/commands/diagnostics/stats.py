@@ -6,10 +6,10 @@ from typing import Any
 
 from bson.int64 import Int64
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
-from psdb_base.shard_keys import check_pattern
-from psdb_base.values import Document
+from psdb_base.sharding.shard_keys import check_pattern
 from psdb_server.arguments import numbers
 from psdb_server.arguments.namespaces import BUCKETS, split_namespace
 from psdb_server.dispatch.command import Command, Reply, Request
@@ -203,7 +203,7 @@ async def _size_up_to(request: Request[Member], collection: Collection) -> tuple
                 count_most is not None and count > count_most
             ):
                 return size, count, True
-        await request.op.checkpoint(len(records))
+        await request.op.yield_point(len(records))
     return size, count, False
 
 
@@ -213,7 +213,7 @@ async def _size_of_range(request: Request[Member], collection: Collection) -> tu
     if shard_index(collection, pattern) is None:
         raise MongoError(Code.OPERATION_FAILED, "couldn't find valid index containing key pattern")
     low, high = pattern.bound_key(args["min"]), pattern.bound_key(args["max"])
-    return await size_of(collection, pattern, low, high, request.op.checkpoint)
+    return await size_of(collection, pattern, low, high, request.op.yield_point)
 
 
 COMMANDS = (

@@ -9,7 +9,7 @@ from __future__ import annotations
 from bson.binary import Binary
 from bson.int64 import Int64
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.maintenance.backups import Backup

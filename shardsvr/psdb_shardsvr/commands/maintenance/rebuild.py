@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
-from psdb_base.pausing import LARGE_BYTES
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import LARGE_BYTES
 from psdb_query.numeric import clamp_to_long
 from psdb_server.arguments.collection_options import CAPPED_BYTES_MAX
 from psdb_server.arguments.fields import Field, is_number
@@ -107,7 +107,7 @@ async def _copy(request: Request[Member], source: Collection, target: Collection
                 for raw in raws:
                     unit.insert(target, raw)
                 writer.commit(unit)
-        await request.op.checkpoint(YIELD_DOCUMENTS)
+        await request.op.yield_point(YIELD_DOCUMENTS)
 
 
 def _capped(request: Request[Member]) -> Document:

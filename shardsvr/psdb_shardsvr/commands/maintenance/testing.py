@@ -7,7 +7,7 @@ from typing import Final
 
 from bson.int64 import Int64
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_server.arguments.fields import Field
 from psdb_server.commands import application_clock
 from psdb_server.dispatch.command import Command, Reply, Request

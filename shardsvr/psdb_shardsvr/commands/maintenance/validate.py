@@ -10,12 +10,12 @@ from typing import Any, Final
 
 from bson.int64 import Int64
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
-from psdb_base.paced_sort import paced_sorted
-from psdb_base.pausing import BYTES_PER_STEP, pace, paced, pausable, raise_if_interrupted
-from psdb_base.values import Document
+from psdb_base.scheduling.paced_sort import paced_sorted
+from psdb_base.scheduling.pausing import BYTES_PER_STEP, pace, paced, pausable, raise_if_interrupted
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.commands.diagnostics.stats import as_number
 from psdb_shardsvr.commands.maintenance.rebuild import rebuild_indexes
@@ -145,7 +145,7 @@ class Validation:
             self.repaired = True
 
     async def _checkpoint(self, count: int) -> None:
-        await self._op.checkpoint(count)
+        await self._op.yield_point(count)
         if self.collection.dropped:
             raise MongoError(
                 Code.NAMESPACE_NOT_FOUND, f"Collection {self.collection.ns} was dropped"

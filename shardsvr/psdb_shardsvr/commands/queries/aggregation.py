@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from typing import Any
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.large_requests import paced_repr
-from psdb_base.pausing import pausable
-from psdb_base.values import Document
+from psdb_base.scheduling.large_requests import paced_repr
+from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import Collation, Env
 from psdb_query.stages.diagnostics import check_read_concern
 from psdb_query.stages.meta import check_score_details, wanted_meta

@@ -6,11 +6,12 @@ from typing import Any
 
 from bson.int64 import Int64
 
-from psdb_base import bson_codec, order, paths
+from psdb_base.documents import order, paths
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
 from psdb_base.limits import DOCUMENT_BYTES_MAX, YIELD_DOCUMENTS
-from psdb_base.paced_sort import paced_sorted
-from psdb_base.pausing import BYTES_PER_STEP, pace, paced, pausable
+from psdb_base.scheduling.paced_sort import paced_sorted
+from psdb_base.scheduling.pausing import BYTES_PER_STEP, pace, paced, pausable
 from psdb_query.filters import compile_filter
 from psdb_query.filters.restricted import reject_near
 from psdb_server.arguments.natural_order import natural_direction
@@ -107,7 +108,7 @@ async def _count_matching(request: Request[Member], collection: Collection, enou
         total += len(await next_records(execution, request.op, YIELD_DOCUMENTS))
         if execution.done or (enough and total >= enough):
             return total
-        await request.op.checkpoint(YIELD_DOCUMENTS)
+        await request.op.yield_point(YIELD_DOCUMENTS)
 
 
 @pausable
@@ -139,7 +140,7 @@ async def distinct(request: Request[Member]) -> Reply:
     while not execution.done:
         records = await next_records(execution, request.op, YIELD_DOCUMENTS)
         _collect(found, documents_of(records), key, context.collation, as_keys=as_keys)
-        await request.op.checkpoint(len(records) if execution.done else YIELD_DOCUMENTS)
+        await request.op.yield_point(len(records) if execution.done else YIELD_DOCUMENTS)
     raw = bson_codec.encode({"values": _in_order(found)})
     pace(len(raw) // BYTES_PER_STEP)
     if len(raw) > DOCUMENT_BYTES_MAX:

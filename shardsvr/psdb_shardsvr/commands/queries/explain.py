@@ -7,9 +7,9 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import MONGODB_VERSION, YIELD_DOCUMENTS
-from psdb_base.values import Document
 from psdb_query.filters import compile_filter
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH, hash_of, shape_of_command
 from psdb_server.arguments.numbers import count_limit
@@ -109,7 +109,7 @@ async def _execution(
             await execution.fetch(request.op, YIELD_DOCUMENTS)
         else:
             await next_records(execution, request.op, YIELD_DOCUMENTS)
-        await request.op.checkpoint(YIELD_DOCUMENTS)
+        await request.op.yield_point(YIELD_DOCUMENTS)
     return execution
 
 

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from bson.int64 import Int64
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 
 LIMIT_MAX: Final = 2**63 - 1
 _NOT_IN_PLANS: Final = frozenset({"$accumulator", "$median", "$percentile"})

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query.updates import Update
 from psdb_server.arguments.writes import UPDATE_STATEMENT
 from psdb_server.dispatch.command import Request

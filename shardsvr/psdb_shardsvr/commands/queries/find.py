@@ -6,11 +6,12 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
-from psdb_base import bson_codec, order
+from psdb_base.documents import order
+from psdb_base.documents.values import MISSING, Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import FIRST_BATCH_COUNT, REPLY_BATCH_BYTES_MAX, YIELD_BYTES, YIELD_DOCUMENTS
-from psdb_base.pausing import pausable
-from psdb_base.values import MISSING, Document
+from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import compile_filter
 from psdb_query.filters.restricted import reject_near
@@ -86,7 +87,7 @@ class FindSource:
             if self._execution.done and not self._held:
                 self.exhausted = True
                 break
-            await op.checkpoint(YIELD_DOCUMENTS)
+            await op.yield_point(YIELD_DOCUMENTS)
         return result
 
     async def _next(self, op: Operation, count: int) -> list[Any]:

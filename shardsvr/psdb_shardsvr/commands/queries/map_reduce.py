@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_server.arguments.namespaces import check_collection_name
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.execution.map_reduce import Job, Output, parse_output, pipeline_of, write_results

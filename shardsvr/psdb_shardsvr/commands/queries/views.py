@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_query.filters import compile_filter
 from psdb_query.projections.parse import parse_projection
 from psdb_server.dispatch.command import Request

@@ -8,8 +8,8 @@ from typing import Any, Final, NamedTuple
 from bson.int64 import Int64
 from bson.timestamp import Timestamp
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query.describe import type_name
 from psdb_server.arguments.fields import Field, FieldSet, is_number
 from psdb_server.arguments.numbers import truncated

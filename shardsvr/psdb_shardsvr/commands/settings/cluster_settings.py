@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING, Final
 
 from bson.datetime_ms import DatetimeMS
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_server.arguments.fields import Field, FieldSet
 from psdb_server.arguments.generic import READ_CONCERN_LEVELS
 from psdb_server.arguments.write_concerns import parse_write_concern

@@ -6,8 +6,8 @@ from typing import Any, Final
 
 from bson.int64 import Int64
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query.filters import compile_filter
 from psdb_query.projection import compile_projection
 from psdb_query.sorting import compile_sort

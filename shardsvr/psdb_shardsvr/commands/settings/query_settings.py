@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.namespaces import check_database_name
-from psdb_base.values import Document
+from psdb_base.identifiers.namespaces import check_database_name
 from psdb_query.describe import type_name
 from psdb_query.query_shapes import hash_of, shape_of_command
 from psdb_server.arguments.fields import CHECKS, Field

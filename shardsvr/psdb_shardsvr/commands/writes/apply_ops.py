@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query.describe import text_of, type_name
 from psdb_server.arguments.fields import CHECKS, Field
 from psdb_server.arguments.generic import GENERIC_FIELDS
@@ -54,7 +54,7 @@ async def apply_ops(request: Request[Member]) -> Reply:
                 error.code, error.message, extra={"applied": len(results), "results": results}
             ) from error
         results.append(True)
-        await request.op.checkpoint(_OPERATION_DOCUMENTS)
+        await request.op.yield_point(_OPERATION_DOCUMENTS)
     return {"applied": len(results), "results": results}
 
 

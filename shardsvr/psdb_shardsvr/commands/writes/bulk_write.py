@@ -10,10 +10,10 @@ from typing import Any, Final
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import MISSING, Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
-from psdb_base.pausing import paced, pausable
-from psdb_base.values import MISSING, Document
+from psdb_base.scheduling.pausing import paced, pausable
 from psdb_server.arguments.writes import BulkNamespace, bulk_write_of, check_batch_size
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
 from psdb_server.dispatch.operations import INTERRUPTION_CODES
@@ -79,7 +79,7 @@ async def _run_all(bulk: _Bulk, operations: list[Document]) -> None:
             return
         first += len(some)
         if first < len(operations):
-            await bulk.request.op.checkpoint(len(some))
+            await bulk.request.op.yield_point(len(some))
 
 
 def _steps(operations: list[Document]) -> Iterator[list[Document]]:
@@ -98,7 +98,7 @@ async def _run(bulk: _Bulk, first: int, operations: list[Document]) -> None:
     ahead = request.node.statement_batches.begin(request, name, statements, bulk.writer, first)
     for index, statement in enumerate(statements, first):
         if index > first:
-            await request.op.checkpoint(1)
+            await request.op.yield_point(1)
         request.op.moment = request.generic.moment  # each operation has its own `$$NOW`
         request.node.operations.counters.attempted(kind)
         try:

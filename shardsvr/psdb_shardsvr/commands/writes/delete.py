@@ -6,9 +6,9 @@ from typing import Any, Final
 
 from bson.decimal128 import Decimal128
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import paced, pausable
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query.describe import text_of
 from psdb_server.arguments.fields import CHECKS, Field, FieldSet
 from psdb_server.arguments.writes import check_batch_size
@@ -59,7 +59,7 @@ async def delete(request: Request[Member]) -> Reply:
     ahead = request.node.statement_batches.begin(request, name, statements, writer)
     for index, statement in enumerate(statements):
         if index:
-            await request.op.checkpoint(1)
+            await request.op.yield_point(1)
         request.node.operations.counters.attempted("delete")
         begun = profiler.mark(request.op)
         try:

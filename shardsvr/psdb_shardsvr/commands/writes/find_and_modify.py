@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import Code, MongoError, error_context
-from psdb_base.pausing import pausable
-from psdb_base.values import MISSING, Document
+from psdb_base.scheduling.pausing import pausable
 from psdb_query.projection import compile_projection
 from psdb_query.updates import Update
 from psdb_server.arguments.empty_timestamps import update_with_current_time

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from psdb_base import bson_codec
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_server.arguments.writes import check_batch_size
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.replies import write_error

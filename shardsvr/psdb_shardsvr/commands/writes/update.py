@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
+from psdb_base.documents.values import MISSING, Document
+from psdb_base.encoding.wide_documents import WideDocument
 from psdb_base.errors import Code, MongoError
-from psdb_base.large_requests import retain
-from psdb_base.pausing import pausable
-from psdb_base.values import MISSING, Document
-from psdb_base.wide_documents import WideDocument
+from psdb_base.scheduling.large_requests import retain
+from psdb_base.scheduling.pausing import pausable
 from psdb_server.arguments.empty_timestamps import update_with_current_time
 from psdb_server.arguments.replacements import PLACEHOLDER
 from psdb_server.arguments.writes import check_batch_size, update_statements
@@ -43,7 +43,7 @@ async def update(request: Request[Member]) -> Reply:
     ahead = request.node.statement_batches.begin(request, name, statements, writer)
     for index, statement in enumerate(statements):
         if index:
-            await request.op.checkpoint(1)
+            await request.op.yield_point(1)
         request.node.operations.counters.attempted("update")
         begun = profiler.mark(request.op)
         try:

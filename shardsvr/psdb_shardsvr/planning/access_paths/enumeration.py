@@ -9,7 +9,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import astuple
 
-from psdb_base.pausing import paced, pausable
+from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query.bounds.index import Predicates, conjuncts
 from psdb_query.bounds.intervals import FieldBounds, looseness
 from psdb_query.bounds.ranges import KeyRanges

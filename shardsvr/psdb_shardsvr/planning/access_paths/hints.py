@@ -7,8 +7,8 @@ from typing import Any
 from bson.max_key import MaxKey
 from bson.min_key import MinKey
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_query.bounds import intervals
 from psdb_query.bounds.index import IndexBounds, Predicates
 from psdb_query.bounds.intervals import FieldBounds

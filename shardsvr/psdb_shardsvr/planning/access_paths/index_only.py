@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from psdb_base import paths
-from psdb_base.pausing import paced, pausable
+from psdb_base.documents import paths
+from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query.bounds import intervals
 from psdb_query.bounds.index import Predicates, conjuncts
 from psdb_query.projection import Projection

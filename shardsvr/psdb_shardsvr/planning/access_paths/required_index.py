@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import pausable
+from psdb_base.scheduling.pausing import pausable
 from psdb_query.bounds.index import Predicates
 from psdb_query.describe import text_of
 from psdb_query.filters import tree

@@ -12,10 +12,10 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.large_requests import retain
-from psdb_base.pausing import paced, pausable
-from psdb_base.values import Document
+from psdb_base.scheduling.large_requests import retain
+from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query.bounds import intervals
 from psdb_query.bounds.index import IndexField, Predicates, index_bounds
 from psdb_query.bounds.intervals import FieldBounds, Interval, Intervals

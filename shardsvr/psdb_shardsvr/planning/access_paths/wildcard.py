@@ -16,8 +16,8 @@ from typing import Any, Final
 from bson.max_key import MaxKey
 from bson.min_key import MinKey
 
-from psdb_base import order
-from psdb_base.paths import array_index
+from psdb_base.documents import order
+from psdb_base.documents.paths import array_index
 from psdb_query.bounds import intervals as bounds
 from psdb_query.bounds.expr import ExprComparison
 from psdb_query.bounds.index import IndexBounds, IndexField, Predicates, index_bounds

@@ -5,9 +5,9 @@ from __future__ import annotations
 from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
+from psdb_base.documents.values import Document
 from psdb_base.numpy_support import has_numpy
-from psdb_base.pausing import pausable
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import pausable
 from psdb_shardsvr.planning.query import Query
 from psdb_shardsvr.planning.stages.scanning import CollectionScan, Selector, check_collection
 from psdb_store.records.record import Record

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from functools import cached_property
 from typing import Any, Final
 
+from psdb_base.documents.values import Document
 from psdb_base.numpy_support import has_numpy
-from psdb_base.values import Document
 from psdb_shardsvr.planning.stages.column_scan import ColumnScan
 from psdb_shardsvr.planning.stages.combining import Sort
 from psdb_shardsvr.planning.stages.scanning import Stage

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from psdb_base import order
+from psdb_base.documents import order
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.paced_sort import paced_sorted
-from psdb_base.pausing import paced, pausable
-from psdb_base.values import Document
+from psdb_base.scheduling.paced_sort import paced_sorted
+from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query.bounds.keys import component_ends
 from psdb_query.context import Env
 from psdb_query.sorting import Sorter

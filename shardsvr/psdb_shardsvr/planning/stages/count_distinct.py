@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from psdb_base import paths
-from psdb_base.values import Document
+from psdb_base.documents import paths
+from psdb_base.documents.values import Document
 from psdb_query.bounds.keys import component_ends
 from psdb_query.bounds.ranges import PREFIX_END, KeyRanges
 from psdb_query.filters.tree import GuardRule

@@ -17,8 +17,8 @@ from typing import Any, Final, Protocol
 
 from msgspec import Struct
 
-from psdb_base import order
-from psdb_base.values import Document
+from psdb_base.documents import order
+from psdb_base.documents.values import Document
 from psdb_query.bounds.geo import span_interval
 from psdb_query.bounds.index import IndexBounds
 from psdb_query.bounds.intervals import FieldBounds

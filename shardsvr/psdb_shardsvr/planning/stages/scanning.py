@@ -16,9 +16,11 @@ from bisect import bisect_right
 from operator import itemgetter
 from typing import Any, Final
 
-from psdb_base.bson_codec import decode_plain
+from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import decode_plain
+from psdb_base.encoding.raw_fields import FieldSelector
 from psdb_base.errors import Code, MongoError
-from psdb_base.pausing import (
+from psdb_base.scheduling.pausing import (
     LARGE_BYTES,
     LONG_SCAN_BYTES,
     LargeDocuments,
@@ -26,8 +28,6 @@ from psdb_base.pausing import (
     paced,
     pausable,
 )
-from psdb_base.raw_fields import FieldSelector
-from psdb_base.values import Document
 from psdb_query.bounds.ranges import KeyRanges, is_point
 from psdb_query.context import Env
 from psdb_query.filters import Filter

@@ -5,7 +5,7 @@ from __future__ import annotations
 import struct
 from typing import Any
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_shardsvr.planning.stages.scanning import IndexScan, Selector, Stage
 from psdb_store.records.record import Record
 from psdb_store.records.states import State

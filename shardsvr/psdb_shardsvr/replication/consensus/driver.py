@@ -20,8 +20,8 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.values import Document
 from psdb_raft.core import Raft
 from psdb_raft.log import LogTable
 from psdb_raft.messages import InstallSnapshot, Message

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from bson.binary import UUID_SUBTYPE, Binary
 
-from psdb_base.values import Document
+from psdb_base.documents.values import Document
 from psdb_store.log.entry import Effect
 
 VIEWS: Final = "system.views"

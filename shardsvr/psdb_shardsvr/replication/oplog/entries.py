@@ -14,9 +14,9 @@ from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 from bson.timestamp import Timestamp
 
-from psdb_base import diff
+from psdb_base.documents import diff
+from psdb_base.documents.values import Document
 from psdb_base.limits import DOCUMENT_BYTES_MAX
-from psdb_base.values import Document
 from psdb_server.auth.client_login import LOGINS
 from psdb_shardsvr.catalog.settings import OPLOG_NOTE
 from psdb_shardsvr.replication.oplog import catalog_entries

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from psdb_base.bson_codec import encode
+from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 from psdb_shardsvr.core.storage import Storage
 from psdb_store.records.collection import Collection, Record
 

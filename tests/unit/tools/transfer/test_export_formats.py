@@ -14,8 +14,8 @@ from psdb.tools.transfer.errors import TransferError
 from psdb.tools.transfer.exporting.exporter import export_documents
 from psdb.tools.transfer.options import ExportOptions
 from psdb.tools.transfer.workbooks import writer as workbook_writer
-from psdb_base import bson_codec
-from psdb_base.values import UNDEFINED, DBPointer, RawRegex, Symbol
+from psdb_base.documents.values import UNDEFINED, DBPointer, RawRegex, Symbol
+from psdb_base.encoding import bson_codec
 from support.transfer_kit import export, read, same_bson
 
 ID = ObjectId("64b0c0ffee0123456789abcd")

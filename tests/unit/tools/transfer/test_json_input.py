@@ -12,7 +12,7 @@ from bson.datetime_ms import DatetimeMS
 
 from psdb.tools.transfer.errors import TransferError, UsageError
 from psdb.tools.transfer.extended_json import reader as json_reader
-from psdb_base.values import UNDEFINED
+from psdb_base.documents.values import UNDEFINED
 from support.transfer_kit import check, read, same_bson
 
 DOCUMENTS = [{"a": 1, "b": [True, None, -1.5e10]}, {"a": 'é "x" ] }'}]

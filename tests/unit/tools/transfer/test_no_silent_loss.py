@@ -13,7 +13,7 @@ from bson.datetime_ms import DatetimeMS
 from psdb.tools.transfer.errors import TransferError
 from psdb.tools.transfer.exporting.exporter import export_documents
 from psdb.tools.transfer.options import ExportOptions
-from psdb_base import bson_codec
+from psdb_base.encoding import bson_codec
 from support.transfer_kit import check, export, read, same_bson
 
 ID = ObjectId("650000000000000000000e01")

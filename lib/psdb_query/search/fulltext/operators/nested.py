@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
+from psdb_base.documents.values import Document
 from psdb_base.numpy_import import np
-from psdb_base.values import Document
 from psdb_query.search.fulltext.levels import Level
 from psdb_query.search.fulltext.matches import Matches, detail, runs, single_precision
 from psdb_query.search.fulltext.scores import Rescore, parse_score

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from psdb_base.numpy_import import np
-from psdb_base.pausing import paced
+from psdb_base.scheduling.pausing import paced
 from psdb_query.search.fulltext.columns import Array, IntegerColumn, KeywordColumn
 from psdb_query.search.fulltext.geometry import meters_from
 from psdb_query.search.fulltext.indexer import type_name

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any, Final
 
-from psdb_base.pausing import paced
-from psdb_base.values import MISSING, Document
+from psdb_base.documents.values import MISSING, Document
+from psdb_base.scheduling.pausing import paced
 
 _POSITION_MAX: Final = 2**64 - 1
 _POSITION_DIGITS_MAX: Final = 20

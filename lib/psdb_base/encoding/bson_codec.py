@@ -2,8 +2,9 @@
 
 The C decoder is fast but lossy: it turns symbol into str, undefined into None and a `$ref` object
 into a DBRef, and it drops unknown regex options. Its result is therefore re-encoded and compared
-with the input. Documents that do not round-trip go to `psdb_base.exact_codec`, which is slower but
-lossless. In the decoded `dict`, a duplicate field name keeps its first position and its last value.
+with the input. Documents that do not round-trip go to `psdb_base.encoding.exact_codec`, which is
+slower but lossless. In the decoded `dict`, a duplicate field name keeps its first position and its
+last value.
 """
 
 from __future__ import annotations
@@ -20,11 +21,12 @@ from bson.binary import UuidRepresentation
 from bson.codec_options import CodecOptions, DatetimeConversion
 from bson.errors import InvalidBSON, InvalidDocument
 
-from psdb_base import exact_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import exact_codec
+from psdb_base.encoding.exact_codec import NESTED_LEVEL_BYTES_MIN, check_depth, iterate
 from psdb_base.errors import Code, MongoError
-from psdb_base.exact_codec import NESTED_LEVEL_BYTES_MIN, check_depth, iterate
 from psdb_base.limits import NESTING_MESSAGE_MAX, NESTING_REPLY_MAX
-from psdb_base.pausing import (
+from psdb_base.scheduling.pausing import (
     BYTES_PER_STEP,
     LARGE_BYTES,
     LONG_SCAN_BYTES,
@@ -33,7 +35,6 @@ from psdb_base.pausing import (
     pace_bytes,
     paced,
 )
-from psdb_base.values import Document
 
 __all__ = ["OPTIONS", "check_depth", "decode", "decode_plain", "encode", "is_plain", "iterate"]
 
@@ -43,7 +44,7 @@ OPTIONS: Final[CodecOptions[dict[str, Any]]] = CodecOptions(
     datetime_conversion=DatetimeConversion.DATETIME_MS,
     uuid_representation=UuidRepresentation.UNSPECIFIED,
 )
-"""Codec options that produce the Python types listed in `psdb_base.values`."""
+"""Codec options that produce the Python types listed in `psdb_base.documents.values`."""
 
 _SHALLOW_BYTES: Final = NESTED_LEVEL_BYTES_MIN * NESTING_MESSAGE_MAX
 """A document up to this size cannot exceed the nesting limit."""

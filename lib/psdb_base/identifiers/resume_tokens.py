@@ -21,8 +21,8 @@ from __future__ import annotations
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 
 _VERSION: Final = "2B04"
 _MARK: Final = "29"

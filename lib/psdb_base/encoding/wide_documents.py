@@ -12,14 +12,14 @@ from typing import Any, Final, NamedTuple
 
 from msgspec import Struct
 
-from psdb_base import bson_codec, extjson
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec, extjson
+from psdb_base.encoding.exact_codec import skip_value
+from psdb_base.encoding.raw_fields import FieldSelector, excerpt, skip_short_elements
 from psdb_base.errors import MongoError
-from psdb_base.exact_codec import skip_value
 from psdb_base.limits import NESTING_STORED_MAX
 from psdb_base.numpy_support import has_numpy
-from psdb_base.pausing import LARGE_BYTES, pace, pace_bytes
-from psdb_base.raw_fields import FieldSelector, excerpt, skip_short_elements
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import LARGE_BYTES, pace, pace_bytes
 
 _PIECE_BYTES: Final = 32 * 1024
 _WINDOW_BYTES: Final = 1024

@@ -41,10 +41,10 @@ from bson.objectid import ObjectId
 from bson.regex import Regex
 from bson.timestamp import Timestamp
 
-from psdb_base import bson_codec, decimal_bits
-from psdb_base.exact_codec import regex_options
-from psdb_base.pausing import CHUNK, paced
-from psdb_base.values import DBPointer, Missing, RawRegex, Symbol, Undefined
+from psdb_base.documents.values import DBPointer, Missing, RawRegex, Symbol, Undefined
+from psdb_base.encoding import bson_codec, decimal_bits
+from psdb_base.encoding.exact_codec import regex_options
+from psdb_base.scheduling.pausing import CHUNK, paced
 
 
 class Collation(Protocol):

@@ -17,10 +17,10 @@ from bson.int64 import Int64
 from bson.max_key import MaxKey
 from bson.min_key import MinKey
 
-from psdb_base import order, paths
+from psdb_base.documents import order, paths
+from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.shard_hash import hash64
-from psdb_base.values import MISSING, Document
+from psdb_base.sharding.shard_hash import hash64
 
 HASHED: Final = "hashed"
 _PAST_ALL_KEYS: Final = b"\xff"

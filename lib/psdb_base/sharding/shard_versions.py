@@ -15,9 +15,9 @@ from bson.objectid import ObjectId
 from bson.timestamp import Timestamp
 from msgspec import Struct
 
-from psdb_base import bson_codec
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 
 NO_EPOCH: Final = ObjectId(bytes(12))
 NO_TIME: Final = Timestamp(0, 0)

@@ -24,12 +24,18 @@ from bson.objectid import ObjectId
 from bson.regex import Regex
 from bson.timestamp import Timestamp
 
+from psdb_base.documents.values import UNDEFINED, DBPointer, Document, RawRegex, Symbol, Undefined
 from psdb_base.errors import Code as ErrorCode
 from psdb_base.errors import MongoError
 from psdb_base.limits import NESTING_STORED_MAX
-from psdb_base.pausing import BYTES_PER_STEP, LARGE_BYTES, LONG_SCAN_BYTES, pace, pace_bytes
 from psdb_base.possessive import any_number_of
-from psdb_base.values import UNDEFINED, DBPointer, Document, RawRegex, Symbol, Undefined
+from psdb_base.scheduling.pausing import (
+    BYTES_PER_STEP,
+    LARGE_BYTES,
+    LONG_SCAN_BYTES,
+    pace,
+    pace_bytes,
+)
 
 NESTED_LEVEL_BYTES_MIN: Final = 7
 """The minimum size of one nesting level: type, empty name, length and terminator."""

@@ -13,11 +13,11 @@ from collections.abc import Iterable
 from functools import cache
 from typing import Final, TypeAlias
 
-from psdb_base import bson_codec
-from psdb_base.exact_codec import skip_value
-from psdb_base.pausing import pace
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
+from psdb_base.encoding.exact_codec import skip_value
 from psdb_base.possessive import any_number_of
-from psdb_base.values import Document
+from psdb_base.scheduling.pausing import pace
 
 Spans: TypeAlias = list[tuple[int, int]]
 """The start and end offsets of elements, in document order."""

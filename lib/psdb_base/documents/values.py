@@ -19,7 +19,7 @@ A decoded document is an insertion-ordered `dict` with these value types:
 
 `bool` and `Int64` are subclasses of `int`. Code that distinguishes types must use `type(v) is ...`
 and must not compare values with Python's `==`, under which `1 == True == 1.0`. See
-`psdb_base.order`.
+`psdb_base.documents.order`.
 """
 
 from __future__ import annotations

@@ -24,11 +24,11 @@ from itertools import compress
 from operator import is_not
 from typing import Any, Final, NamedTuple, TypeAlias
 
-from psdb_base import order
-from psdb_base.bson_codec import encode
-from psdb_base.paced_sort import paced_sorted
-from psdb_base.pausing import CHUNK, paced
-from psdb_base.values import Document
+from psdb_base.documents import order
+from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import encode
+from psdb_base.scheduling.paced_sort import paced_sorted
+from psdb_base.scheduling.pausing import CHUNK, paced
 
 _LEVELS_MAX: Final = 10
 """Below this depth a changed value is replaced whole.

@@ -15,8 +15,8 @@ import orjson
 from bson.binary import UUID_SUBTYPE, Binary
 from bson.int64 import Int64
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.values import Document
 
 NO_USER_DIGEST: Final = sha256(b"").digest()
 """The user digest of an unauthenticated session."""

@@ -18,9 +18,9 @@ import struct
 from collections.abc import Iterator
 from typing import Final, NamedTuple, TypeAlias
 
-from psdb_base import bson_codec
+from psdb_base.encoding import bson_codec
+from psdb_base.encoding.exact_codec import check_depth
 from psdb_base.errors import Code, MongoError
-from psdb_base.exact_codec import check_depth
 from psdb_base.limits import NESTING_MESSAGE_MAX
 
 

@@ -41,12 +41,12 @@ from bson.objectid import ObjectId
 from bson.regex import Regex
 from bson.timestamp import Timestamp
 
-from psdb_base import bson_codec, decimal_bits
+from psdb_base.documents.values import UNDEFINED, DBPointer, Document, RawRegex, Symbol, Undefined
+from psdb_base.encoding import bson_codec, decimal_bits
+from psdb_base.encoding.exact_codec import make_regex, regex_options
 from psdb_base.errors import Code as ErrorCode
 from psdb_base.errors import MongoError
-from psdb_base.exact_codec import make_regex, regex_options
-from psdb_base.pausing import CHUNK, paced
-from psdb_base.values import UNDEFINED, DBPointer, Document, RawRegex, Symbol, Undefined
+from psdb_base.scheduling.pausing import CHUNK, paced
 
 EXACT: Final = "$psdbExact"
 """The first field of the exact form."""

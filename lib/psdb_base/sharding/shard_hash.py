@@ -18,11 +18,11 @@ from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 from bson.objectid import ObjectId
 
-from psdb_base.bson_codec import encode, fields
+from psdb_base.documents.values import MISSING
+from psdb_base.encoding.bson_codec import encode, fields
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX
-from psdb_base.pausing import pace
-from psdb_base.values import MISSING
+from psdb_base.scheduling.pausing import pace
 
 _RANKS: Final = {
     1: 10, 2: 15, 3: 20, 4: 25, 5: 30, 6: 0, 7: 35, 8: 40, 9: 45, 10: 5, 11: 50, 12: 55,

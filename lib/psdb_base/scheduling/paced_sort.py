@@ -6,7 +6,7 @@ from bisect import bisect_right
 from collections.abc import Callable, Collection
 from typing import Any, Final, TypeVar
 
-from psdb_base.pausing import pace, paced
+from psdb_base.scheduling.pausing import pace, paced
 
 T = TypeVar("T")
 

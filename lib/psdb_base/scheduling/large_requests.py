@@ -10,7 +10,7 @@ from collections.abc import Callable, Coroutine
 from contextvars import ContextVar
 from typing import Any, Final, TypeVar
 
-from psdb_base.pausing import CHUNK, chunks, pace
+from psdb_base.scheduling.pausing import CHUNK, chunks, pace
 
 T = TypeVar("T")
 

@@ -1,0 +1,1 @@
+"""The document model: values, their order, field paths and differences."""

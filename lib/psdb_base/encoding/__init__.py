@@ -1,0 +1,1 @@
+"""Encodings of documents: BSON and Extended JSON."""

@@ -1,0 +1,1 @@
+"""Names of servers, collections, sessions, stream positions and certificate holders."""

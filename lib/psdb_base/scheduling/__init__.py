@@ -1,0 +1,1 @@
+"""Division of long work into slices, between which the event loop runs."""

@@ -1,0 +1,1 @@
+"""Shard keys, their hashes, and the versions of routing information."""
