@@ -61,6 +61,10 @@ class Optimizations:
         """Count one use."""
         self._uses[name] += 1
 
+    def share_counts(self, other: Optimizations) -> None:
+        """Count together with a node of the same process, whose status clients cannot request."""
+        self._uses = other._uses
+
     def uses(self) -> Document:
         """Return the number of uses of each optimization, for `serverStatus`."""
         return {name: Int64(count) for name, count in self._uses.items()}

@@ -17,6 +17,7 @@ from psdb_configsvr.server import ConfigServer
 from psdb_router.commands.table import ROUTER_COMMANDS
 from psdb_router.server import Router
 from psdb_router.servers.shards import CONFIG_IN_PROCESS, LocalShard, Shard
+from psdb_server.optimizations import DISABLED
 from psdb_server.parameters import PARAMETERS
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from psdb_shardsvr.member import Member
@@ -67,7 +68,7 @@ class LocalCluster:
         arguments = (options, config, self._connect, self.config.clock)
         router: Router
         if len(self.shards) > 1:
-            router, followed = Router(world, ROUTER_COMMANDS, *arguments), [SEARCH_DELAY]
+            router, followed = Router(world, ROUTER_COMMANDS, *arguments), [SEARCH_DELAY, DISABLED]
         else:
             router = LocalRouter(world, LOCAL_ROUTER_COMMANDS, *arguments)
             followed = list(PARAMETERS)

@@ -49,6 +49,7 @@ class LocalRouter(Router):
 
     def attach(self, config: Member, shard: Member, shard_name: str) -> None:
         self.config, self.shard, self.routing.own_shard = config, shard, shard_name
+        self.optimizations.share_counts(shard.optimizations)
 
     def check_database(self, name: str) -> None:
         if name != _LOCAL:

@@ -30,6 +30,7 @@ ROTATION = (
 )
 WATCHED = ("bulk", "constraints", "writes")
 """The areas whose change events and counters are compared too."""
+LEARN_EVERY = "psdb_server.dispatch.templates.LEARN_EVERY"
 SORT_MEMORY = "internalQueryMaxBlockingSortMemoryUsageBytes"
 
 
@@ -51,7 +52,9 @@ def compare(seed, uses):
     }
     options = {"parameters": parameters, "store_options": draw_store_options(rng)}
     differences = []
-    with shrunk(draw_thresholds(rng)), simulated(sharded=sharded, **options) as subject:
+    # Small thresholds make most documents large, and some shortcuts serve only small ones.
+    thresholds = draw_thresholds(rng) if seed % 3 else {LEARN_EVERY: 1}
+    with shrunk(thresholds), simulated(sharded=sharded, **options) as subject:
         for case, (answers, counters) in zip(cases, expected, strict=True):
             for _ in range(2):
                 actual, counted = _run(*subject, batch, case)

@@ -102,10 +102,10 @@ def _may_differ(case, difference, *, on_view):
     if "duringExecution" in difference.expected or "duringExecution" in difference.actual:
         return True  # the plan decides which documents an expression is evaluated for
     command = case.steps[0].command
+    if on_view and difference.actual.get("error", {}).get("code") == 167:
+        return "collation" in command  # OptionNotSupportedOnView: a view's collation is fixed
     if not on_view or "aggregate" in command:
         return False
-    if difference.actual.get("error", {}).get("code") == 167:
-        return True  # OptionNotSupportedOnView
     fails_twice = "error" in difference.expected and "error" in difference.actual
     has_bounds = "min" in command or "max" in command or command.get("singleBatch")
     return fails_twice or has_bounds or any(name in repr(command) for name in NOT_ON_VIEWS)

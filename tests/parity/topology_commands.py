@@ -169,6 +169,8 @@ def summary(name, answers):
         first = "ok"
     elif name == "listIndexes":
         first = _index_names(first)
+    elif name.startswith("distinct"):  # its order is unspecified
+        first = {"values": sorted(first["values"])}
     return [first, *(map(_index_names, rest) if name in CATALOG_CHANGES else rest)]
 
 

@@ -11,7 +11,7 @@ from bson.int64 import Int64
 from psdb_base.errors import MongoError
 from psdb_query import steps
 from psdb_store.options import StoreOptions
-from sim.deployment import Deployment
+from sim.deployment import SHARDS, Deployment
 from sim.interleavings.scenario import InterleavingScenario
 from sim.loop import SimLoop, run
 from support.thresholds import shrunk
@@ -173,6 +173,41 @@ async def test_merged_index_scans_return_only_matches(db):
     assert [doc["s"] for doc in found] == ["a", "b"]
 
 
+@racing(thresholds={})
+async def test_a_near_cursor_stays_in_order_when_a_document_moves(db):
+    await db.insert({"_id": n, "p": [n, 0]} for n in range(6))
+    await db.run({"createIndexes": "c", "indexes": [{"key": {"p": "2d"}, "name": "p"}]})
+    options = {"filter": {"p": {"$near": [0, 0]}}, "batchSize": 1}
+    found = await db.read_around(options, db.update({"_id": 3}, {"p": [9, 0]}))
+    distances = [doc["p"][0] for doc in found]
+    assert distances == sorted(distances)
+    assert len(found) == 6
+
+
+@pytest.mark.parametrize("delay", range(0, 24, 3))
+@racing(sharded=True)
+async def test_a_sorted_write_without_the_shard_key_never_takes_a_later_document(db, delay):
+    await db.run({"shardCollection": "d.c", "key": {"_id": "hashed"}}, "admin")
+    await db.insert({"_id": n, "k": n} for n in range(4))
+    take = {"findAndModify": "c", "sort": {"k": 1}, "update": {"$set": {"taken": True}}}
+    taking = asyncio.ensure_future(db.run(take))
+    await asyncio.sleep(delay / 10_000)
+    await db.update({"_id": 0}, {"k": 9})
+    assert (await taking)["value"]["k"] in (0, 1)
+
+
+@racing(sharded=True)
+async def test_a_multikey_index_does_not_support_the_shard_key(db):
+    await db.run({"shardCollection": "d.c", "key": {"k": 1}}, "admin")
+    await db.run({"createIndexes": "c", "indexes": [{"key": {"k": 1, "t": 1}, "name": "k_t"}]})
+    await db.insert([{"k": 1, "t": [1, 2]}])
+    hide = {"collMod": "c", "index": {"name": "k_1", "hidden": True}}
+    for command, code in ((hide, 72), ({"dropIndexes": "c", "index": "k_1"}, 370)):
+        with pytest.raises(MongoError) as failure:
+            await db.run(command)
+        assert failure.value.code == code
+
+
 @pytest.mark.parametrize("change", [{"drop": "c"}, {"renameCollection": "d.c", "to": "d.e"}])
 @pytest.mark.parametrize(
     "write",
@@ -199,9 +234,25 @@ async def test_a_write_fails_if_its_collection_goes_away(db, write, change):
 )
 @racing()
 async def test_out_does_not_discard_a_change_to_its_target(db, change):
-    await db.insert({"_id": n} for n in range(400))
     await db.run({"create": "t"})
+    await change_during_out(db, change)
+
+
+@racing(sharded=True)
+async def test_out_does_not_discard_a_change_to_a_target_on_another_shard(db):
+    await db.run({"enableSharding": "d", "primaryShard": SHARDS[0]}, "admin")
+    await db.run({"create": "t", "validator": {"u": {"$ne": 0}}})
+    await db.run({"moveCollection": "d.t", "toShard": SHARDS[1]}, "admin")
+    await change_during_out(db, {"collMod": "t", "validator": {"u": {"$ne": 1}}})
+    await db.run({"aggregate": "c", "pipeline": [{"$out": "t"}], "cursor": {}})
+    assert (await db.run({"count": "t"}))["n"] == 400
+
+
+async def change_during_out(db, change):
+    await db.insert({"_id": n} for n in range(400))
     copying = await db.start({"aggregate": "c", "pipeline": [{"$out": "t"}], "cursor": {}})
+    while not any("agg_out" in c.name for c in db.deployment.primaries[0].engine.collections("d")):
+        await asyncio.sleep(0.0001)
     await db.run(change)
     with pytest.raises(MongoError) as failure:
         await copying
@@ -235,18 +286,6 @@ async def test_an_interrupted_operation_can_apply_a_committed_entry(db):
 
 
 @pytest.mark.workload
-@pytest.mark.parametrize(
-    "seed",
-    [
-        0,
-        pytest.param(
-            1, marks=pytest.mark.xfail(reason="a sorted findAndModify skips a match", strict=False)
-        ),
-        pytest.param(
-            2, marks=pytest.mark.xfail(reason="a $near cursor loses its order", strict=False)
-        ),
-        *range(3, 6),
-    ],
-)
+@pytest.mark.parametrize("seed", range(6))
 def test_generated_interleavings(seed):
     assert InterleavingScenario(seed).run().operations

@@ -22,15 +22,11 @@ def test_every_routed_command_runs_in_each_placement():
 
 
 @pytest.mark.workload
-@pytest.mark.parametrize(
-    "seed",
-    [*(pytest.param(n, marks=pytest.mark.xfail(reason="open differences")) for n in (0, 1)), 2],
-)
+@pytest.mark.parametrize("seed", range(3))
 def test_placements_give_the_same_answers(seed):
     assert topologies.compare(seed)[1] == []
 
 
 @pytest.mark.long
-@pytest.mark.xfail(reason="deletes differ in examined counts, and indexLookups is never used")
 def test_optimizations_and_thresholds_change_no_answer():
     assert itself.main(["--count", "8"]) == 0

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from bson.binary import Binary
 
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_keys import check_pattern
 from psdb_configsvr.catalog import engines, routing
@@ -88,6 +89,8 @@ async def rename(request: Request[ConfigMember]) -> Reply:
             "'[binData, bool]'",
         )
     options = {name: args.get(name) for name in ("id", "to", "dropTarget", "collectionUUID")}
+    if "targetDefinition" in args:  # as BSON, because a validator has `$` names
+        options["targetDefinition"] = bson_codec.encode(args["targetDefinition"])
     return await run_coordinator(request, RENAME, request.node.cluster, {"_id": ns, **options})
 
 
@@ -137,6 +140,7 @@ COMMANDS = (
             Field("dropTarget", "any"),
             Field("collectionUUID", "uuid"),
             Field("stayTemp", "bool"),
+            Field("targetDefinition", "object"),
         ),
         target="string",
         admin_only=True,

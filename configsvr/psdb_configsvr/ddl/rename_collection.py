@@ -10,6 +10,7 @@ from __future__ import annotations
 from bson.binary import Binary
 
 from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_configsvr.catalog import chunks, routing, zones
 from psdb_configsvr.catalog.context import ClusterContext
@@ -17,7 +18,9 @@ from psdb_configsvr.catalog.store import COORDINATORS, Changes
 from psdb_configsvr.shards import participants
 from psdb_configsvr.shards.source import Source
 from psdb_server.arguments.namespaces import OUT_PREFIX, split_namespace
+from psdb_server.arguments.out_target import check_unchanged
 from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase
+from psdb_store.records.collection import split_options
 
 
 async def _is_new(change: Coordinator[ClusterContext]) -> bool:
@@ -39,7 +42,11 @@ async def _validated_source(change: Coordinator[ClusterContext]) -> Source:
     _check_uuid(change.ns, source.first["uuid"], args["collectionUUID"])
     target_uuid = None
     try:
-        target_uuid = (await Source.look_up(change.context, to)).first["uuid"]
+        target = await Source.look_up(change.context, to)
+        target_uuid = target.first["uuid"]
+        if "targetDefinition" in args:  # of `$out`
+            now = {**target.first, "options": split_options(target.first["options"])[0]}
+            check_unchanged(to, bson_codec.decode(args["targetDefinition"]), now)
     except MongoError as error:
         if error.code == Code.COMMAND_NOT_SUPPORTED_ON_VIEW:
             message = f"a view already exists with that name: {to}"

@@ -1,7 +1,7 @@
 """Index bounds for `$expr` conditions that compare a field with a constant.
 
 Expressions compare values across types, and a missing field sorts below null. An index stores
-missing fields under null, so the bounds of every inequality include the null key. Expressions also
+missing fields under null, so the bounds of `$lt` and `$lte` include the null key. Expressions also
 compare arrays as whole values, so only fields that are not multikey can be bounded.
 """
 
@@ -80,7 +80,6 @@ def comparison_bounds(node: ExprComparison, scope: Scope) -> FieldBounds:
     if node.op in ("$lt", "$lte"):
         side = int(node.op == "$lte")
         part = Interval(whole.low, (key, side), whole.low_value, node.value)
-    else:
-        side = int(node.op == "$gt")
-        part = Interval((key, side), whole.high, node.value, whole.high_value)
-    return FieldBounds(union((part, point(None))))
+        return FieldBounds(union((part, point(None))))
+    side = int(node.op == "$gt")
+    return FieldBounds(union((Interval((key, side), whole.high, node.value, whole.high_value),)))

@@ -1,7 +1,7 @@
 """The stop words of `$text`, as differences from the lists in `stop_words`.
 
-The differences were measured by indexing about 9,000 common words in MongoDB 8.3. Its Turkish list
-has `ý` and `þ` in place of `ı` and `ş`, so the correctly spelled words are not stop words.
+The differences were measured by asking MongoDB about 25,000 common words of each language. Its
+Turkish list has `ý` and `þ` in place of `ı` and `ş`, so the correct spellings are not stop words.
 """
 
 from __future__ import annotations
@@ -18,7 +18,8 @@ _ADDED: Final[dict[str, str]] = {
         fais fait faites fois font force fusses fussiez fussions haut hors juste là maintenant
         moins mot ni nommés nouveau nouveaux où parce parole personne personnes peu peut plupart
         pourquoi quand seulement si sien sous sujet tandis tellement tels tous tout trop très
-        valeur voient vont vu ça état être""",
+        valeur voient vont vu ça état être devoir devrez devriez devrions devrons devront dois faire
+        nom nommé nommée vois voit""",
     "german": "unse unsem unsen unses",
     "hungarian": "cikkek cikkeket egyre ison jó keressünk nagyobb újabb újra",
     "italian": """
@@ -29,7 +30,7 @@ _ADDED: Final[dict[str, str]] = {
         qui quindi senza sopra sotto starai staranno starebbe starebbero starei staremmo staremo
         stareste staresti starete starà starò stava stavamo stavano stavate stavi stavo stemmo
         stesse stessero stessi stessimo stesso steste stesti stette stettero stetti stiano
-        stiate te vai""",
+        stiate te vai giù pochi stare""",
     "norwegian": "båe deires",
     "portuguese": """
         estejamos estes estivera estiverem estivermos estivessem estivéramos estivéssemos formos
@@ -46,7 +47,7 @@ _ADDED: Final[dict[str, str]] = {
         mod multa multe multi n ni niciodata niste nostri nou noua numai or p pai parca pina
         plus putini r s sa sai si sint sintem sus t ti toata tocmai toti totul totusi tuturor u
         ul ului unii unul v va vom vor x z""",
-    "russian": "говорил жизнь кажется сегодня сказал сказала сказать",
+    "russian": "говорил ем жизнь кажется од ри ро сегодня сказал сказала сказать",
     "spanish": """
         estuvierais estuvieran estuvieras estuvieseis estuviesen estuvieses estuviéramos
         estuviésemos hubierais hubieran hubieras hubieseis hubiesen hubieses hubiéramos

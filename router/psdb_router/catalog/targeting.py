@@ -13,12 +13,14 @@ from bson.int64 import Int64
 from bson.regex import Regex
 
 from psdb_base.documents import order, paths
-from psdb_base.documents.values import MISSING, Document, RawRegex
+from psdb_base.documents.values import MISSING, SCALAR_TYPES, Document, RawRegex
+from psdb_base.scheduling.pausing import paced
 from psdb_base.sharding.shard_hash import hash64
 from psdb_base.sharding.shard_keys import KeyPattern, Range
 from psdb_query.bounds.index import IndexField, Predicates, index_bounds
-from psdb_query.bounds.intervals import ALL, FieldBounds, Interval
+from psdb_query.bounds.intervals import ALL, MAX_KEY, MIN_KEY, FieldBounds
 from psdb_query.context import CompileContext, Env
+from psdb_query.expressions.core import Expr
 from psdb_query.filters import compile_filter, tree
 from psdb_query.filters.normalization import fold_constants
 from psdb_query.updates.upserts import initial_document
@@ -118,7 +120,7 @@ def key_ranges(
     """Return the shard key ranges that can match a filter. Raises the filter's parse errors."""
     if not spec:
         return EVERYTHING
-    folded = fold_constants(compile_filter(spec, context).tree)
+    folded = fold_constants(_with_expr_equalities(compile_filter(spec, context).tree))
     if folded == tree.Always(value=False):
         return []
     fields = [IndexField(name, points_only=name == pattern.hashed) for name in pattern.names]
@@ -137,33 +139,58 @@ def _without_texts(bounds: FieldBounds) -> FieldBounds:
     return bounds
 
 
+def _with_expr_equalities(node: tree.Node) -> tree.Node:
+    """Add to each `$expr` the equalities that it implies for fields that are not arrays."""
+    if isinstance(node, (tree.And, tree.Or)):
+        return type(node)(tuple(map(_with_expr_equalities, paced(node.children))))
+    if not isinstance(node, tree.ExprNode):
+        return node
+    return tree.And((node, _implied(node.expression)))
+
+
+def _implied(expr: Expr) -> tree.Node:
+    if expr.is_constant:
+        return tree.Always(expr.value is not False)
+    if expr.operator in ("$and", "$or") and expr.operands:
+        combined = tree.And if expr.operator == "$and" else tree.Or
+        return combined(tuple(map(_implied, paced(expr.operands))))
+    if expr.operator in ("$eq", "$in") and len(expr.operands) == 2:
+        field, constant = expr.operands
+        if expr.operator == "$eq" and field.is_constant:
+            field, constant = constant, field
+        values = [constant.value] if expr.operator == "$eq" else constant.value
+        if field.path and type(values) is list and SCALAR_TYPES.issuperset(map(type, values)):
+            return tree.In(field.path, tuple(values))
+    return tree.Always(value=True)
+
+
 def _product(pattern: KeyPattern, fields: list[FieldBounds]) -> list[Range]:
-    """Combine the fields' bounds: leading points become prefixes of the next field's ranges."""
-    prefixes = [b""]
+    """Combine the fields' bounds into closed ranges of whole keys, as mongos does.
+
+    Leading points become prefixes of the next field's intervals, and each later field contributes
+    only its lowest and highest value. Tighter ranges would be correct, but whether a write targets
+    one shard decides how it is executed, which clients can observe.
+    """
+    ranges = [(b"", b"")]
     for name, bounds in zip(pattern.names, fields, strict=True):
-        intervals = bounds.intervals
-        if name == pattern.hashed and not bounds.is_points:
-            break
-        if bounds.is_points and len(prefixes) * len(intervals) <= _COMBINATIONS_MAX:
-            keys = [_point_key(interval, hashed=name == pattern.hashed) for interval in intervals]
-            prefixes = [prefix + key for prefix in prefixes for key in keys]
-            continue
-        if bounds.is_full or len(prefixes) * len(intervals) > _COMBINATIONS_MAX:
-            break
-        return [_cut_range(prefix, interval) for prefix in prefixes for interval in intervals]
-    return [(prefix, after_prefix(prefix)) for prefix in prefixes]
+        ends = _ends(bounds, hashed=name == pattern.hashed)
+        if ranges == [(b"", b"")] and ends == [(MIN_KEY, MAX_KEY)]:
+            return EVERYTHING
+        are_points = all(low == high for low, high in ranges)
+        if ends and (not are_points or len(ranges) * len(ends) > _COMBINATIONS_MAX):
+            ends = [(ends[0][0], ends[-1][1])]
+        ranges = [(low + first, high + last) for low, high in ranges for first, last in ends]
+    return [(low, after_prefix(high)) for low, high in ranges]
 
 
-def _point_key(interval: Interval, *, hashed: bool) -> bytes:
-    return order.key(Int64(hash64(interval.low_value))) if hashed else interval.low[0]
-
-
-def _cut_range(prefix: bytes, interval: Interval) -> Range:
-    low_key, low_after = interval.low
-    high_key, high_after = interval.high
-    low = prefix + low_key
-    high = prefix + high_key
-    return (after_prefix(low) if low_after else low, after_prefix(high) if high_after else high)
+def _ends(bounds: FieldBounds, *, hashed: bool) -> list[Range]:
+    """Return the keys of the first and the last value of each interval, in ascending order."""
+    if not hashed:
+        return [(each.low[0], each.high[0]) for each in bounds.intervals]
+    if not bounds.is_points:
+        return [(MIN_KEY, MAX_KEY)]
+    keys = sorted(order.key(Int64(hash64(each.low_value))) for each in bounds.intervals)
+    return list(zip(keys, keys, strict=True))
 
 
 def key_of_document(pattern: KeyPattern, document: Document) -> Document:

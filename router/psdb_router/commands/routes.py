@@ -41,7 +41,12 @@ COMMANDS: Final = (
         "collMod", sharded=catalog.coll_mod, write_concern=True, api_v1=True, alters_metadata=True
     ),
     Route("collStats", custom=catalog.coll_stats, sharded=catalog.coll_stats_sharded),
-    Route("convertToCapped", alters_metadata=True, write_concern=True),
+    Route(
+        "convertToCapped",
+        sharded=catalog.convert_to_capped,
+        alters_metadata=True,
+        write_concern=True,
+    ),
     Route(
         "count",
         custom=reads.count_unsharded,

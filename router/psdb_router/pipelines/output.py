@@ -97,15 +97,15 @@ class PipelineOutput:
         """Rename a collection over the target, unless that has lost the definition `before`."""
         ns = f"{target.database}.{target.collection}"
         fields: Document = {"to": ns, "dropTarget": True}
-        if placement.moved is None and not primary.is_foreign:
-            command = {"_shardsvrRenameIfUnchanged": source, **fields, "targetDefinition": before}
-            await primary.channel.command("admin", command)
-            return
-        check_unchanged(ns, before, (await _definition_of(primary.channel, target))[1])
-        if placement.moved is None:
+        if placement.moved is not None:
+            fields["targetDefinition"] = before
+            await rename_tracked(self._routing, self._random, source, fields)
+        elif primary.is_foreign:  # another deployment has only the public command
+            check_unchanged(ns, before, (await _definition_of(primary.channel, target))[1])
             await primary.channel.command("admin", {"renameCollection": source, **fields})
         else:
-            await rename_tracked(self._routing, self._random, source, fields)
+            command = {"_shardsvrRenameIfUnchanged": source, **fields, "targetDefinition": before}
+            await primary.channel.command("admin", command)
 
     async def _insert(self, db: str, name: str, batch: list[Document]) -> None:
         result = await self._run(db, name, _inserts(batch), ordered=True)
@@ -142,6 +142,13 @@ class PipelineOutput:
                 is_complete = "partialFilterExpression" not in spec
                 if unique and is_complete and sorted(spec["key"]) == sorted(on):
                     return MergeKey(on, bool(spec.get("sparse")))
+        if not specs and not isinstance(placement, ChunkMap):
+            options = await _options_of(placement.channel, db, name)
+            if options is not None and "viewOn" in options:
+                raise MongoError(
+                    Code.COMMAND_NOT_SUPPORTED_ON_VIEW,
+                    f"Namespace {db}.{name} is a view, not a collection",
+                )
         raise no_unique_index(through_router=True)
 
     async def merge(
@@ -205,11 +212,16 @@ class PipelineOutput:
         return merge_update_error(min(errors, key=itemgetter(0))[1]) if errors else None
 
 
+async def _options_of(shard: Shard, db: str, name: str) -> Document | None:
+    """Return the options of a collection or view, or None if it does not exist."""
+    listed = await shard.command(db, {"listCollections": 1, "filter": {"name": name}})
+    return next((row["options"] for row in listed["cursor"]["firstBatch"]), None)
+
+
 async def _definition_of(shard: Shard, target: OutTarget) -> tuple[Document | None, Document]:
     """Return the target's options, or None if it does not exist, and see `check_unchanged`."""
     db, name = target.database, target.collection
-    listed = await shard.command(db, {"listCollections": 1, "filter": {"name": name}})
-    options = next((row["options"] for row in listed["cursor"]["firstBatch"]), None)
+    options = await _options_of(shard, db, name)
     return options, {"options": options or {}, "indexes": await list_indexes(shard, db, name)}
 
 

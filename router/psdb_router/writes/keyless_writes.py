@@ -5,8 +5,8 @@ restricted to the chosen document. If nothing matches an upsert, the router buil
 and sends it to the shard that owns its key. That shard evaluates the filter again, so it finds a
 match that has arrived in the meantime.
 
-If the chosen document stops matching between the phases, the second has no effect, even for an
-upsert, and the protocol starts again.
+If the chosen document stops matching between the phases, or changes its place in the order, the
+second has no effect, even for an upsert, and the protocol starts again.
 
 For a retryable write, each first phase registers a new attempt on the shards that it queries. They
 then reject any write of an earlier attempt that is still in flight, so a retried statement takes
@@ -150,7 +150,21 @@ class WriteAttempt:
         document = first["document"]
         self.target = document
         key_filter = targeting.key_of_document(self._chunk_map.pattern, document)
-        return shard, {**key_filter, "_id": {"$eq": document.get("_id", MISSING)}}
+        identifier = {"_id": {"$eq": document.get("_id", MISSING)}}
+        return shard, key_filter | identifier | self._same_place(document)
+
+    def _same_place(self, document: Document) -> Document:
+        """Return a filter that holds while the fields that sort a document keep their values."""
+        names = [
+            path.partition(".")[0]
+            for path, direction in self._statement.get("sort", {}).items()
+            if path != "$natural" and type(direction) is not dict
+        ]
+        equalities = [
+            {"$eq": [f"${name}", {"$literal": document[name]} if name in document else "$$REMOVE"]}
+            for name in dict.fromkeys(names)
+        ]
+        return {"$expr": {"$and": equalities}} if equalities else {}
 
     def _sort_key(self, candidate: Document) -> bytes:
         sort = self._statement.get("sort")

@@ -121,12 +121,14 @@ class DeleteExecutor:
         keep_image: bool,
     ) -> tuple[int, Document | None]:
         """Delete the first match, waiting for any transaction that has a write intent on it."""
-        large = None
+        large = record = None
         while True:
             collection = await self._selector.writable(request, selection)
             if collection is None:
                 return 0, None
-            record = await self._selector.first_match(request, collection, selection)
+            state = self._collections.state_of(request.op, collection)
+            if record is None or state.get(record.rid) is not record:
+                record = await self._selector.first_match(request, collection, selection)
             selection.scope.check()
             if record is None:
                 return 0, None

@@ -174,3 +174,24 @@ def test_reserved_blocks_count_as_used(monkeypatch):
     usage = shutil.disk_usage(".")._replace(total=100, used=10, free=30)
     monkeypatch.setattr(shutil, "disk_usage", lambda _: usage)
     assert RealDisk().space(".") == (70, 100)
+
+
+@pytest.mark.parametrize(("language", "word"), [("fr", "devrions"), ("it", "giù"), ("ru", "ем")])
+def test_rare_stop_words(db, language, word):
+    db.c.create_index([("s", "text")], default_language=language)
+    db.c.insert_one({"s": word})
+    assert db.c.count_documents({"$text": {"$search": word}}) == 0
+
+
+def test_the_switches_reach_the_shard_of_a_single_process_cluster(fresh_server):
+    with MongoClient(fresh_server.uri) as client:
+
+        def bulk_inserts():
+            client.d.c.insert_many([{}, {}])
+            status = client.admin.command("serverStatus")
+            return status["load"]["optimizations"]["bulkInsert"]
+
+        uses = bulk_inserts()
+        assert uses > 0
+        client.admin.command("setParameter", 1, disabledOptimizations=["bulkInsert"])
+        assert bulk_inserts() == uses

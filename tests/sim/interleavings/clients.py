@@ -78,6 +78,10 @@ class Client:
         """Return the anchors that an operation must have seen: all, or none if they were absent."""
         return [] if self.may_have_missed_collection and not saw_any else self.scenario.anchors
 
+    def check(self, query, found, limit=0):
+        """Check a read. After a drop, inserts can create a collection without anchors."""
+        check_results(query, found, self.anchors_seen(any(d["anchor"] for d in found)), limit)
+
     async def command(self, body, db=DB):
         """Run a command, and raise its error or that of its first failed statement."""
         self._sent.append(body)
@@ -123,7 +127,7 @@ class Reader(Client):
         if self.rng.random() < 0.3:
             body["projection"] = dict.fromkeys(("anchor", "s", "k", "t"), 1)
         found = await self.read_all(self._with_options(body), size)
-        check_results(query, found, self.anchors_seen(found), limit)
+        self.check(query, found, limit)
 
     async def near(self):
         await self.find(NEAREST)
@@ -133,7 +137,7 @@ class Reader(Client):
         stages = [{"$match": query.filter}, *self.rng.choice([[], [{"$set": {"e": 1}}]])]
         stages += [{"$sort": query.sort}] if query.sort else []
         found = await self._aggregate(stages + ([{"$limit": limit}] if limit else []))
-        check_results(query, found, self.anchors_seen(found), limit)
+        self.check(query, found, limit)
 
     async def group(self):
         query = self.query().of_anchors()
@@ -148,7 +152,7 @@ class Reader(Client):
         lookup = {"from": "c", "localField": "k", "foreignField": "k", "as": "same"}
         for row in await self._aggregate([{"$limit": 4}, {"$lookup": lookup}]):
             query = model.Query({}, lambda doc, row=row: doc["k"] == row["k"])
-            check_results(query, row["same"], self.anchors_seen(row["same"]))
+            self.check(query, row["same"])
 
     async def count(self):
         query = self.query().of_anchors()
@@ -160,7 +164,7 @@ class Reader(Client):
         query = self.query()
         body = {"distinct": "c", "key": "k", "query": query.filter}
         values = (await self.command(self.interruptible(body)))["values"]
-        wanted = {doc["k"] for doc in self.anchors_seen(values) if query.matches(doc)}
+        wanted = {doc["k"] for doc in self.anchors_seen(saw_any=False) if query.matches(doc)}
         expect(wanted <= set(values), f"the values {values} lack some of {wanted}")
 
     async def _aggregate(self, stages):
@@ -270,7 +274,7 @@ class Writer(Client):
             body["upsert"] = self.rng.random() < 0.5
         reply = await self.command(self.interruptible(body))
         found = [] if reply["value"] is None else [reply["value"]]
-        check_results(query, found, self.anchors_seen(found), 1)
+        self.check(query, found, 1)
 
     async def update_one(self):
         query = self.query()
@@ -344,7 +348,7 @@ class Copier(Client):
         stages = [{"$match": query.filter}, {"$set": {"copy": self.serial}}, last]
         await self.command(self.interruptible({"aggregate": "c", "pipeline": stages, "cursor": {}}))
         found = await self.read_all({"find": target, "filter": {"copy": self.serial}})
-        check_results(query, found, self.anchors_seen(found))
+        self.check(query, found)
 
 
 class TargetIndexer(Client):

@@ -338,7 +338,7 @@ INDEX_CASES: list[tuple[Any, tuple[IndexField, ...], list[list[str]], set[int]]]
     ({"$or": [{"a": 1}, {"b": 5}]}, (A, B), [FULL, FULL], set()),
     ({"$nor": [{"a": 1}]}, (A,), [["[MinKey, 1)", "(1, MaxKey]"]], {0}),
     ({"$nor": [{"a": 1, "b": 2}]}, (A,), [FULL], set()),
-    ({"$expr": {"$gt": ["$a", 1]}}, (A,), [["[null, null]", "(1, MaxKey]"]], set()),
+    ({"$expr": {"$gt": ["$a", 1]}}, (A,), [["(1, MaxKey]"]], set()),
     ({"$expr": {"$eq": [1, "$a"]}}, (A,), [POINT], set()),
     ({"$expr": {"$and": [{"$eq": ["$a", 1]}, {"$eq": ["$b", 1]}]}}, (A, B), [POINT, POINT], set()),
     ({"$expr": {"$eq": ["$a", "$b"]}}, (A,), [FULL], set()),

@@ -98,6 +98,14 @@ def test_no_shard_with_matches_is_left_out(
         ({"a": 1, "b": 1}, {"b": 5}, 3),
         ({"a": 1, "b": 1}, {"a": 5, "b": {"$gt": 1}}, 1),
         ({"a": 1}, {}, 3),
+        # At chunk boundaries and for `$expr`, these are the counts of mongos 8.3.
+        ({"a": 1}, {"a": {"$gte": 1, "$lt": 4}}, 2),
+        ({"a": 1, "b": 1}, {"a": {"$gt": 8}}, 2),
+        ({"a": 1, "b": 1}, {"a": {"$gte": 8}, "b": 1}, 1),
+        ({"a": 1}, {"$expr": {"$gt": ["$a", 9]}}, 1),
+        ({"a": 1}, {"$expr": {"$in": ["$a", [5, 6]]}}, 1),
+        ({"a": 1}, {"$expr": {"$eq": ["$a", {"$add": [2, 3]}]}}, 1),
+        ({"a": 1}, {"$or": [{"$expr": {"$eq": ["$a", 5]}}, {"a": 6}]}, 1),
     ],
 )
 def test_bounds_target_as_few_as_they_can(spec: Any, query: Any, shards: int) -> None:

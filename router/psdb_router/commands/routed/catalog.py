@@ -128,13 +128,13 @@ async def coll_mod(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Run `collMod` on all shards, unless the change to an index conflicts with the shard key."""
     change = request.body.get("index")
     if type(change) is dict and not change.keys().isdisjoint(("hidden", "prepareUnique")):
-        specs = await _listed(request, chunk_map)
+        specs, supporting = await _listed(request, chunk_map)
         changed = _named(specs, [change.get("name"), change.get("keyPattern")])
         for spec in changed if is_true(change.get("prepareUnique", False)) else ():
             _check_unique(
                 chunk_map, spec, Code.INVALID_OPTIONS, "cannot set 'prepareUnique' for index"
             )
-        if is_true(change.get("hidden", False)) and _are_needed(chunk_map, changed, specs):
+        if is_true(change.get("hidden", False)) and _are_needed(changed, supporting):
             raise MongoError(
                 Code.INVALID_OPTIONS,
                 "Can't hide the only compatible index for this collection's shard key",
@@ -155,14 +155,20 @@ def _check_unique(chunk_map: ChunkMap, spec: Document, code: Code, reason: str) 
     )
 
 
-async def _listed(request: Request[Router], chunk_map: ChunkMap) -> list[Document]:
-    """Return the index specifications of a sharded collection."""
-    channel = await request.node.routing.shard(chunk_map.owners[0])
-    reply = await Passthrough.of(request).run(
-        channel, request.db, {"listIndexes": chunk_map.ns.partition(".")[2]}
-    )
-    specs: list[Document] = reply["cursor"]["firstBatch"]
-    return specs
+async def _listed(
+    request: Request[Router], chunk_map: ChunkMap
+) -> tuple[list[Document], list[Document]]:
+    """Return the indexes of a sharded collection, and those of which its shard key needs one."""
+    routing, command = request.node.routing, {"_shardsvrDescribePart": 1, "ns": chunk_map.ns}
+    parts = [
+        await (await routing.shard(shard)).command("admin", command) for shard in chunk_map.owners
+    ]
+    specs: list[Document] = parts[0].get("indexes", [])
+    if chunk_map.row.get("unsplittable") or chunk_map.pattern.hashed is not None:
+        return specs, []
+    multikey = {name for part in parts for name in part.get("multikey", ())}
+    supporting = filter(chunk_map.pattern.is_supported_by, specs)
+    return specs, [spec for spec in supporting if spec["name"] not in multikey]
 
 
 async def _rollback(request: Request[Router], chunk_map: ChunkMap, shards: list[str]) -> None:
@@ -183,14 +189,14 @@ async def _rollback(request: Request[Router], chunk_map: ChunkMap, shards: list[
 
 async def drop_indexes(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Drop indexes on all shards, except the last index that supports the shard key."""
-    specs = await _listed(request, chunk_map)
+    specs, supporting = await _listed(request, chunk_map)
     target = request.body.get("index")
     command: Document | None = None
     if target == "*":
-        if kept := _supporting(chunk_map, specs):
-            names = [spec["name"] for spec in specs if spec["name"] != "_id_" and spec not in kept]
+        if supporting:
+            names = [s["name"] for s in specs if s["name"] != "_id_" and s not in supporting]
             command = {request.command.name: request.target, "index": names}
-    elif _are_needed(chunk_map, _named(specs, target if type(target) is list else [target]), specs):
+    elif _are_needed(_named(specs, target if type(target) is list else [target]), supporting):
         raise MongoError(
             Code.CANNOT_DROP_SHARD_KEY_INDEX,
             "Cannot drop the only compatible index for this collection's shard key",
@@ -207,17 +213,13 @@ def _named(specs: list[Document], wanted: list[Any]) -> list[Document]:
     ]
 
 
-def _supporting(chunk_map: ChunkMap, specs: list[Document]) -> list[Document]:
-    """Return the indexes of which the shard key needs one. A hashed key needs none."""
-    if chunk_map.row.get("unsplittable") or chunk_map.pattern.hashed is not None:
-        return []
-    return list(filter(chunk_map.pattern.is_supported_by, specs))
-
-
-def _are_needed(chunk_map: ChunkMap, removed: list[Document], specs: list[Document]) -> bool:
+def _are_needed(removed: list[Document], supporting: list[Document]) -> bool:
     """Return whether the shard key would lose its last index. `_id_` is refused by the shards."""
-    supporting = _supporting(chunk_map, specs)
     return bool(supporting) and all(s in removed and s["name"] != "_id_" for s in supporting)
+
+
+async def convert_to_capped(_request: Request[Router], _chunk_map: ChunkMap) -> Any:
+    raise MongoError(28769, "Can't convert a sharded collection to a capped collection")
 
 
 async def drop_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:

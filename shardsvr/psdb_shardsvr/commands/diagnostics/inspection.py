@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.namespaces import check_database_name
@@ -41,7 +43,7 @@ async def _chunks(request: Request[Member], name: str) -> AsyncIterator[list[Doc
     collection = member.collections.latest(request.op, request.db, name)
     if collection is None:
         return
-    context = member.contexts.context()
+    context = replace(member.contexts.context(), table_scans=False)  # as in MongoDB
     chosen = compile_filter({"files_id": request.target}, context)
     query = Query(
         collection, chosen, member.contexts.env(), sort=compile_sort(CHUNK_ORDER, context)

@@ -191,6 +191,7 @@ class Nearest(Stage):
     __slots__ = (
         "_collection",
         "_filter",
+        "_floor",
         "_measured",
         "_prefix",
         "_queue",
@@ -208,6 +209,7 @@ class Nearest(Stage):
         # The latest state needs no visibility checks, so its index can be read directly.
         self._prefix = _key_prefix(target) if type(collection) is Collection else None
         self._sequence = 0
+        self._floor = -math.inf  # the distance of the last result
         self._queue: list[tuple[float, int, Any]] = []
         self._measured: list[tuple[float, int, Record]] = []
         self._seen: set[int] = set()
@@ -232,8 +234,12 @@ class Nearest(Stage):
         while budget > 0 and len(rows) < want:
             limit = self._queue[0][0] if self._queue else math.inf
             if self._measured and self._measured[0][0] <= limit:
-                record = self._latest(heapq.heappop(self._measured)[2])
-                rows += [record] if record is not None else []
+                distance, rid, record = heapq.heappop(self._measured)
+                if (current := self._collection.get(rid)) is record:
+                    self._floor = distance
+                    rows.append(record)
+                elif current is not None:
+                    self._rank(current)
                 continue
             if not self._queue:
                 self.done = True
@@ -314,23 +320,15 @@ class Nearest(Stage):
         if record is None:
             return
         self.docs_examined += 1
-        distance = self._distance(record)
-        if distance is not None:
-            heapq.heappush(self._measured, (distance, rid, record))
+        self._rank(record)
 
-    def _latest(self, record: Record) -> Record | None:
-        """Return a record's latest version. A modified record keeps its rank if it matches."""
-        current = self._collection.get(record.rid)
-        if current is None or current is record:
-            return current
-        return None if self._distance(current) is None else current
-
-    def _distance(self, record: Record) -> float | None:
-        """Return a record's distance, or None if it does not match."""
+    def _rank(self, record: Record) -> None:
+        """Queue a matching record, unless a write has moved it nearer than the last result."""
         distance = self._target.distance(record.document())
-        if distance is None or self._filter is None or self._filter.matches(record):
-            return distance
-        return None
+        if distance is None or distance < self._floor:
+            return
+        if self._filter is None or self._filter.matches(record):
+            heapq.heappush(self._measured, (distance, record.rid, record))
 
     def counters(self) -> Document:
         return {
