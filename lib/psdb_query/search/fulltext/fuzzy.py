@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from typing import Final
 
 from msgspec import Struct
@@ -59,6 +60,12 @@ def _signature(term: str) -> int:
     return signature
 
 
+def _similarity(edits: int, length: int) -> float:
+    if not edits:
+        return 1.0
+    return 1 - edits / length if length else -math.inf  # a stemmer can leave an empty term
+
+
 def similar_terms(
     column: TextColumn, term: str, fuzzy: Fuzzy, meter: Meter
 ) -> Steps[list[tuple[str, float]]]:
@@ -86,7 +93,7 @@ def similar_terms(
         if other.startswith(prefix):
             edits = edit_distance(rest, other[len(prefix) :], fuzzy.max_edits)
             if edits <= fuzzy.max_edits:
-                similar.append((other, 1 - edits / max(1, min(len(term), len(other)))))
+                similar.append((other, _similarity(edits, min(len(term), len(other)))))
         if meter.spent(len(other)):
             yield
     return sorted(similar, key=lambda pair: (-pair[1], pair[0]))

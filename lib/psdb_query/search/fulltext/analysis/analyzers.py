@@ -8,6 +8,7 @@ from typing import Final, TypeVar
 
 from psdb_query.search.fulltext.analysis import light_stemmers, token_filters, tokenizers
 from psdb_query.search.fulltext.analysis.char_filters import CHAR_FILTERS
+from psdb_query.search.fulltext.analysis.stop_words import STOP_WORDS
 from psdb_query.search.fulltext.analysis.token_filters import (
     LOWERCASE,
     TOKEN_FILTERS,
@@ -17,7 +18,7 @@ from psdb_query.search.fulltext.analysis.token_filters import (
 from psdb_query.search.fulltext.analysis.tokenizers import TOKENIZERS
 from psdb_query.search.fulltext.analysis.tokens import Analyzer, TokenFilter
 from psdb_query.search.options import Options
-from psdb_query.text.stop_words import stop_words
+from psdb_query.text.languages import snowball_stemmer
 
 T = TypeVar("T")
 
@@ -26,43 +27,6 @@ STANDARD: Final = Analyzer(
 )
 _FILTERS_MAX: Final = 32
 _RESERVED_PREFIXES: Final = ("lucene.", "builtin.", "mongodb.")
-_ENGLISH_STOP_WORDS: Final = frozenset(
-    [
-        "a",
-        "an",
-        "and",
-        "are",
-        "as",
-        "at",
-        "be",
-        "but",
-        "by",
-        "for",
-        "if",
-        "in",
-        "into",
-        "is",
-        "it",
-        "no",
-        "not",
-        "of",
-        "on",
-        "or",
-        "such",
-        "that",
-        "the",
-        "their",
-        "then",
-        "there",
-        "these",
-        "they",
-        "this",
-        "to",
-        "was",
-        "will",
-        "with",
-    ]
-)
 _LIGHT_STEMMERS: Final = {
     "french": light_stemmers.light_french,
     "german": light_stemmers.light_german,
@@ -70,26 +34,16 @@ _LIGHT_STEMMERS: Final = {
     "portuguese": light_stemmers.light_portuguese,
     "spanish": light_stemmers.light_spanish,
 }
+_IRREGULAR_DUTCH: Final = {
+    "bromfiets": "bromfiets",
+    "ei": "eier",
+    "fiets": "fiets",
+    "kind": "kinder",
+}
 _ELIDED_ARTICLES: Final = {
     "french": "l m t qu n s j d c jusqu quoiqu lorsqu puisqu",
     "italian": "c l all dall dell nell sull coll pell gl agl dagl degl negl sugl un m t s v d",
 }
-_LANGUAGES: Final = [
-    "danish",
-    "dutch",
-    "finnish",
-    "french",
-    "german",
-    "hungarian",
-    "italian",
-    "norwegian",
-    "portuguese",
-    "romanian",
-    "russian",
-    "spanish",
-    "swedish",
-    "turkish",
-]
 
 
 def _elision(articles: list[str]) -> TokenFilter:
@@ -105,6 +59,20 @@ def _turkish_stem_part(term: str) -> str:
     return term.replace("’", "'").partition("'")[0].replace("I", "ı")
 
 
+def _stop_filter(language: str) -> TokenFilter:
+    stops = frozenset(STOP_WORDS[language].split())
+    return keeping(lambda term: term not in stops)
+
+
+def _stem_filter(language: str) -> TokenFilter:
+    if language in _LIGHT_STEMMERS:
+        return token_filters.stemming(_LIGHT_STEMMERS[language])
+    if language != "dutch":
+        return token_filters.snowball(language)
+    stem = snowball_stemmer(language)
+    return token_filters.stemming(lambda word: _IRREGULAR_DUTCH.get(word) or stem(word))
+
+
 @cache
 def _language(language: str) -> Analyzer:
     filters = [LOWERCASE]
@@ -112,26 +80,23 @@ def _language(language: str) -> Analyzer:
         filters.insert(0, mapping(_turkish_stem_part))
     if language in _ELIDED_ARTICLES:
         filters.append(_elision(_ELIDED_ARTICLES[language].split()))
-    stops = stop_words(language)
-    filters.append(keeping(lambda term: term not in stops))
-    light = _LIGHT_STEMMERS.get(language)
-    filters.append(token_filters.stemming(light) if light else token_filters.snowball(language))
+    filters.append(_stop_filter(language))
+    filters.append(_stem_filter(language))
     return Analyzer(f"lucene.{language}", tokenizers.standard, tuple(filters))
 
 
 def _english() -> Analyzer:
-    stop = keeping(lambda term: term not in _ENGLISH_STOP_WORDS)
-    filters = (token_filters.POSSESSIVE, LOWERCASE, stop, token_filters.PORTER)
+    filters = (token_filters.POSSESSIVE, LOWERCASE, _stop_filter("english"), token_filters.PORTER)
     return Analyzer("lucene.english", tokenizers.standard, filters)
 
 
 _BUILT_IN: Final[dict[str, Callable[[], Analyzer]]] = {
+    **{f"lucene.{language}": partial(_language, language) for language in STOP_WORDS},
     "lucene.english": _english,
     "lucene.keyword": lambda: Analyzer("lucene.keyword", tokenizers.keyword, whole_value=True),
     "lucene.simple": lambda: Analyzer("lucene.simple", tokenizers.letters, (LOWERCASE,)),
     "lucene.standard": lambda: STANDARD,
     "lucene.whitespace": lambda: Analyzer("lucene.whitespace", tokenizers.whitespace),
-    **{f"lucene.{language}": partial(_language, language) for language in _LANGUAGES},
 }
 
 

@@ -19,7 +19,7 @@ def _rules(text: str) -> list[_Rule]:
 
 _UNACCENTED: Final = str.maketrans("àáâäòóôöèéêëùúûüìíîï", "aaaaooooeeeeuuuuiiii")
 _GERMAN_UNACCENTED: Final = str.maketrans("àáâäòóôöùúûüìíîï", "aaaaoooouuuuiiii")
-_GERMAN_DIGRAPH: Final = re.compile(r"([ao]|(?<![aeiouyq])u)e")
+_GERMAN_DIGRAPH: Final = re.compile(r"([ao]|(?<![aeiouyqäöü])u)e")
 _BEFORE_ST: Final = "bdfghklmnt"
 _FRENCH_PLURALS: Final = (_rules("6:eaux:eau 6:aux:al 6:x:"), _rules("4:x:"), _rules("4:s:"))
 _FRENCH_SUFFIXES: Final = (

@@ -26,14 +26,16 @@ _GRAM_MAX: Final = 255
 
 # The word boundaries of Unicode Standard Annex 29.
 _IGNORED: Final = r"[\p{WB=Extend}\p{WB=Format}\p{WB=ZWJ}]*+"
-_LETTER: Final = r"[\p{WB=ALetter}\p{WB=Hebrew_Letter}]"
 _HEBREW: Final = r"\p{WB=Hebrew_Letter}"
+# Lucene follows Unicode 12.1, in which Armenian punctuation and tone bars were not yet letters.
+_ALPHABETIC: Final = r"[\p{WB=ALetter}--[\u02e5-\u02eb\u055a\u058a]]"
+_LETTER: Final = f"[{_ALPHABETIC}{_HEBREW}]"
 _DIGIT: Final = r"\p{WB=Numeric}"
 _CONNECTOR: Final = rf"(?:\p{{WB=ExtendNumLet}}{_IGNORED})"
 _RUN: Final = (
     rf"(?:(?:\p{{WB=Katakana}}{_IGNORED})++|(?:"
     rf"{_HEBREW}{_IGNORED}(?:'{_IGNORED}|\"{_IGNORED}(?={_HEBREW}))"
-    rf"|(?:{_HEBREW}|\p{{WB=ALetter}}++){_IGNORED}"
+    rf"|(?:{_HEBREW}|{_ALPHABETIC}++){_IGNORED}"
     rf"(?:[\p{{WB=MidLetter}}\p{{WB=MidNumLet}}']{_IGNORED}(?={_LETTER}))?"
     rf"|{_DIGIT}++{_IGNORED}(?:[\p{{WB=MidNum}}\p{{WB=MidNumLet}}']{_IGNORED}(?={_DIGIT}))?)++)"
 )
