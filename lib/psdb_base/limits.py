@@ -35,7 +35,7 @@ PRE_HELLO_MESSAGE_BYTES_MAX: Final = 64 * 1024
 PRE_LOGIN_MESSAGE_BYTES_MAX: Final = 16 * 1024
 """Largest message from an unauthenticated connection when authentication is enabled."""
 YIELD_DOCUMENTS: Final = 256
-"""Long work yields to the event loop after this many documents (seeded in simulation)."""
+"""Handling this many documents counts as one slice of work; see `scheduling.pausing`."""
 YIELD_BYTES: Final = 1024 * 1024
 """Work that encodes documents also yields after this many bytes."""
 

@@ -1,9 +1,8 @@
-"""Step counting in expression loops, so that a long evaluation can be interrupted.
+"""Interruptible loops over arrays, and limits on their steps and their memory.
 
 The caller installs a callback in `CHECK`, a context variable that is separate for each connection's
-task. Loops over arrays call `spend` or iterate over `counted`. The callback aborts the evaluation
-by raising an exception: at a deadline, when the operation is killed, or after too many steps.
-These loops are also pause points; see `psdb_base.scheduling.pausing`.
+task. It aborts an evaluation by raising an exception: at a deadline, when the operation is killed,
+or after too many steps. See `psdb_base.scheduling.pausing`.
 """
 
 from __future__ import annotations
@@ -14,30 +13,11 @@ from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.paced_sort import paced_sorted
-from psdb_base.scheduling.pausing import CHECK as CHECK  # noqa: PLC0414 -- exported
-from psdb_base.scheduling.pausing import CHUNK, pace, paced
+from psdb_base.scheduling.pausing import CHECK, CHUNK, PAUSE_STEPS, TooLongError, pace, paced
 
 LONG_ARRAY: Final = 100_000
-CHECK_STEPS: Final = 20_000
 WEIGHT_MAX: Final = 12_500_000
 """The memory limit of one loop, in 8-byte words. It approximates MongoDB's 100 MB."""
-
-_pending = [0]
-
-
-def spend(steps: int) -> None:
-    """Count steps, and report them to the operation's callback every `CHECK_STEPS`."""
-    pace(steps)
-    _pending[0] += steps
-    if _pending[0] >= CHECK_STEPS:
-        steps, _pending[0] = _pending[0], 0
-        check = CHECK.get()
-        if check is not None:
-            check(steps)
-
-
-class TooLongError(Exception):
-    """Raised by `limited`. It is internal and never reaches a client."""
 
 
 @contextmanager
@@ -46,7 +26,7 @@ def limited(max_steps: int) -> Iterator[None]:
     outer_check, taken = CHECK.get(), [0]
 
     def check(steps: int) -> None:
-        taken[0] += steps
+        taken[0] += steps or PAUSE_STEPS
         if taken[0] > max_steps:
             raise TooLongError
         if outer_check is not None:
@@ -62,7 +42,7 @@ def limited(max_steps: int) -> Iterator[None]:
 def counted(array: list[Any]) -> Iterable[Any]:
     """Iterate over an array, counting one step per element."""
     if len(array) <= CHUNK:
-        spend(len(array))
+        pace(len(array), may_stop=True)
         return array
     return _count_in_chunks(array)
 
@@ -88,7 +68,7 @@ def sorted_counted(
 
 def _count_in_chunks(array: list[Any]) -> Iterator[Any]:
     for start in range(0, len(array), CHUNK):
-        spend(CHUNK)
+        pace(CHUNK, may_stop=True)
         yield from array[start : start + CHUNK]
 
 

@@ -81,7 +81,7 @@ async def recover(
             "this dbpath belongs to the replica set "
             f"{state.memberships[-1][1]['_id']}: start it with --replSet",
         )
-    await state.replay(log.end.index if options.alone else log.commit, options.slice_documents)
+    await state.replay(log.end.index if options.alone else log.commit)
 
     if inventory.member is None:
         member = await HardState.create(world, dbpath)

@@ -9,12 +9,10 @@ They must not fail with that operation, so they are `uninterrupted`.
 
 from __future__ import annotations
 
-import asyncio
-
 from bson.timestamp import Timestamp
 
 from psdb_base.documents.values import Document
-from psdb_base.scheduling.pausing import uninterrupted
+from psdb_base.scheduling.pausing import uninterrupted, yield_point
 from psdb_store.log.applier import Applier
 from psdb_store.log.commit_waiters import CommitWaiters
 from psdb_store.log.entry import membership_in
@@ -95,15 +93,11 @@ class StateMachine:
         self.commit_to(min(entry_commit(line), self.applier.applied.index))
         return not is_catalog(line)
 
-    async def replay(self, index: int, slice_documents: int) -> None:
+    async def replay(self, index: int) -> None:
         """Apply and commit the entries up to `index` at startup, yielding between batches."""
-        countdown = slice_documents
         for entry in self.applier.apply_to(index, self.commit_to):
             self._applied(entry)
-            countdown -= 1 + len(entry.applied)
-            if countdown <= 0:
-                countdown = slice_documents
-                await asyncio.sleep(0)
+            await yield_point(1 + len(entry.applied))
         self.commit_to(self.applier.applied.index)
         self._note_time(self.applier.last_time)
 

@@ -79,18 +79,15 @@ def _are_huge(objects: Iterable[Any]) -> bool:
 
 def release_later(objects: list[Any]) -> None:
     """Empty a list in the background, one slice per iteration of the event loop."""
-    import asyncio  # startup imports this module first, to pause the collector for the others
-
-    def release_next() -> None:
-        _release_slice(objects)
-        release_later(objects)
+    # Startup imports this module first, to pause the collector for the others.
+    from psdb_base.scheduling.pausing import in_background
 
     if objects:
         with suppress(RuntimeError):  # an abandoned coroutine is closed without an event loop
-            asyncio.get_running_loop().call_soon(release_next, context=Context())
+            in_background(lambda: _release_slice(objects), Context())
 
 
-def _release_slice(objects: list[Any]) -> None:
+def _release_slice(objects: list[Any]) -> bool:
     """Drop some references, replacing each object that this frees with the objects it refers to.
 
     A huge container is emptied gradually. An object that is still in use elsewhere is unaffected.
@@ -117,6 +114,7 @@ def _release_slice(objects: list[Any]) -> None:
                 batch.append(last)
             budget = 0
         objects += gc.get_referents(*batch)
+    return bool(objects)
 
 
 @contextmanager

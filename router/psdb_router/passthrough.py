@@ -18,8 +18,8 @@ from bson.timestamp import Timestamp
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
+from psdb_base.scheduling.pausing import CHECK
 from psdb_base.sharding.shard_versions import RoutingMetadata
-from psdb_query import steps
 from psdb_router.servers.messages import decoded, observe_cluster_time
 from psdb_router.servers.shards import Shard
 from psdb_router.snapshot_reads import pin_snapshot_time
@@ -93,7 +93,7 @@ class Passthrough:
     def of(cls, request: Request) -> Passthrough:
         """Create the passthrough of a request, which then no longer counts as forwarded."""
         request.op.forwarded = False
-        steps.CHECK.set(request.op.spend)
+        CHECK.set(request.op.on_steps)
         clock, moment = request.node.clock, request.node.moment
         body = pin_snapshot_time(request, clock)
         return cls(

@@ -257,3 +257,31 @@ def test_no_leftovers() -> None:
     marks = ("TO" + "DO", "FIX" + "ME", "X" * 3)
     wrong = [f"{name}: {mark}" for name, text in sources() for mark in marks if f" {mark}" in text]
     assert not wrong, "\n".join(wrong)
+
+
+SCHEDULES_CALLBACKS = {
+    "lib/psdb_base/scheduling/pausing.py",
+    "psdb_wire/eager_task.py",
+    # These gather the events of one iteration, or leave a callback's stack. None is long work.
+    "lib/psdb_store/log/journal.py",
+    "shardsvr/psdb_shardsvr/replication/consensus/driver.py",
+    "shardsvr/psdb_shardsvr/replication/links.py",
+    "shardsvr/psdb_shardsvr/replication/transport.py",
+}
+
+
+def test_long_work_yields_only_through_the_pausing_module() -> None:
+    allowed = {
+        "sleep(0)": {
+            "lib/psdb_base/scheduling/pausing.py",
+            "shardsvr/psdb_shardsvr/search/index.py",
+        },
+        ".call_soon(": SCHEDULES_CALLBACKS,
+    }
+    wrong = [
+        f"{name} has {call}"
+        for name, text in sources()
+        for call, names in allowed.items()
+        if call in text and name not in names
+    ]
+    assert not wrong, "use yield_point, pace or in_background: " + ", ".join(wrong)

@@ -53,7 +53,7 @@ COUNTERS = 2
 COLLECTIONS = ("bulk", "counters", "docs", "many", "unique", "versions")
 
 KNOBS: dict[str, Callable[[random.Random], Any]] = {
-    "psdb_server.dispatch.operations.YIELD_DOCUMENTS": lambda rng: rng.choice([1, 3, 256]),
+    "psdb_base.scheduling.pausing.YIELD_DOCUMENTS": lambda rng: rng.choice([1, 3, 256]),
     "psdb_shardsvr.writes.units.DOCUMENTS_MAX": lambda rng: rng.choice([1, 4, 256]),
 }
 """The module attributes that each run randomizes, by dotted name."""

@@ -9,7 +9,7 @@ import pytest
 from bson.int64 import Int64
 
 from psdb_base.errors import MongoError
-from psdb_query import steps
+from psdb_base.scheduling.pausing import CHECK, pace
 from psdb_store.options import StoreOptions
 from sim.deployment import SHARDS, Deployment
 from sim.interleavings.scenario import InterleavingScenario
@@ -279,8 +279,8 @@ async def test_an_interrupted_operation_can_apply_a_committed_entry(db):
 
     engine, applied = db.deployment.primaries[0].engine, []
     index = engine.writer.append_noop()
-    engine.versions.tail[-1].on_commit = lambda: applied.append(steps.spend(steps.CHECK_STEPS))
-    steps.CHECK.set(fail)
+    engine.versions.tail[-1].on_commit = lambda: applied.append(pace(10**6, may_stop=True))
+    CHECK.set(fail)
     engine.raft_log.advance_commit(index)
     assert applied
 

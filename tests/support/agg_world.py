@@ -77,8 +77,8 @@ class World:
         self.index_lookups = 0
         self.written: list[Any] = []
 
-    async def yield_point(self, documents: int) -> None:
-        self.counted += documents
+    async def yield_point(self, documents: int | None = None) -> None:
+        self.counted += 256 if documents is None else documents
 
     def foreign(self, database: str, collection: str) -> MemoryForeign:
         return MemoryForeign(self, database, collection)

@@ -140,7 +140,6 @@ _BY_MODULE = {
         "_RESHAPING_BYTES_MAX": SIZES,
         "_SELECTIONS_MAX": FEW,
     },
-    "psdb_shardsvr.migration.cloning": {"_SLICE": FEW},
     "psdb_shardsvr.migration.donor": {"_BATCH_BYTES": LARGE, "_BATCH_DOCUMENTS": FEW},
     "psdb_shardsvr.migration.range_deletion": {"_DELETE_DOCUMENTS": FEW},
     "psdb_shardsvr.pipelines.column_source": {
@@ -187,7 +186,6 @@ _BY_MODULE = {
         "_RECORDS_MAX": FEW,
         "_RECORDS_MIN": FEW,
     },
-    "psdb_shardsvr.reads.oplog": {"_SLICE": FEW},
     "psdb_shardsvr.reads.projector": {"_COPIED_FIELDS_MAX": FEW},
     "psdb_shardsvr.writes.units": {
         "BYTES_MAX": SIZES,

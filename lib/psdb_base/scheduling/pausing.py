@@ -1,8 +1,9 @@
-"""Pause points, at which synchronous code yields to the event loop (decision 0023).
+"""The two ways in which long work yields to the event loop (decision 0023).
 
-The query language and the codecs are ordinary functions, yet one call on a large document can take
-seconds. A request that may be long therefore runs in a greenlet (`hosted`), and loops report their
-progress with `pace`. After enough steps, the greenlet is suspended for one event loop iteration.
+Both charge one counter of steps, and yield for one iteration after every `PAUSE_STEPS`. A coroutine
+awaits `yield_point`. Synchronous code calls `pace`: the query language and the codecs are ordinary
+functions, yet one call on a large document can take seconds. A request therefore runs in a greenlet
+(`hosted`), which `pace` can suspend.
 
 A pause is an implicit `await`, so it happens only if every function on the stack tolerates one:
 
@@ -21,18 +22,20 @@ import sys
 import types
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable, Iterator
 from contextlib import AbstractContextManager, nullcontext, suppress
-from contextvars import ContextVar
+from contextvars import Context, ContextVar
 from itertools import chain, islice
 from operator import length_hint
 from typing import Any, Final, TypeVar, cast
 
 from greenlet import getcurrent, greenlet
 
+from psdb_base.limits import YIELD_DOCUMENTS
+
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
 
 CHECK: Final[ContextVar[Callable[[int], None] | None]] = ContextVar("CHECK", default=None)
-"""Raises if the running operation must stop. It receives 0 after a pause; see also `steps`."""
+"""Raises if the running operation must stop. It receives a count of steps, or 0 after a pause."""
 PAUSE_STEPS: Final = 20_000
 """The steps between two pauses. A step is about a microsecond of work."""
 BYTES_PER_STEP: Final = 32
@@ -57,6 +60,10 @@ _pure_modules: Final[set[str]] = set()
 _pending = [0]
 
 
+class TooLongError(Exception):
+    """Ends work that its caller would rather abandon than wait for. It never reaches a client."""
+
+
 class LargeDocuments:
     """How this process treats large documents.
 
@@ -73,7 +80,7 @@ class Pause:
     """The state of pausing.
 
     Attributes:
-        is_overdue: The running request has missed a pause, so its next checkpoint should yield.
+        is_overdue: The running request has missed a pause, so its next yield point should yield.
         count: The pauses so far. If a call leaves it unchanged, no other request ran meanwhile.
         submit: Runs a function on the thread of `off_loop`. Only a server process has one.
         maintain: Does periodic work of the process during a long request, if there is any.
@@ -99,22 +106,68 @@ def declare_pure(module: str) -> None:
     _pure_modules.add(module)
 
 
-def pace(steps: int) -> None:
-    """Count steps of work, and pause after every `PAUSE_STEPS` if the callers allow it."""
+def pace(steps: int, *, may_stop: bool = False) -> None:
+    """Count steps of work, and pause at the end of a slice if the callers allow it.
+
+    With `may_stop`, an interruption is raised even where no pause is possible. That is for loops
+    whose length a client's expression decides.
+    """
     _pending[0] += steps
-    if _pending[0] >= PAUSE_STEPS:
-        _pending[0] = 0
-        runner = getcurrent()
-        if type(runner) is not _Runner:
+    if _pending[0] < PAUSE_STEPS:
+        return
+    head_start = PAUSE_STEPS * 7 // 8  # after a missed pause, the next attempt follows soon
+    taken, _pending[0] = max(1, _pending[0] - head_start * Pause.is_overdue), 0
+    runner, check, frame = getcurrent(), CHECK.get(), sys._getframe(1)  # noqa: SLF001
+    if type(runner) is _Runner:
+        if may_pause(frame):
+            Pause.count += 1
+            runner.switch_back(_PAUSED)
+            if check is not None:
+                check(0)
             return
-        if not may_pause(sys._getframe()):  # noqa: SLF001
-            Pause.is_overdue, _pending[0] = True, PAUSE_STEPS * 7 // 8
-            return
-        Pause.count += 1
-        runner.switch_back(_PAUSED)
-        check = CHECK.get()
-        if check is not None:
-            check(0)
+        Pause.is_overdue, _pending[0] = True, head_start
+    if may_pause(frame, up_to=within_slice):
+        raise TooLongError
+    if may_stop and check is not None:
+        check(taken)
+
+
+def is_slice_over(steps: int) -> bool:
+    """Count steps of work, and return whether the caller must now yield by its own means."""
+    _pending[0] += steps
+    if _pending[0] < PAUSE_STEPS and not Pause.is_overdue:
+        return False
+    _pending[0] = 0
+    return True
+
+
+async def yield_point(documents: int | None = None) -> bool:
+    """Count the steps of handling some documents, and return whether that made the caller yield.
+
+    Without a count, the caller has done a whole slice of work.
+    """
+    steps = PAUSE_STEPS if documents is None else -(-documents * PAUSE_STEPS // YIELD_DOCUMENTS)
+    if not is_slice_over(steps):
+        return False
+    await asyncio.sleep(0)
+    return True
+
+
+def in_background(work: Callable[[], object], context: Context | None = None) -> None:
+    """Do one slice of work in each following iteration of the loop, while it returns true."""
+
+    def next_slice() -> None:
+        if work():
+            in_background(work)
+
+    asyncio.get_running_loop().call_soon(next_slice, context=context)
+
+
+def within_slice(work: Callable[..., T], *arguments: Any) -> T:
+    """Call a pausable function where no pause is possible. It raises TooLongError instead."""
+    if type(getcurrent()) is not _Runner:
+        _pending[0] = 0  # the fast path begins a slice of its own
+    return work(*arguments)
 
 
 def off_loop(work: Callable[[], T]) -> Callable[[], T] | None:
@@ -196,10 +249,10 @@ def uninterrupted(function: Callable[[], T]) -> T:
         CHECK.reset(token)
 
 
-def may_pause(frame: types.FrameType | None) -> bool:
+def may_pause(frame: types.FrameType | None, up_to: Callable[..., Any] | None = None) -> bool:
     """Return whether all functions from `frame` up to the hosted coroutine tolerate a pause."""
-    callee_awaits = False
-    while frame is not None and frame.f_code is not _Runner.run.__code__:
+    callee_awaits, end = False, (up_to or _Runner.run).__code__
+    while frame is not None and frame.f_code is not end:
         code = frame.f_code
         awaits = bool(code.co_flags & _AWAITS)
         if code is uninterrupted.__code__ or not (
@@ -269,7 +322,7 @@ def _host(coroutine: Coroutine[Any, Any, T]) -> Generator[Any, Any, T]:
         return cast("T", (yield from cast("Any", coroutine)))
     resume: Callable[[Any], Any] = coroutine.send
     argument: Any = None
-    pauses = 0
+    pauses = steps = 0
     while True:
         host: Any = getcurrent()
         try:
@@ -277,7 +330,7 @@ def _host(coroutine: Coroutine[Any, Any, T]) -> Generator[Any, Any, T]:
         except (AttributeError, IndexError):
             runner = _new_runner(host)
         runner.parent, runner.gr_context = host, host.gr_context
-        _pending[0] = 0  # pauses must not depend on earlier requests, or a seed would not replay
+        _pending[0] = steps  # pauses must not depend on other requests
         outcome = runner.switch((resume, argument))
         Pause.is_overdue = False
         while type(outcome) is not list:
@@ -301,6 +354,7 @@ def _host(coroutine: Coroutine[Any, Any, T]) -> Generator[Any, Any, T]:
             outcome = runner.switch(argument)
             Pause.is_overdue = False
         runner.gr_context = argument = None
+        steps = _pending[0]
         runner.idle.append(runner)
         if outcome[1] is not None:
             if type(outcome[1]) is StopIteration:

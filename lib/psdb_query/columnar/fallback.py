@@ -7,7 +7,7 @@ from typing import Final, ParamSpec, TypeVar
 
 from psdb_base.errors import MongoError, is_interruption
 from psdb_base.numpy_import import np
-from psdb_base.scheduling.pausing import pace
+from psdb_base.scheduling.pausing import TooLongError, pace
 from psdb_query import steps
 
 P = ParamSpec("P")
@@ -43,7 +43,7 @@ def attempt(work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T | None
     try:
         with np.errstate(all="ignore"), steps.limited(_LOOP_STEPS_MAX):
             return work(*args, **kwargs)
-    except (UnsupportedError, steps.TooLongError, RecursionError):
+    except (UnsupportedError, TooLongError, RecursionError):
         return None
     except MongoError as error:
         if not is_interruption(error):

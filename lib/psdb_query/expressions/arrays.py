@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from psdb_base.documents.values import MISSING
 from psdb_base.errors import Code, MongoError
+from psdb_base.scheduling.pausing import pace
 from psdb_query.context import CompileContext, Env
 from psdb_query.describe import format_double, type_name, value_text
 from psdb_query.expressions.core import (
@@ -21,7 +22,6 @@ from psdb_query.expressions.core import (
 )
 from psdb_query.numeric import as_int32, is_number, to_double
 from psdb_query.sizes import check_array_length
-from psdb_query.steps import spend
 
 _RANGE_BYTES: Final = 40
 _RANGE_VALUE_BYTES: Final = 16
@@ -173,7 +173,7 @@ def _compile_range(spec: Any, ctx: CompileContext) -> Expr:
                 f"$range would use too much memory ({size_bytes} bytes) and cannot spill to disk. "
                 f"Memory limit: {_RANGE_BYTES_MAX} bytes",
             )
-        spend(len(numbers))
+        pace(len(numbers), may_stop=True)
         return list(numbers)
 
     return mark_slow(derive(evaluate, operands), ctx)

@@ -26,7 +26,14 @@ from msgspec.structs import replace
 from psdb_base.documents.values import MISSING, UNDEFINED
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.large_requests import retain
-from psdb_base.scheduling.pausing import CHUNK, counting, pace, paced, with_pause_points
+from psdb_base.scheduling.pausing import (
+    CHUNK,
+    TooLongError,
+    counting,
+    pace,
+    paced,
+    with_pause_points,
+)
 from psdb_query import steps
 from psdb_query.context import SCRIPT, SLOT_BASED, VOLATILE, CompileContext, Env, Evaluate
 from psdb_query.describe import text_of, type_name
@@ -257,7 +264,7 @@ def _folded(expr: Expr, ctx: CompileContext, *, folds: bool = True) -> Expr:
                 return constant(expr.evaluate({}, {}))
             with steps.limited(FOLD_STEPS_MAX):
                 return constant(expr.evaluate({}, {}))
-        except steps.TooLongError:
+        except TooLongError:
             if ctx.javascript is not None:
                 ctx.javascript.used = True
         except MongoError:

@@ -10,6 +10,7 @@ from bson.regex import Regex
 
 from psdb_base.documents.values import RawRegex
 from psdb_base.errors import MongoError
+from psdb_base.scheduling.pausing import pace
 from psdb_query.context import CompileContext
 from psdb_query.describe import type_name, value_text
 from psdb_query.expressions.core import (
@@ -25,7 +26,7 @@ from psdb_query.expressions.core import (
 from psdb_query.expressions.regex_ops import compile_pattern
 from psdb_query.regex.engine import Match
 from psdb_query.sizes import check_text_length, checked_text
-from psdb_query.steps import check_weight, spend, weight
+from psdb_query.steps import check_weight, weight
 
 _REGEX_TYPES: Final = (RawRegex, Regex)
 
@@ -36,7 +37,7 @@ def _matches(name: str, text: str, pattern: Any) -> Iterator[Match]:
     assert compiled is not None
     start = 0
     while start <= len(text) and (match := compiled.search(text, start)) is not None:
-        spend(1)
+        pace(1, may_stop=True)
         yield match
         start = match.end() + (match.end() == match.start())
 

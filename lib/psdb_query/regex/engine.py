@@ -14,9 +14,8 @@ from functools import lru_cache
 from typing import Any, Final, Protocol, TypeAlias, cast
 
 from psdb_base.errors import MongoError
-from psdb_base.scheduling.pausing import off_loop
+from psdb_base.scheduling.pausing import off_loop, pace
 from psdb_query.regex.syntax import expansion, literal_text, prefix_text, repetitions, translate
-from psdb_query.steps import spend
 
 TIME_LIMIT_SECONDS: Final = 0.05
 """The time limit for one match on a short string. A match can block the event loop this long."""
@@ -136,7 +135,7 @@ def _compile(pattern: str, options: str) -> CompiledRegex:
         raise _invalid("Regular expression cannot contain an embedded null byte", bare=True)
     if len(pattern.encode("utf-8", "surrogatepass")) > PATTERN_BYTES_MAX:
         raise _invalid("regular expression is too large")
-    spend(_PATTERN_STEPS + expansion(pattern) * _PART_STEPS)
+    pace(_PATTERN_STEPS + expansion(pattern) * _PART_STEPS, may_stop=True)
     return CompiledRegex(pattern, options)
 
 
@@ -254,7 +253,7 @@ def _limited(compiled: Any) -> Callable[[str, int], Match | None]:
         limit = TIME_LIMIT_SECONDS + len(text) * TIME_LIMIT_MORE_SECONDS
         if limit > TIME_LIMIT_LONGEST_SECONDS:
             limit = TIME_LIMIT_LONGEST_SECONDS
-        spend(_LIMITED_STEPS)
+        pace(_LIMITED_STEPS, may_stop=True)
         found: Match | None
         try:
             if not start and len(text) > LONG_TEXT and (result := on_thread(text, 0)) is not None:

@@ -8,7 +8,7 @@ from typing import Any, Final, Protocol
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.scheduling.pausing import hosted, paced
+from psdb_base.scheduling.pausing import hosted, paced, yield_point
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import check_field_name
 from psdb_query.sizes import check_expanded, sizes_of
@@ -145,7 +145,7 @@ class _Turn:
         is_free = not self._lock.locked()
         self._is_held = await self._lock.acquire()
         if is_free:  # the previous turn may have ended in this iteration
-            await asyncio.sleep(0)
+            await yield_point()
 
     def end(self) -> None:
         if self._is_held:

@@ -92,7 +92,7 @@ class MergePorts(Protocol):
 class PipelinePorts(MergePorts, Protocol):
     """The server's services for one pipeline execution."""
 
-    async def yield_point(self, documents: int) -> None:
+    async def yield_point(self, documents: int | None = None) -> None:
         """Record progress and yield periodically. Raises on a kill or a timeout."""
         ...
 

@@ -8,7 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from psdb_base.documents.values import Document
-from psdb_query import steps
+from psdb_base.scheduling.pausing import CHECK
 from psdb_server.dispatch.operations import Operation
 
 if TYPE_CHECKING:
@@ -28,10 +28,10 @@ def logging_stalls(world: World, nodes: Sequence[Node]) -> AbstractContextManage
 def _current_operation(nodes: Sequence[Node]) -> Operation | None:
     """Return the operation of the running task, or None for other work.
 
-    The dispatcher already stores the operation's `spend` method in the task's context. A background
+    The dispatcher already stores the operation's `on_steps` in the task's context. A background
     task inherits that context and may outlive the operation, so it must still be registered.
     """
-    op = getattr(steps.CHECK.get(), "__self__", None)
+    op = getattr(CHECK.get(), "__self__", None)
     if isinstance(op, Operation) and any(
         node.operations.running.get(op.opid) is op for node in nodes
     ):

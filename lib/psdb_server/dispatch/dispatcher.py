@@ -14,8 +14,7 @@ from typing import TYPE_CHECKING, Any
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.large_requests import as_large_request, retain
-from psdb_base.scheduling.pausing import LARGE_BYTES, hosted, pausable
-from psdb_query import steps
+from psdb_base.scheduling.pausing import CHECK, LARGE_BYTES, hosted, pausable
 from psdb_server.diagnostics import slow_log
 from psdb_server.dispatch import exhaust, op_query, replies
 from psdb_server.dispatch.command import RawReply, Request, StreamReply
@@ -72,14 +71,14 @@ async def answer(
     op: Operation | None = None
     raw: bytes | None = None
     failure: Exception | None = None
-    outer_check = steps.CHECK.get()  # set if the caller is an in-process router
+    outer_check = CHECK.get()  # set if the caller is an in-process router
     try:
         request = parse(node, connection, message, body)
         op = request.op
         if len(message.raw) >= LARGE_BYTES:
             retain(request)
         if not op.forwarded:
-            steps.CHECK.set(op.spend)
+            CHECK.set(op.on_steps)
         chains = node.chains if request.generic.autocommit is None else node.transaction_chains
         checks, run = chains[request.command.name]
         for check in checks:
@@ -112,7 +111,7 @@ async def answer(
         elif op.forwarded:  # the shard logs it
             node.operations.end(op)
         else:
-            steps.CHECK.set(outer_check)
+            CHECK.set(outer_check)
             _finish(node, op, raw, failure)
     return build_op_msg(message.request_id, message.request_id, raw)
 

@@ -1,9 +1,8 @@
 """Running operations: their registry, time limits, interruption and cooperative yielding.
 
-Every command runs as an `Operation`. Long-running work calls `yield_point(n)` after processing n
-documents. That call yields to the event loop and applies `maxTimeMS`, `killOp` and client
-disconnects. It yields every `limits.YIELD_DOCUMENTS` documents, never after elapsed time, because
-CPU work takes no time in the simulator.
+Every command runs as an `Operation`. Long-running work calls `yield_point`, which yields to the
+event loop and applies `maxTimeMS`, `killOp` and client disconnects. It yields after a count of
+steps, never after elapsed time, because CPU work takes no time in the simulator.
 """
 
 from __future__ import annotations
@@ -20,8 +19,7 @@ from msgspec import Struct
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
-from psdb_base.limits import YIELD_DOCUMENTS
-from psdb_base.scheduling.pausing import Pause
+from psdb_base.scheduling.pausing import yield_point
 from psdb_server.auth.secrets import without_secrets
 from psdb_server.diagnostics.counters import Counters
 from psdb_world.futures import retrieve_error, shield
@@ -153,7 +151,6 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
     has_paused = False
     _keys = 0
     _docs = 0
-    _documents = 0
     write_time: int | None = None
     _was_cut_short = False
     _steps = 0
@@ -196,7 +193,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         if self.connection is not None and self.connection.closed:
             raise MongoError(Code.CLIENT_DISCONNECT, "operation was interrupted")
 
-    def spend(self, steps: int) -> None:
+    def on_steps(self, steps: int) -> None:
         """Account for loop steps within one expression evaluation; see `psdb_query.steps`.
 
         Raises the errors of `check`, and Interrupted (11601) if the event loop is blocked for more
@@ -221,7 +218,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
             raise
 
     def check_complete(self) -> None:
-        """Raise the interruption again if `spend` has raised one.
+        """Raise the interruption again if `on_steps` has raised one.
 
         Code that falls back on any error may have caught it, and continued with a wrong result.
         That result must be neither stored nor returned.
@@ -229,14 +226,11 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         if self._was_cut_short:
             self.check()
 
-    async def yield_point(self, documents: int) -> None:
-        """Account for processed documents, and periodically yield and check for interruption."""
-        self._documents += documents
-        if self._documents >= YIELD_DOCUMENTS or Pause.is_overdue:
-            self._documents = 0
+    async def yield_point(self, documents: int | None = None) -> None:
+        """Like `pausing.yield_point`, but raise the errors of `check` after a yield."""
+        if await yield_point(documents):
             self.yields += 1
             self._steps = 0
-            await asyncio.sleep(0)
             self.check()
 
     async def watch(self, done: asyncio.Future[T]) -> T:

@@ -24,7 +24,7 @@ import orjson
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_query import steps
+from psdb_base.scheduling.pausing import CHECK
 from psdb_query.context import Env
 from psdb_query.scripts.values import from_script, function_result, to_script
 from psdb_server.dispatch.operations import Operation
@@ -103,7 +103,7 @@ class Scripts:
         self._slot = slot
         op.off_loop = True
         context = copy_context()
-        context.run(steps.CHECK.set, op.spend)
+        context.run(CHECK.set, op.on_steps)
         done = asyncio.ensure_future(slot.submit(partial(context.run, work)))
         try:
             return await op.watch(done)

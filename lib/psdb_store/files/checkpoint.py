@@ -30,7 +30,7 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding.extjson import document_line
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
-from psdb_base.scheduling.pausing import hosted_for_all, pausable
+from psdb_base.scheduling.pausing import hosted_for_all, pausable, yield_point
 from psdb_store.files import compaction
 from psdb_store.files.data_file import (
     THREAD,
@@ -277,7 +277,7 @@ class Checkpointer:
         rows = iter(captured.unsaved.items())
         while batch := list(islice(rows, self._options.slice_documents)):
             await hosted_for_all(_append_slice(writer, batch, captured.saved_rid))
-            await asyncio.sleep(0)
+            await yield_point()
         await writer.finish()
         if captured.c.data is None and captured.c.dropped:
             data.cached_file.drop()
@@ -329,7 +329,7 @@ class Checkpointer:
                 if not countdown:
                     countdown = self._options.slice_documents
                     self._engine.record_cache.make_room(0)
-                    await asyncio.sleep(0)
+                    await yield_point()
             self._engine.record_cache.make_room(0)
 
     # -- removing --------------------------------------------------------------------------------

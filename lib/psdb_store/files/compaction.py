@@ -7,9 +7,9 @@ document is decoded or encoded, and the records in memory are not used.
 
 from __future__ import annotations
 
-import asyncio
 from typing import TYPE_CHECKING, Any
 
+from psdb_base.scheduling.pausing import yield_point
 from psdb_store.files.data_file import THREAD, DataFile, blocks, line_rid
 from psdb_store.records.record_cache import Offsets
 
@@ -35,7 +35,7 @@ async def copy_live(engine: Engine, data: DataFile, writer: FileWriter) -> Offse
                 offsets.put(line_rid(line)[0], offset)
                 offset += len(line) + 1
             await writer.add(b"\n".join(kept) + b"\n", len(kept))
-        await asyncio.sleep(0)
+        await yield_point()
     return offsets
 
 
@@ -48,7 +48,7 @@ async def _live_flags(disk: Any, path: str, size: int, block_bytes: int) -> byte
             rid, is_deletion = line_rid(line)
             flags.append(0 if not rid or is_deletion or rid in seen else 1)
             seen[rid] = None
-        await asyncio.sleep(0)
+        await yield_point()
     return flags
 
 

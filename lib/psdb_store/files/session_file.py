@@ -11,11 +11,11 @@ As with data files, the manifest stores the valid length and anything beyond it 
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
 from psdb_base.identifiers.session_id import SessionId
+from psdb_base.scheduling.pausing import yield_point
 from psdb_store.files.data_file import FORMAT, DataFile, blocks, check_header, parse_block
 from psdb_store.files.file_writer import FileWriter, file_fields
 from psdb_store.files.loading import open_data_file
@@ -68,11 +68,9 @@ class SessionFile:
         if rewrite:
             changed = list(records)
             await writer.add(seal(b'"psdb":"sessions","format":%d}' % FORMAT), 0)
-        slice_documents = engine.options.slice_documents
-        for number, lsid in enumerate(changed, 1):
+        for lsid in changed:
             await writer.add(_line(lsid, records.get(lsid)), 1)
-            if not number % slice_documents:
-                await asyncio.sleep(0)
+            await yield_point(1)
         await writer.finish()
         self._data = writer.data
         return old.path if old is not None and rewrite else None
@@ -97,7 +95,7 @@ async def load_sessions(
             check_header(path, header, "sessions")
         if block:
             _load_block(records, block)
-        await asyncio.sleep(0)
+        await yield_point()
     table.load(records)
     return SessionFile(data)
 

@@ -8,7 +8,6 @@ recorded during the build and rechecked at the end, because later writes may res
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable
 from itertools import islice
 from typing import Final, TypeAlias
@@ -23,6 +22,7 @@ from psdb_base.scheduling.pausing import (
     hosted_for_all,
     paced,
     pausable,
+    yield_point,
 )
 from psdb_store.indexes.btree import BTree, SortedRuns
 from psdb_store.indexes.index import Index, duplicate_key_error
@@ -58,7 +58,7 @@ async def build(
     async def end_step() -> None:
         if progress is not None:
             progress(done, max(done, c.count))
-        await asyncio.sleep(0)
+        await yield_point()
         check_not_aborted(c, indexes)
 
     for index in indexes:
@@ -274,10 +274,10 @@ async def scanned_tree(c: Collection, index: Index, slice_documents: int) -> BTr
     runs, tree = SortedRuns(), BTree([])
     for records in c.batches(slice_documents):
         await hosted_for_all(collect(records))
-        await asyncio.sleep(0)
+        await yield_point()
     for entries in runs.drain(slice_documents):
         tree.merge(entries)
-        await asyncio.sleep(0)
+        await yield_point()
     return tree
 
 

@@ -7,7 +7,6 @@ prefix that can be used as a scan bound.
 
 from __future__ import annotations
 
-import asyncio
 import struct
 from collections.abc import Iterable, Iterator
 from itertools import islice, pairwise
@@ -19,7 +18,7 @@ from bson.datetime_ms import DatetimeMS
 from psdb_base.documents import order, paths
 from psdb_base.documents.values import MISSING, UNDEFINED, Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.scheduling.pausing import paced, pausable
+from psdb_base.scheduling.pausing import in_background, paced, pausable
 from psdb_query.bounds.ranges import is_point
 from psdb_query.describe import text_of
 from psdb_store.indexes.batch_keys import batch_entries
@@ -363,7 +362,7 @@ class Index:
         if self.removed is not None:
             self.removed.update(removed)
         if not self.is_merging:
-            asyncio.get_running_loop().call_soon(self._merge_slice)
+            in_background(self._merge_slice)
         self.recent = None
         self._tree = MergingTree(self._ordered(), removed, added)
 
@@ -372,11 +371,10 @@ class Index:
         """Whether a large change is still being merged."""
         return isinstance(self._tree, MergingTree)
 
-    def _merge_slice(self) -> None:
+    def _merge_slice(self) -> bool:
         if isinstance(self._tree, MergingTree):
             self._tree = self._tree.merge_slice()
-        if self.is_merging:
-            asyncio.get_running_loop().call_soon(self._merge_slice)
+        return self.is_merging
 
     def discard(self, keys: Iterable[bytes], rid: int) -> None:
         """Remove a record's entries, ignoring those not present."""

@@ -5,13 +5,13 @@
 
 from __future__ import annotations
 
-import asyncio
 import posixpath
 from functools import partial
 from typing import Final
 
 from msgspec import Struct, field
 
+from psdb_base.scheduling.pausing import yield_point
 from psdb_store.errors import StorageDamagedError
 from psdb_store.log.hard_state import HardState
 from psdb_store.log.journal import THREAD, Journal
@@ -240,7 +240,7 @@ async def _scan(
             raise StorageDamagedError(path, 1, f"the log ends at entry {scan.end.index} before it")
         data: bytes = await disk.submit(THREAD, partial(disk.read, path))
         scan.segment(path, segment, data)
-        await asyncio.sleep(0)
+        await yield_point()
         if scan.bad is not None:
             later = [other.name for other in segments[position + 1 :]]
             rest = [disk.read(f"{directory}/{name}") for name in later + torn]

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 import math
 from collections.abc import Callable
 from functools import partial
 from io import BytesIO
 from typing import Final
 
+from psdb_base.scheduling.pausing import yield_point
 from psdb_store.errors import StorageDamagedError
 from psdb_store.log.lines import LONG_LINE_BYTES, has_valid_checksum, line_hash
 from psdb_store.log.segments import Segment, entry_index, entry_previous
@@ -18,8 +18,6 @@ READ_THREAD: Final = "journal-read"
 """Reads use their own thread, so that they do not delay log writes."""
 _VERIFY_ENTRIES: Final = 10_000
 _VERIFY_BLOCK_BYTES: Final = 1024 * 1024
-_VERIFY_SLICE: Final = 1000
-"""Entries verified between yields to the event loop."""
 
 
 class SegmentReader:
@@ -65,7 +63,7 @@ class SegmentReader:
             path = f"{self._directory}/{segment.name}"
             if not lines:
                 raise StorageDamagedError(path, 0, f"entry {after + 1} is missing")
-            for number, line in enumerate(lines):
+            for line in lines:
                 after += 1
                 if entry_previous(line) != link:
                     raise StorageDamagedError(
@@ -75,8 +73,7 @@ class SegmentReader:
                     link = line_hash(line)
                 else:
                     link = await self._disk.submit(READ_THREAD, partial(line_hash, line))
-                if not (number + 1) % _VERIFY_SLICE:
-                    await asyncio.sleep(0)
+                await yield_point(1)
 
     def _segment_of(self, index: int) -> Segment:
         for segment in reversed(self._segments):

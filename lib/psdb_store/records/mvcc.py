@@ -10,7 +10,6 @@ shard. The tail, the superseded versions and `PastEntries` are kept in log order
 
 from __future__ import annotations
 
-import asyncio
 from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Final, TypeAlias
@@ -20,7 +19,7 @@ from msgspec import Struct, field
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
-from psdb_base.scheduling.pausing import uninterrupted
+from psdb_base.scheduling.pausing import in_background, uninterrupted
 from psdb_store.indexes.btree import BTree
 from psdb_store.indexes.index import Index
 from psdb_store.log.segments import Position
@@ -281,7 +280,7 @@ class MvccStore:
 
         if not self._is_deferred:
             self._is_deferred = True
-            asyncio.get_running_loop().call_soon(resume)
+            in_background(resume)
 
     def undo_to(self, index: int) -> list[TailEntry]:
         """Undo the entries after `index` in reverse order; return them, oldest first."""

@@ -84,7 +84,7 @@ class RouterPorts(RowPorts):
         """The operation that currently runs the pipeline: the aggregate, then each getMore."""
         return self.passthrough.op
 
-    async def yield_point(self, documents: int) -> None:
+    async def yield_point(self, documents: int | None = None) -> None:
         await self.op.yield_point(documents)
 
     async def apply(self, work: Callable[[], T]) -> T:
@@ -406,4 +406,4 @@ async def _encoded(ports: RouterPorts, batches: AsyncIterator[Batch]) -> AsyncIt
     async for batch in batches:
         for at in range(0, len(batch), YIELD_DOCUMENTS):
             yield [bson_codec.encode(document) for document in batch[at : at + YIELD_DOCUMENTS]]
-            await ports.yield_point(YIELD_DOCUMENTS)
+            await ports.yield_point()

@@ -23,7 +23,7 @@ class RowPorts:
     def __init__(self, random: Random) -> None:
         self._random = random
 
-    async def yield_point(self, documents: int) -> None:
+    async def yield_point(self, documents: int | None = None) -> None:
         """Do not yield, because there are few rows."""
 
     async def apply(self, work: Callable[[], T]) -> T:

@@ -9,6 +9,7 @@ from typing import Any, Final, TypeVar
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.scheduling.pausing import yield_point
 from psdb_query.stored_definitions import upgraded
 from psdb_server.arguments.namespaces import check_new_collection_name
 from psdb_server.dispatch.operations import Operation
@@ -49,7 +50,7 @@ class LocalCatalog:
         task.add_done_callback(retrieve_error)
         try:
             with nullcontext() if works else waiting():
-                await asyncio.sleep(0)  # most changes end in their first step
+                await yield_point()  # most changes end in their first step
                 if op is not None:
                     await self._watch(task, op)
                 return await shield(task)

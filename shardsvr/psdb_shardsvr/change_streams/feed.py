@@ -16,7 +16,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.resume_tokens import history_lost
-from psdb_base.scheduling.pausing import LARGE_BYTES, hosted_for_all, pace_bytes, pausable
+from psdb_base.scheduling.pausing import (
+    LARGE_BYTES,
+    hosted_for_all,
+    pace_bytes,
+    pausable,
+    yield_point,
+)
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog.settings import OPLOG_NOTE
 from psdb_shardsvr.change_streams.events import Change, changes_of
@@ -246,7 +252,7 @@ class Feed:
                 self._wake_all()
                 return
             if self.seen < engine.commit_index:
-                await asyncio.sleep(0)
+                await yield_point()
 
     def _advance(self, entries: list[ParsedEntry]) -> None:
         for entry in entries:

@@ -18,7 +18,7 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
 from psdb_base.limits import FIRST_BATCH_COUNT, YIELD_BYTES
-from psdb_base.scheduling.pausing import LARGE_BYTES
+from psdb_base.scheduling.pausing import LARGE_BYTES, PAUSE_STEPS, TooLongError
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query import steps
 from psdb_query.context import DEFAULT_CONTEXT, CompileContext
@@ -180,7 +180,7 @@ def _reshaped(records: list[Record], stages: tuple[Transform, ...]) -> list[byte
     """
     raws, size = [], 0
     try:
-        with steps.limited(steps.CHECK_STEPS):
+        with steps.limited(PAUSE_STEPS):
             for record in records:
                 batch = [record.document()]
                 for stage in stages:
@@ -188,7 +188,7 @@ def _reshaped(records: list[Record], stages: tuple[Transform, ...]) -> list[byte
                 raws.append(bson_codec.encode(batch[0]))
                 if (size := size + len(raws[-1])) > YIELD_BYTES:
                     return None
-    except steps.TooLongError:
+    except TooLongError:
         return None
     return raws
 

@@ -14,6 +14,7 @@ from bson.datetime_ms import DatetimeMS
 
 from psdb_base.collection_definitions import INTERNAL_DATABASES
 from psdb_base.errors import MongoError
+from psdb_base.scheduling.pausing import yield_point
 from psdb_server.parameters import Parameters
 from psdb_shardsvr.catalog.timeseries import last_expired_ms
 from psdb_shardsvr.concurrency.write_admission import WriteAdmission
@@ -124,7 +125,7 @@ class TtlMonitor:
                     unit.delete(collection, record)
                     self.deleted += 1
             unit.commit()
-            await asyncio.sleep(0)
+            await yield_point()
 
     async def _sweep_index(
         self, collection: Collection, index: Index, seconds: float | None = None
@@ -155,4 +156,4 @@ class TtlMonitor:
             self.deleted += deleted
             if not deleted:
                 return
-            await asyncio.sleep(0)
+            await yield_point()

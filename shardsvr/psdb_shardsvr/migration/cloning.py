@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
-from typing import Any, Final
+from typing import Any
 
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.scheduling.pausing import LARGE_BYTES
@@ -12,8 +12,6 @@ from psdb_shardsvr.writes import units
 from psdb_store.indexes.index import Index
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
-
-_SLICE: Final = 256
 
 
 def shard_index(collection: Collection, pattern: KeyPattern) -> Index | None:
@@ -46,7 +44,7 @@ async def records_in(
             yield batch
         return
     while True:
-        rids, low = index.rids_between(low, high, _SLICE)
+        rids, low = index.rids_between(low, high, YIELD_DOCUMENTS)
         if not rids:
             return
         while True:
@@ -74,16 +72,16 @@ async def rids_in(
     """Yield the ids of the records in a set of ranges. With an index, no record is read."""
     index = shard_index(collection, pattern)
     if index is None:
-        for records in collection.batches(_SLICE):
+        for records in collection.batches(YIELD_DOCUMENTS):
             yield [record.rid for record in records if ranges.contains(pattern.key(record.peek()))]
             await pause(len(records))
         return
     for start, high in ranges.pairs:
-        rids, low = index.rids_between(start, high, _SLICE)
+        rids, low = index.rids_between(start, high, YIELD_DOCUMENTS)
         while rids:
             yield rids
             await pause(len(rids))
-            rids, low = index.rids_between(low, high, _SLICE)
+            rids, low = index.rids_between(low, high, YIELD_DOCUMENTS)
 
 
 async def _by_scan(
@@ -95,7 +93,7 @@ async def _by_scan(
 ) -> AsyncIterator[list[Record]]:
     after: int | None = None
     while True:
-        records, _, weight = _first_slice(collection.scan(after, _SLICE))
+        records, _, weight = _first_slice(collection.scan(after, YIELD_DOCUMENTS))
         if not records:
             return
         after = records[-1].rid

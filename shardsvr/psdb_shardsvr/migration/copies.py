@@ -8,14 +8,13 @@ others are up to date.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.scheduling.pausing import LARGE_BYTES
+from psdb_base.scheduling.pausing import LARGE_BYTES, yield_point
 from psdb_shardsvr.migration.large_copies import PlannedCopy, decoded, plan_copy
 from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.documents import try_plain_documents
@@ -67,7 +66,7 @@ class Copies:
                 else:
                     self._put_all(unit, dict(rows[span]))
                 unit.commit()
-            await asyncio.sleep(0)
+            await yield_point()
 
     def _old(self, origin: int) -> Record | None:
         return self._collection.get(self._local_rids.get(origin, 0))

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from psdb_base.scheduling.pausing import LARGE_BYTES
+from psdb_base.scheduling.pausing import LARGE_BYTES, yield_point
 from psdb_shardsvr.migration.large_copies import plan_copy
 from psdb_shardsvr.writes import units
 from psdb_store.records.collection import Collection
@@ -49,4 +48,4 @@ async def delete_orphans(
                 if planned is None or not planned.apply(unit, latest):
                     unit.delete(collection, latest)
             unit.commit()
-        await asyncio.sleep(0)
+        await yield_point()

@@ -19,7 +19,7 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
-from psdb_base.scheduling.pausing import LARGE_BYTES
+from psdb_base.scheduling.pausing import LARGE_BYTES, yield_point
 from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.core.storage import Storage
@@ -227,7 +227,7 @@ async def put_copies(
         while (conflict := _put_all(sharding, storage, collection, raws[span])) is not None:
             await _end_of(conflict)
             check()
-        await asyncio.sleep(0)
+        await yield_point()
 
 
 async def _put_large(

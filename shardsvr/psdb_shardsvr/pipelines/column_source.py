@@ -70,7 +70,7 @@ class ColumnSource:
             if execution.done:
                 return
             size += len(records[0].raw) * len(records) if records else 0
-            await op.yield_point(YIELD_DOCUMENTS)
+            await op.yield_point()
 
     @pausable
     async def batches(self, current_op: Callable[[], Operation]) -> AsyncIterator[Column]:
@@ -83,7 +83,7 @@ class ColumnSource:
             while not execution.done:
                 if len(batch := execution.next_columns()):
                     yield batch
-                await current_op().yield_point(YIELD_DOCUMENTS)
+                await current_op().yield_point()
             return
         self._query.filter.context.note_vectorized()
         reader = ColumnReader(self._query.state)

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX, YIELD_BYTES, YIELD_DOCUMENTS
+from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX, YIELD_BYTES
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.stages.ports import Batch, EncodedBatch
 from psdb_shardsvr.pipelines.ports import Ports
@@ -35,7 +35,7 @@ async def encode_batches(ports: Ports, batches: AsyncIterator[Batch]) -> AsyncIt
             size += len(raw)
             if size > YIELD_BYTES:
                 yield chunk
-                await ports.yield_point(YIELD_DOCUMENTS)
+                await ports.yield_point()
                 chunk, size = [], 0
         if chunk:
             yield chunk

@@ -137,7 +137,7 @@ class OutExecutor:
                     unit.insert(collection, raw, whole)
             finally:
                 unit.commit()
-            await op.yield_point(UNIT_DOCUMENTS)
+            await op.yield_point()
 
 
 @pausable

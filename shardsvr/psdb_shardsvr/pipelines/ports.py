@@ -147,7 +147,7 @@ class Ports:
         """Return the state of a collection that the pipeline reads."""
         return self.runner.collections.state_of(self.op, collection)
 
-    async def yield_point(self, documents: int) -> None:
+    async def yield_point(self, documents: int | None = None) -> None:
         """Count work; see `Operation.yield_point`."""
         await self.op.yield_point(documents)
 
@@ -289,7 +289,7 @@ class Foreign:
         found: Batch = []
         while not execution.done:
             found += [record.document() for record in execution.next_batch(YIELD_DOCUMENTS)]
-            await self._ports.yield_point(YIELD_DOCUMENTS)
+            await self._ports.yield_point()
         return found
 
     async def _planned_lookup(
@@ -348,7 +348,7 @@ async def scan(
             yield [_EMPTY] * len(records)
         if execution.done:
             return
-        await ports.yield_point(YIELD_DOCUMENTS)
+        await ports.yield_point()
 
 
 async def nothing() -> AsyncIterator[Batch]:

@@ -94,7 +94,7 @@ class SpilledSort:
                 rows.append((key, {"r": Int64(record.rid), "b": record.raw, "p": record.is_plain}))
                 size += len(key) + len(record.raw) + _ROW_BYTES
             await self._sort.add(rows, size)
-            await op.yield_point(YIELD_DOCUMENTS)
+            await op.yield_point()
         async for batch in self._sort.sorted():
             ports.op = self._op or op
             if query.filter.guard is not None:

@@ -17,6 +17,7 @@ from bson.timestamp import Timestamp
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
+from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_query.context import Env
 from psdb_query.filters import Filter
 from psdb_query.projection import Projection
@@ -28,7 +29,6 @@ from psdb_world.hybrid_clock import timestamp_to_int
 if TYPE_CHECKING:
     from psdb_store.engine import Engine
 
-_SLICE: Final = 256
 _SLICE_SECONDS: Final = 0.5
 """How often a waiting `getMore` checks whether it was killed or its client disconnected."""
 _LAST: Final = (1 << 64) - 1
@@ -74,12 +74,14 @@ class LogScan:
             self._at = await self._begin()
         first, end = engine.journal.first_index, engine.commit_index
         if self._backwards:
-            after = max(first - 1, self._at - _SLICE)
+            after = max(first - 1, self._at - YIELD_DOCUMENTS)
             entries = await engine.log_reader.read(after, self._at - after) if self._at else []
             self._at = after
             self.done = after < first or not entries
         else:
-            entries = await engine.log_reader.read(self._at, _SLICE) if self._at < end else []
+            entries = (
+                await engine.log_reader.read(self._at, YIELD_DOCUMENTS) if self._at < end else []
+            )
             self._at += len(entries)
             self.done = self._ends and self._at >= end
         shown = [document for entry in entries for document in documents_of(entry)]
@@ -131,7 +133,9 @@ class OplogSource:
 
     async def fetch(self, op: Operation, count: int) -> list[bytes]:
         """Return up to `count` documents, or none if none is available yet."""
-        wanted = min(count or _SLICE, _SLICE if self._left is None else self._left)
+        wanted = min(
+            count or YIELD_DOCUMENTS, YIELD_DOCUMENTS if self._left is None else self._left
+        )
         held = self._held
         while not held and not self._scan.done and not (self._tails and self._scan.at_end):
             documents = await self._scan.next()
@@ -145,7 +149,7 @@ class OplogSource:
             while self._skip and held:
                 held.popleft()
                 self._skip -= 1
-            await op.yield_point(_SLICE)
+            await op.yield_point()
         found = [held.popleft() for _ in range(min(wanted, len(held)))]
         if self._left is not None:
             self._left -= len(found)

@@ -104,7 +104,7 @@ class TailSource:
                     found.append(self._shown(record))
                     if len(found) == wanted:
                         break
-            await op.yield_point(YIELD_DOCUMENTS)
+            await op.yield_point()
             self._check_position()
         if self._left is not None:
             self._left -= len(found)

@@ -8,7 +8,7 @@ from psdb_server.dispatch.command import Request
 from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.sharding.critical_sections import CriticalSections
 from psdb_shardsvr.transactions.waiting import ended
-from psdb_shardsvr.writes import large_documents, units
+from psdb_shardsvr.writes import large_documents
 from psdb_shardsvr.writes.large_documents import PreparedWrite
 from psdb_shardsvr.writes.selections import (
     DocumentSelector,
@@ -192,5 +192,5 @@ class DeleteExecutor:
                 batch = still_matching(collection, execution, batch[done:])
             if matches.done:
                 return deleted
-            await request.op.yield_point(units.DOCUMENTS_MAX)
+            await request.op.yield_point()
             await self._selector.resume(request, collection, selection)

@@ -119,7 +119,7 @@ class InsertRun:
                 await ended(request.op, conflict)
             if stopped or self.done == len(raws):
                 return
-            await request.op.yield_point(units.DOCUMENTS_MAX)
+            await request.op.yield_point()
 
     def _needs_preparing(self, raw: bytes) -> bool:
         return len(raw) >= LARGE_BYTES and (

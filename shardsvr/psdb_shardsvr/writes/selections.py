@@ -265,7 +265,7 @@ class DocumentSelector:
             execution = await planned(state, selection, limit=1)
             op.ran(execution)
             while not (found := await next_records(execution, op, 1)):
-                await op.yield_point(units.DOCUMENTS_MAX)
+                await op.yield_point()
                 if execution.done:
                     return None
                 await self.resume(request, collection, selection)

@@ -20,7 +20,7 @@ from psdb_shardsvr.catalog import timeseries
 from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.sharding.critical_sections import CriticalSections
 from psdb_shardsvr.transactions.waiting import ended
-from psdb_shardsvr.writes import documents, large_documents, shard_key_change, units
+from psdb_shardsvr.writes import documents, large_documents, shard_key_change
 from psdb_shardsvr.writes.large_documents import PreparedWrite
 from psdb_shardsvr.writes.selections import (
     DocumentSelector,
@@ -207,7 +207,7 @@ class _Updater:
                     await ended(request.op, conflict)
                     await self._resume(request)
                     batch = still_matching(self.collection, execution, ready[done:] + batch)
-            await request.op.yield_point(units.DOCUMENTS_MAX)
+            await request.op.yield_point()
             if matches.done:
                 return
             await self._resume(request)
@@ -415,7 +415,7 @@ class UpdateExecutor:
                     selection.filter.tree, selection.context.collation, error
                 ):
                     raise
-            await request.op.yield_point(units.DOCUMENTS_MAX)
+            await request.op.yield_point()
 
     async def _update_once(
         self,

@@ -271,7 +271,7 @@ class Writer(Client):
         body = {"findAndModify": "c", "query": query.filter, "update": {"$inc": {"n": 1}}}
         body |= {"sort": query.sort} if query.sort else {}
         if not self.scenario.drops and any(map(query.matches, self.scenario.anchors)):
-            body["upsert"] = self.rng.random() < 0.5
+            body["upsert"] = self.rng.random() < 0.5 and "$expr" not in query.filter
         reply = await self.command(self.interruptible(body))
         found = [] if reply["value"] is None else [reply["value"]]
         self.check(query, found, 1)

@@ -48,12 +48,9 @@ FAULTS = (
         "a write ends without an error after a drop or a rename",
         (
             "psdb_shardsvr.writes.deletes",
+            "point()\n            await self._selector.resume(request, collection, selection)\n",
             (
-                "DOCUMENTS_MAX)\n            await self._selector.resume("
-                "request, collection, selection)\n"
-            ),
-            (
-                "DOCUMENTS_MAX)\n"
+                "point()\n"
                 "            if await self._selector.writable(request, selection) "
                 "is not collection:\n"
                 "                return deleted\n"

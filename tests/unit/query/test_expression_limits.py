@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.scheduling.pausing import TooLongError
 from psdb_query import steps
 from psdb_query.context import CompileContext
 from psdb_query.expressions.core import compile_expression
@@ -108,7 +109,7 @@ def test_steps_are_counted_and_can_end_an_evaluation() -> None:
     spec = {"$size": {"$map": {"input": {"$range": [0, 1000]}, "in": {"$size": inner}}}}
     expr = compile_expression(spec, CompileContext())
     assert expr.evaluate({"x": 1}, {}) == 1000
-    with pytest.raises(steps.TooLongError), steps.limited(500_000):
+    with pytest.raises(TooLongError), steps.limited(500_000):
         expr.evaluate({"x": 1}, {})
 
 
@@ -137,7 +138,7 @@ MASS: list[Any] = [
 def test_work_on_a_very_long_array_is_counted(spec: Any) -> None:
     expr = compile_expression({"$slice": [[spec], 1]}, CompileContext(fold=False))
     expr.evaluate({}, {})
-    with pytest.raises(steps.TooLongError), steps.limited(steps.LONG_ARRAY + 50_000):
+    with pytest.raises(TooLongError), steps.limited(steps.LONG_ARRAY + 50_000):
         expr.evaluate({}, {})
 
 

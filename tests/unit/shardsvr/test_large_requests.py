@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from psdb_base.limits import WRITE_BATCH_COUNT_MAX
+from psdb_base.scheduling import pausing
 from psdb_server.arguments import writes
 from psdb_server.diagnostics.slow_queries import SlowQueries
-from psdb_server.dispatch import operations
 from psdb_shardsvr.writes import units
 from psdb_wire import frames
 from support.stall_kit import Deployment, Doc, message_of, on_deployment
@@ -22,7 +22,7 @@ BATCHES = {
 @pytest.mark.parametrize("name", BATCHES)
 def test_a_batch_yields_between_statements(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(units, "DOCUMENTS_MAX", 10)
-    monkeypatch.setattr(operations, "YIELD_DOCUMENTS", 10)
+    monkeypatch.setattr(pausing, "YIELD_DOCUMENTS", 10)
 
     async def scenario(server: Deployment) -> None:
         await server.run({"insert": "c", "documents": [{"_id": n} for n in range(100)]})

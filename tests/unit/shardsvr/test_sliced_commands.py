@@ -14,7 +14,6 @@ from psdb_query.stages.group import GroupTable
 from psdb_router.commands.routed import bulk_write
 from psdb_router.writes import sharded_writes
 from psdb_server.sessions import cursors
-from psdb_shardsvr.commands.maintenance import rebuild
 from psdb_shardsvr.writes import units
 from psdb_store.indexes import btree, index, merging_tree
 from psdb_world import collector
@@ -39,7 +38,6 @@ def _small_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pausing.LargeDocuments, "seen", True)
     monkeypatch.setattr(paced_sort, "RUN", 128)
     monkeypatch.setattr(btree, "RUN_ENTRIES", 64)
-    monkeypatch.setattr(rebuild, "YIELD_DOCUMENTS", 32)
     for module in (index, merging_tree):
         monkeypatch.setattr(module, "MERGE_ENTRIES", 32)
 
@@ -342,9 +340,9 @@ def test_the_filter_of_a_cursor_is_freed_in_slices(
 ) -> None:
     released, release = [], collector._release_slice
 
-    def counting(objects: list[Any]) -> None:
+    def counting(objects: list[Any]) -> bool:
         released.append(len(objects))
-        release(objects)
+        return release(objects)
 
     async def scenario(server: Deployment) -> None:
         await server.run(insert({"_id": 1}, {"_id": 2}))

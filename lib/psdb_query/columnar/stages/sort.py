@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
-from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.numpy_import import np
 from psdb_query.columnar.column import ARRAY, OBJECT, Column, batch_of
 from psdb_query.columnar.fallback import attempt
@@ -42,7 +41,7 @@ class Sort(ColumnStage[SortStage]):
         documents = Column.concat(batches) if batches else batch_of([])
         step = 1 + _BATCH_BYTES // self._document_bytes
         for rows in order:
-            await run.ports.yield_point(YIELD_DOCUMENTS)
+            await run.ports.yield_point()
             for start in range(0, len(rows), step):
                 result = documents.take(rows[start : start + step])
                 yield batch_of(self.needs.documents(result)) if self._keeps_few else result

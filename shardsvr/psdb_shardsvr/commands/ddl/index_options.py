@@ -218,7 +218,7 @@ async def _violations(
             close()
             return groups
         after = found[-1]
-        await request.op.yield_point(YIELD_DOCUMENTS)
+        await request.op.yield_point()
 
 
 def _id_of(collection: Collection, rid: int) -> Any:

@@ -50,7 +50,7 @@ async def _digest_of(op: Operation, view: ReadView, c: Collection) -> str:
         digest.update(raw)
         size += len(raw)
         if size > YIELD_BYTES:
-            await op.yield_point(YIELD_DOCUMENTS)
+            await op.yield_point()
             size = 0
     return str(digest.hexdigest())
 

@@ -51,7 +51,7 @@ async def _chunks(request: Request[Member], name: str) -> AsyncIterator[list[Doc
     execution = plan_query(query).open()
     while not execution.done:
         yield [record.document() for record in execution.next_batch(YIELD_DOCUMENTS)]
-        await request.op.yield_point(YIELD_DOCUMENTS)
+        await request.op.yield_point()
 
 
 async def lock_info(request: Request[Member]) -> Reply:

@@ -107,7 +107,7 @@ async def _copy(request: Request[Member], source: Collection, target: Collection
                 for raw in raws:
                     unit.insert(target, raw)
                 writer.commit(unit)
-        await request.op.yield_point(YIELD_DOCUMENTS)
+        await request.op.yield_point()
 
 
 def _capped(request: Request[Member]) -> Document:

@@ -108,7 +108,7 @@ async def _count_matching(request: Request[Member], collection: Collection, enou
         total += len(await next_records(execution, request.op, YIELD_DOCUMENTS))
         if execution.done or (enough and total >= enough):
             return total
-        await request.op.yield_point(YIELD_DOCUMENTS)
+        await request.op.yield_point()
 
 
 @pausable

@@ -109,7 +109,7 @@ async def _execution(
             await execution.fetch(request.op, YIELD_DOCUMENTS)
         else:
             await next_records(execution, request.op, YIELD_DOCUMENTS)
-        await request.op.yield_point(YIELD_DOCUMENTS)
+        await request.op.yield_point()
     return execution
 
 

@@ -87,7 +87,7 @@ class FindSource:
             if self._execution.done and not self._held:
                 self.exhausted = True
                 break
-            await op.yield_point(YIELD_DOCUMENTS)
+            await op.yield_point()
         return result
 
     async def _next(self, op: Operation, count: int) -> list[Any]:

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import Final, Protocol
 
 from psdb_base.errors import MongoError
+from psdb_base.scheduling.pausing import in_background
 from psdb_shardsvr.replication.consensus.storage_queue import StorageQueue
 from psdb_store.engine import Engine
 from psdb_world.log import Logger
@@ -74,7 +75,7 @@ class ApplyLoop:
                 return
         engine.raft_log.advance_commit(target)
         if engine.commit_index < self.committed:
-            asyncio.get_running_loop().call_soon(self.run)
+            in_background(self.run)
         driver.on_progress()
         driver.schedule()
 
