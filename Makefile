@@ -13,7 +13,7 @@ SHORT_TESTS = --external omit -m "not soak and not workload"
 # The tests start hundreds of processes. Without cached bytecode, each would recompile its modules.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: help install run quick test test-external test-slice test-all test-windows coverage replay soak compat \
+.PHONY: help install run quick test test-external test-slice test-all test-image test-windows coverage replay soak compat \
   parity tools lint format docs bench bench-scale lock clean
 
 help:
@@ -23,6 +23,7 @@ help:
 	@echo "make test-external run the tests that need a browser, mongosh or other projects' suites"
 	@echo "make test-slice   run the workloads and a quarter of the long tests, selected by SEED=N"
 	@echo "make test-all     run all tests with all seeds, examples and recorded cases"
+	@echo "make test-image   build the container image, and test it with compose.yaml"
 	@echo "make test-windows run the tests of Windows support under Wine"
 	@echo "make coverage     run make test and report branch coverage, including servers"
 	@echo "make replay       rerun a simulation, e.g. ARGS=\"sharded --seed 25 --log\""
@@ -73,6 +74,9 @@ test-slice: install
 
 test-all: lint tools
 	PSDB_WHOLE=1 $(PYTEST) --directory-times $(ARGS)
+
+test-image: install
+	$(BIN)/python -m pytest -q tests/image $(ARGS)
 
 test-windows: install
 	tests/windows/wine.sh -q $(ARGS)

@@ -9,7 +9,7 @@ x-shard-c: &shard-c
   stop_grace_period: 30s
   command: ["psdb", "shardsvr", "--replSet", "c", "--bind_ip_all", "--dbpath", "/data/db"]
   healthcheck:
-    test: ["CMD", "psdb", "ping", "127.0.0.1:27018"]
+    test: ["CMD", "psdb-healthcheck", "127.0.0.1:27018"]
     interval: 5s
     timeout: 5s
     retries: 24

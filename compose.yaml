@@ -23,13 +23,13 @@ x-config: &config
   command: ["psdb", "configsvr", "--replSet", "config", "--bind_ip_all", "--dbpath", "/data/db"]
   healthcheck:
     <<: *health
-    test: ["CMD", "psdb", "ping", "127.0.0.1:27019"]
+    test: ["CMD", "psdb-healthcheck", "127.0.0.1:27019"]
 
 x-shard: &shard
   <<: *psdb
   healthcheck:
     <<: *health
-    test: ["CMD", "psdb", "ping", "127.0.0.1:27018"]
+    test: ["CMD", "psdb-healthcheck", "127.0.0.1:27018"]
 
 x-shard-a: &shard-a
   <<: *shard
@@ -45,6 +45,7 @@ x-router: &router
             "--configdb", "config/config1:27019,config2:27019,config3:27019"]
   healthcheck:
     <<: *health
+    interval: 15s  # this check takes ten times the CPU time of the other
     test: ["CMD", "psdb", "ping", "--ready", "127.0.0.1:27017"]
 
 services:

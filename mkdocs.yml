@@ -39,6 +39,7 @@ nav:
       - guides/sharding.md
       - guides/external-shards.md
       - guides/containers.md
+      - guides/replacing-mongodb.md
       - Security: security.md
       - guides/backup.md
       - guides/disaster-recovery.md
@@ -50,6 +51,7 @@ nav:
       - guides/troubleshooting.md
   - Reference:
       - reference/cli.md
+      - reference/mongod-options.md
       - reference/python-api.md
       - reference/parameters.md
       - reference/errors.md

@@ -17,6 +17,7 @@ from typing import Any, Final
 
 import cli_reference
 import compatibility
+import mongod_options
 import performance
 import probes
 import python_reference
@@ -49,6 +50,7 @@ def pages(answers: compatibility.Answers) -> dict[Path, str]:
     return {
         REFERENCE / "cli.md": cli_reference.page(),
         REFERENCE / "compatibility.md": compatibility.page(compatibility.build(answers)),
+        REFERENCE / "mongod-options.md": mongod_options.page(),
         REFERENCE / "performance.md": performance.page(),
         REFERENCE / "python-api.md": python_reference.page(),
         ROOT / "docs/pictures/versus.svg": performance.chart(),

@@ -81,12 +81,12 @@ spec:
             timeoutSeconds: 5
           # A member listens only after it has read its data, which may take up to a day.
           startupProbe:
-            exec: {command: ["psdb", "ping", "127.0.0.1:27019"]}
+            exec: {command: ["psdb-healthcheck", "127.0.0.1:27019"]}
             periodSeconds: 10
             timeoutSeconds: 10
             failureThreshold: 8640
           livenessProbe:
-            exec: {command: ["psdb", "ping", "127.0.0.1:27019"]}
+            exec: {command: ["psdb-healthcheck", "127.0.0.1:27019"]}
             periodSeconds: 20
             timeoutSeconds: 10
             failureThreshold: 6
@@ -120,12 +120,12 @@ spec:
             timeoutSeconds: 5
           # A member listens only after it has read its data, which may take up to a day.
           startupProbe:
-            exec: {command: ["psdb", "ping", "127.0.0.1:27018"]}
+            exec: {command: ["psdb-healthcheck", "127.0.0.1:27018"]}
             periodSeconds: 10
             timeoutSeconds: 10
             failureThreshold: 8640
           livenessProbe:
-            exec: {command: ["psdb", "ping", "127.0.0.1:27018"]}
+            exec: {command: ["psdb-healthcheck", "127.0.0.1:27018"]}
             periodSeconds: 20
             timeoutSeconds: 10
             failureThreshold: 6
@@ -159,12 +159,12 @@ spec:
             timeoutSeconds: 5
           # A member listens only after it has read its data, which may take up to a day.
           startupProbe:
-            exec: {command: ["psdb", "ping", "127.0.0.1:27018"]}
+            exec: {command: ["psdb-healthcheck", "127.0.0.1:27018"]}
             periodSeconds: 10
             timeoutSeconds: 10
             failureThreshold: 8640
           livenessProbe:
-            exec: {command: ["psdb", "ping", "127.0.0.1:27018"]}
+            exec: {command: ["psdb-healthcheck", "127.0.0.1:27018"]}
             periodSeconds: 20
             timeoutSeconds: 10
             failureThreshold: 6

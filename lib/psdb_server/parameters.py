@@ -195,6 +195,12 @@ class Parameters:
         self.followers: dict[str, list[Parameters]] = {}
         self.values: Document = {name: row.default for name, row in PARAMETERS.items()}
         for name, value in initial.items():
+            if name not in PARAMETERS:
+                raise MongoError(
+                    Code.INVALID_OPTIONS,
+                    f"unrecognized parameter [{name}]: it is unknown, or selects behavior that "
+                    "PSDB does not implement",
+                )
             self._set(name, _from_text(name, value), "startup")
 
     def __getitem__(self, name: str) -> Any:

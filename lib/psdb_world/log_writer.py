@@ -15,6 +15,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
+from psdb_world import ownership
 from psdb_world.log import Logger, make_logger
 from psdb_world.log_format import FieldBuilder, RecentLines, TextRenderer, as_json
 from psdb_world.platforms import system
@@ -145,7 +146,9 @@ class Output:
 
 
 def _open(path: str) -> int:
-    return system.open_file(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, _FILE_MODE)
+    descriptor = system.open_file(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, _FILE_MODE)
+    ownership.hand_over(os.path.abspath(path))  # noqa: PTH100
+    return descriptor
 
 
 def _ignore(_lines: int) -> None:

@@ -24,20 +24,6 @@ class AutoRouterCount(int):
     """A router count from `--routers auto`, which also implies a shared port."""
 
 
-class RejectUnsupported(argparse.Action):
-    """Rejects a MongoDB flag that PSDB does not implement."""
-
-    def __call__(
-        self,
-        parser: argparse.ArgumentParser,
-        namespace: argparse.Namespace,
-        values: Any,
-        option_string: str | None = None,
-    ) -> None:
-        del namespace, values
-        parser.error(f"the option '{option_string}' is not supported by PSDB yet")
-
-
 class SetParameter(argparse.Action):
     """Collects repeated `--setParameter name=value` flags in a dictionary."""
 

@@ -1,74 +1,38 @@
-"""Translation of a mongod or mongos YAML configuration file (`--config`) into flags.
+"""Translation of a mongod or mongos configuration file (`--config`) into flags.
 
-The file's flags are placed before those of the command line, which therefore take precedence. An
-option that PSDB does not implement is rejected by name.
+The file's flags are placed before those of the command line, which therefore take precedence.
 """
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable
+from functools import reduce
 from itertools import zip_longest
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, NamedTuple
 
-from psdb.cli.compatibility_flags import WITHOUT_EFFECT
-from psdb.cli.config_reader import ConfigError, Settings, boolean, read_settings
-from psdb.cli.messages import print_error
+from psdb.cli.config_reader import ConfigError, boolean, read_settings
+from psdb.cli.mongodb_options import BY_FLAG, BY_SETTING, REFUSED, SILENT_VALUES, Option
 from psdb.cli.server_options import DEFAULT_PORTS
-from psdb.cli.tls_options import CONFIG_FLAGS, CONFIG_SWITCHES
 
-Rule: TypeAlias = Callable[[Any, str], list[str]]
-"""Converts an option's value to flags, given the subcommand."""
-
-
-def flag(name: str) -> Rule:
-    """Return a rule that passes the option's value to the flag."""
-    return lambda value, _command: [f"{name}={_text(value)}"]
+_COMPONENT: Final = "systemLog.component."
+_ROLES: Final = ("router", "shardsvr", "configsvr")
 
 
-def switch(name: str, on: object) -> Rule:
-    """Return a rule that sets the flag if the boolean option equals `on`."""
-    return lambda value, _command: [name] if boolean(value) is on else []
+class Translation(NamedTuple):
+    """The flags that are equivalent to a file, and the notices for its options without effect."""
+
+    flags: list[str]
+    notices: list[str]
 
 
-def _only(*allowed: object) -> Rule:
-    """Return a rule that accepts only the values that describe what PSDB always does."""
+def _choice(flags: dict[str, str]) -> Callable[[Any], list[str]]:
+    def convert(value: Any) -> list[str]:
+        if _text(value) not in flags:
+            raise ConfigError(f"must be one of {', '.join(flags)}")
+        return flags[value].split()
 
-    def rule(value: Any, _command: str) -> list[str]:
-        if (boolean(value) if type(allowed[0]) is bool else value) not in allowed:
-            choices = " or ".join(str(choice).lower() for choice in allowed)
-            raise ConfigError(f"must be {choices}; PSDB supports no other value")
-        return []
-
-    return rule
-
-
-def _authorization(value: Any, _command: str) -> list[str]:
-    if value not in ("enabled", "disabled"):
-        raise ConfigError("must be enabled or disabled")
-    return ["--auth"] if value == "enabled" else []
-
-
-def _verbosity(value: Any, _command: str) -> list[str]:
-    if value not in ("0", "1", "2", "3", "4", "5"):
-        raise ConfigError("must be a number from 0 to 5")
-    return ["-v"] * int(value)
-
-
-def _set_name(value: Any, command: str) -> list[str]:
-    return [f"{'--replset' if command == 'up' else '--replSet'}={_text(value)}"]
-
-
-def _mode(value: Any, _command: str) -> list[str]:
-    levels = {"off": 0, "false": 0, "slowOp": 1, "all": 2}
-    if type(value) is not str or value not in levels:
-        raise ConfigError("must be off, slowOp or all")
-    return [f"--profile={levels[value]}"] if levels[value] else []
-
-
-def _role(value: Any, command: str) -> list[str]:
-    if value != command:
-        raise ConfigError(f"is {value}, which does not match psdb {command}")
-    return []
+    return convert
 
 
 def _text(value: Any) -> str:
@@ -77,63 +41,102 @@ def _text(value: Any) -> str:
     return value
 
 
-OPTIONS: Final[dict[str, Rule]] = (
-    {
-        "net.bindIp": flag("--bind_ip"),
-        "net.bindIpAll": switch("--bind_ip_all", True),
-        "net.compression.compressors": flag("--networkMessageCompressors"),
-        "net.maxIncomingConnections": flag("--maxConns"),
-        "net.sharedPort": flag("--sharedPort"),
-        "net.metricsPort": flag("--metricsPort"),
-        "net.port": flag("--port"),
-        "net.unixDomainSocket.enabled": _only(False),
-        "net.tls.mode": flag("--tlsMode"),
-        "operationProfiling.mode": _mode,
-        "operationProfiling.slowOpSampleRate": flag("--slowOpSampleRate"),
-        "operationProfiling.slowOpThresholdMs": flag("--slowms"),
-        "processManagement.fork": _only(False),
-        "replication.enableMajorityReadConcern": _only(True),
-        "replication.oplogSizeMB": flag("--oplogSize"),
-        "replication.replSet": _set_name,
-        "replication.replSetName": _set_name,
-        "security.authorization": _authorization,
-        "security.clusterAuthMode": flag("--clusterAuthMode"),
-        "security.keyFile": flag("--keyFile"),
-        "security.javascriptEnabled": switch("--noscripting", False),
-        "security.transitionToAuth": switch("--transitionToAuth", True),
-        "sharding.clusterRole": _role,
-        "sharding.configDB": flag("--configdb"),
-        "storage.cacheSizeMB": flag("--cacheSizeMB"),
-        "storage.dbPath": flag("--dbpath"),
-        "storage.durability": flag("--durability"),
-        "storage.oplogMinRetentionHours": flag("--oplogMinRetentionHours"),
-        "storage.wiredTiger.engineConfig.cacheSizeGB": flag("--wiredTigerCacheSizeGB"),
-        "systemLog.destination": _only("file"),
-        "systemLog.logAppend": _only(True),
-        "systemLog.logRotate": _only("rename"),
-        "systemLog.path": flag("--logpath"),
-        "systemLog.quiet": switch("--quiet", True),
-        "systemLog.timeStampFormat": _only("iso8601-utc"),
-        "systemLog.verbosity": _verbosity,
-    }
-    | {name: flag(spelling) for name, spelling in CONFIG_FLAGS.items()}
-    | {name: switch(spelling, True) for name, spelling in CONFIG_SWITCHES.items()}
-)
-"""Maps the dotted name of an option to the rule that converts it to flags."""
+_CONVERTERS: Final[dict[str, Callable[[Any], list[str]]]] = {
+    "operationProfiling.mode": _choice(
+        {"off": "", "false": "", "slowOp": "--profile=1", "all": "--profile=2"}
+    ),
+    "replication.enableMajorityReadConcern": lambda value: [
+        f"--enableMajorityReadConcern={str(boolean(value)).lower()}"
+    ],
+    "security.authorization": _choice({"enabled": "--auth", "disabled": ""}),
+    "security.javascriptEnabled": lambda value: [] if boolean(value) else ["--noscripting"],
+    "sharding.clusterRole": _choice({role: f"--{role}" for role in _ROLES}),
+    "systemLog.destination": _choice({"file": "", "syslog": "--syslog"}),
+    "systemLog.logAppend": lambda value: ["--logappend" if boolean(value) else "--nologappend"],
+    "systemLog.verbosity": _choice({str(level): "-v " * level for level in range(6)}),
+}
+"""The settings whose value is not simply that of their flag."""
 
 
-def expanded(argv: list[str]) -> list[str]:
+def expanded(argv: list[str]) -> Translation:
     """Return the command line with the configuration file's flags inserted before its own.
 
     Raises ConfigError if the file is unreadable or contains an unsupported option.
     """
-    path = _path_in(argv)
-    if path is None or argv[0] not in DEFAULT_PORTS:
-        return argv
-    flags = flags_of(path, argv[0])
+    if not argv or argv[0] not in DEFAULT_PORTS:
+        return Translation(argv, [])
+    flags, notices = translate(argv)
+    for role in _ROLES:
+        if f"--{role}" in flags and role != argv[0]:
+            raise ConfigError(f"sharding.clusterRole is {role}, but the command is psdb {argv[0]}")
     if implies_auth(flags) and "--transitionToAuth" not in (*flags, *argv):
         flags.append("--auth")
-    return [argv[0], *flags, *argv[1:]]
+    return Translation([argv[0], *flags, *argv[1:]], notices)
+
+
+def translate(argv: list[str]) -> Translation:
+    """Translate the configuration file that a command line names, if there is one."""
+    path, result = flag_value(argv, "--config", "-f"), Translation([], [])
+    levels: dict[str, Any] = {}
+    for name, value in read_settings(path) if path is not None else ():
+        option = BY_FLAG.get(name) or BY_SETTING.get(name)
+        try:
+            if name.startswith("--"):
+                result.flags.extend(_from_old_format(name, value, option))
+            elif name.startswith("setParameter."):
+                result.flags.append(f"--setParameter={name.partition('.')[2]}={_text(value)}")
+            elif name.startswith(_COMPONENT):
+                _set_level(levels, name.removeprefix(_COMPONENT).split("."), value)
+            elif value is None and _is_section(name):
+                continue  # its options are all commented out
+            elif option is None or _is_section(name):
+                raise ConfigError("is unknown or not supported by PSDB")
+            elif not option.reason:
+                result.flags.extend(_from_setting(option, value))
+            elif option in REFUSED and (option.takes_value or boolean(value)):
+                raise ConfigError(f"is not supported: {option.reason}")
+            elif option not in REFUSED and value not in SILENT_VALUES:
+                result.notices.append(f"{path}: '{name}' has no effect: {option.reason}")
+        except ConfigError as error:
+            raise ConfigError(f"{path}: the option '{name.lstrip('-')}' {error}") from None
+    if levels:
+        result.flags.append(f"--setParameter=logComponentVerbosity={json.dumps(levels)}")
+    return result
+
+
+def _is_section(name: str) -> bool:
+    has_settings = any(known.startswith(f"{name}.") for known in BY_SETTING)
+    return has_settings or f"{name}." in ("setParameter.", _COMPONENT)
+
+
+def _from_setting(option: Option, value: Any) -> list[str]:
+    if option.setting in _CONVERTERS:
+        return _CONVERTERS[option.setting](value)
+    if option.takes_value:
+        return [f"{option.flag}={_text(value)}"]
+    return [option.flag] if boolean(value) else []
+
+
+def _from_old_format(flag: str, value: str, option: Option | None) -> list[str]:
+    if flag == "--verbose" and set(value) == {"v"}:
+        return [f"-{value}"]
+    if set(flag[2:]) == {"v"}:
+        option = Option(flag[1:])
+    if option is None or flag == "--config":
+        raise ConfigError("is unknown or not supported by PSDB")
+    if option.takes_value:
+        return [f"{flag}={value}"]
+    return [option.flag] if boolean(value or "true") else []
+
+
+def _set_level(levels: dict[str, Any], path: list[str], value: Any) -> None:
+    """Add a setting below `systemLog.component`. The server checks the component's name."""
+    if value is None and path[-1] != "verbosity":
+        return
+    if path[-1] != "verbosity" or "verbosity" in path[:-1] or value not in ("-1", *"012345"):
+        raise ConfigError("must be a component's verbosity, from -1 to 5")
+    component = reduce(lambda parent, name: parent.setdefault(name, {}), path[:-1], levels)
+    component["verbosity"] = int(value)
 
 
 def implies_auth(flags: list[str]) -> bool:
@@ -156,34 +159,3 @@ def flag_value(argv: list[str], *names: str) -> str | None:
         elif len(name) > 2 and name[:2] in names:
             result = argument[2:]  # a short flag with its value attached
     return result
-
-
-def settings_in(argv: list[str]) -> Settings:
-    """Return the options in a command line's configuration file by dotted name, unvalidated."""
-    path = _path_in(argv)
-    return {} if path is None else read_settings(path)
-
-
-def _path_in(argv: list[str]) -> str | None:
-    return flag_value(argv, "--config", "-f")
-
-
-def flags_of(path: str, command: str, rules: dict[str, Rule] = OPTIONS) -> list[str]:
-    flags: list[str] = []
-    for name, value in read_settings(path).items():
-        rule = rules.get(name)
-        parameter = name.removeprefix("setParameter.")
-        try:
-            if rule is not None:
-                flags += rule(value, command)
-            elif name in WITHOUT_EFFECT:
-                print_error(f"{path}: '{name}' has no effect: {WITHOUT_EFFECT[name][1]}")
-            elif value is None and any(known.startswith(f"{name}.") for known in rules):
-                continue  # a section whose options are all commented out
-            elif parameter != name:
-                flags.append(f"--setParameter={parameter}={_text(value)}")
-            else:
-                raise ConfigError("is unknown or not supported by PSDB")
-        except ConfigError as error:
-            raise ConfigError(f"{path}: the option '{name}' {error}") from None
-    return flags

@@ -1,7 +1,8 @@
 """The syntax of MongoDB's configuration files.
 
 MongoDB reads YAML as a list of options rather than as a mapping: sections with the same name are
-merged, an option may appear only once, and every value is text until its option interprets it.
+merged, an option may appear only once, and every value is text until its option interprets it. An
+older format has a `flag=value` line for each option.
 """
 
 from __future__ import annotations
@@ -11,9 +12,10 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final, TypeAlias
 
-Settings: TypeAlias = dict[str, Any]
-"""Maps an option's dotted name to its text, to a list of texts, or to None if it has no value."""
+Setting: TypeAlias = tuple[str, Any]
+"""An option's dotted name with its text, a list of texts, or None; or a flag with its text."""
 
+_OLD_FORMAT: Final = re.compile(r"(?:\s|#.*\n)*[\w.]+[ \t]*=")
 _PASTED: Final = re.compile(r"^[ \xa0]*(\w+:[ \xa0]*)?", re.MULTILINE)
 """Indentation and key separators, where text pasted from a web page has no-break spaces."""
 _DEPTH_MAX: Final = 16
@@ -26,7 +28,7 @@ class ConfigError(Exception):
     """The configuration file is unreadable or contains an unsupported option."""
 
 
-def read_settings(path: str) -> Settings:
+def read_settings(path: str) -> list[Setting]:
     """Return the options in a file. Raises ConfigError if it is unreadable or ambiguous."""
     from psdb.tools.transfer.text_encoding import detect_encoding
 
@@ -37,7 +39,7 @@ def read_settings(path: str) -> Settings:
         raise ConfigError(f"cannot read the configuration file {path}: {error}") from None
     text = _PASTED.sub(lambda match: match[0].replace("\xa0", " "), text)
     try:
-        return _unique(_yaml_options(text))
+        return _unique(_flags(text) if _OLD_FORMAT.match(text) else _yaml_options(text))
     except ConfigError as error:
         raise ConfigError(f"{path}: {error}") from None
 
@@ -48,19 +50,28 @@ def boolean(value: Any) -> bool:
     return value.lower() in _TRUE
 
 
-def _unique(options: Iterator[tuple[str, Any]]) -> Settings:
-    settings: Settings = {}
-    for name, value in options:
-        if name in settings:
-            raise ConfigError(f"duplicate key: {name}")
-        settings[name] = value
-    for name, value in settings.items():
-        if value is None and any(other.startswith(f"{name}.") for other in settings):
+def _unique(options: Iterator[Setting]) -> list[Setting]:
+    settings, names = list(options), set()
+    for name, _ in settings:
+        if name in names and name != "--setParameter":
+            raise ConfigError(f"duplicate key: {name.lstrip('-')}")
+        names.add(name)
+    for name, value in settings:
+        if value is None and any(other.startswith(f"{name}.") for other in names):
             raise ConfigError(f"the section '{name}' is repeated without options; remove it")
     return settings
 
 
-def _yaml_options(text: str) -> Iterator[tuple[str, Any]]:
+def _flags(text: str) -> Iterator[Setting]:
+    for number, line in enumerate(text.splitlines(), 1):
+        name, equals, value = line.partition("#")[0].partition("=")
+        if equals:
+            yield f"--{name.strip()}", value.strip()
+        elif name.strip():
+            raise ConfigError(f"line {number} does not have the form name=value")
+
+
+def _yaml_options(text: str) -> Iterator[Setting]:
     import yaml
 
     try:
@@ -78,7 +89,7 @@ def _yaml_options(text: str) -> Iterator[tuple[str, Any]]:
         yield from _flattened(document, ())
 
 
-def _flattened(mapping: Any, section: tuple[str, ...]) -> Iterator[tuple[str, Any]]:
+def _flattened(mapping: Any, section: tuple[str, ...]) -> Iterator[Setting]:
     for key, node in mapping.value:
         if key.id != "scalar" or len(section) > _DEPTH_MAX:
             raise ConfigError(f"line {key.start_mark.line + 1} does not name an option")

@@ -1,7 +1,4 @@
-"""Parsing and validation of the `psdb` command line.
-
-A MongoDB flag that PSDB does not implement is rejected by name with exit code 2, never ignored.
-"""
+"""Parsing and validation of the `psdb` command line."""
 
 from __future__ import annotations
 
@@ -10,8 +7,11 @@ import os
 from functools import cache
 from typing import NoReturn
 
-from psdb.cli import compatibility_flags, tls_options
+from psdb.cli import mongodb_options, mongodb_parameters, tls_options
+from psdb.cli.config_file import expanded, flag_value
+from psdb.cli.config_reader import ConfigError
 from psdb.cli.exit_codes import EXIT_BAD_OPTIONS
+from psdb.cli.messages import print_error
 from psdb.cli.passwords import without_passwords
 from psdb.cli.server_options import DEFAULT_PORTS, add_servers, add_up
 from psdb.cli.tool_options import add_tools
@@ -19,6 +19,7 @@ from psdb.launch import first_user
 from psdb.launch.shape import Shape
 from psdb_base.documents.values import Document
 from psdb_base.limits import PROFILING_MODES
+from psdb_base.version import PSDB_VERSION
 
 
 class Parser(argparse.ArgumentParser):
@@ -30,8 +31,6 @@ class Parser(argparse.ArgumentParser):
 @cache
 def build_parser() -> argparse.ArgumentParser:
     """Return the parser. It is cached so that the fork server builds it once for all children."""
-    from psdb_base.version import PSDB_VERSION
-
     parser = Parser(
         prog="psdb",
         allow_abbrev=False,
@@ -52,28 +51,53 @@ def build_up_parser() -> argparse.ArgumentParser:
     return parser
 
 
-def parse(argv: list[str], parser: argparse.ArgumentParser | None = None) -> argparse.Namespace:
-    """Parse a command line and its configuration file. Exits with code 2 if either is invalid."""
-    from psdb.cli.config_file import expanded
-    from psdb.cli.config_reader import ConfigError
+def parse(
+    argv: list[str], parser: argparse.ArgumentParser | None = None, *, notify: bool = True
+) -> argparse.Namespace:
+    """Parse a command line and its configuration file. Exits with code 2 if either is invalid.
 
+    With `notify`, the options that have no effect are listed on stderr.
+    """
     parser = parser or build_parser()
     try:
-        options = parser.parse_args(expanded(argv))
+        argv, notices = expanded(argv)
+        options, rest = parser.parse_known_args(argv)
         if options.command == "up":
             options.first_user = first_user.from_environment(os.environ)
             options.auth = options.auth or options.first_user is not None
         if options.command in DEFAULT_PORTS:
-            compatibility_flags.drop_idle_parameters(options.parameters or {})
+            notices += mongodb_options.notices_for(rest)
+            notices += mongodb_parameters.remove_unimplemented(options.parameters or {})
+            _resolve_addresses(options, flag_value(argv, "--bind_ip"))
             options.tls = tls_options.tls_options(options)
             if getattr(options, "notablescan", False):
                 options.parameters = {"notablescan": "true", **(options.parameters or {})}
             _check_security(options)
             _check_topology(options)
+            _check_process(options)
             _check_testing(options)
+        elif rest:
+            raise ValueError(f"unrecognized arguments: {' '.join(rest)}")
     except (ConfigError, ValueError) as error:
         parser.error(str(error))
+    for notice in notices if notify else ():
+        print_error(notice)
     return options
+
+
+def _resolve_addresses(options: argparse.Namespace, given: str | None) -> None:
+    options.bind_ip_all = options.bind_ip_all or given == "*"
+    if options.ipv6 and options.bind_ip_all:
+        options.bind_ip_all, options.bind_ip = False, "0.0.0.0,::"
+    elif options.ipv6 and given in (None, "localhost"):
+        options.bind_ip = "127.0.0.1,::1"
+
+
+def _check_process(options: argparse.Namespace) -> None:
+    if options.syslog and options.logpath:
+        raise ValueError("--syslog cannot be used with --logpath")
+    if options.fork and not (options.shutdown or options.logpath or options.syslog):
+        raise ValueError("--fork has to be used with --logpath or --syslog")
 
 
 def _check_security(options: argparse.Namespace) -> None:
@@ -103,10 +127,17 @@ def _check_topology(options: argparse.Namespace) -> None:
     shape.check()
     if options.sharedPort is not None and (options.replset or shape.is_one_process):
         raise ValueError("--sharedPort requires separate router processes; try --routers 2")
-    if options.logpath and not shape.is_one_process:
-        raise ValueError(
-            "--logpath cannot be used with multiple processes: each writes its own log in --dbpath"
-        )
+    for flag, is_given in (
+        ("--logpath", options.logpath),
+        ("--logRotate reopen", options.logRotate == "reopen"),
+        ("--syslog", options.syslog),
+    ):
+        if is_given and not shape.is_one_process:
+            raise ValueError(
+                f"{flag} cannot be used with multiple processes: each has its own log in --dbpath"
+            )
+    if options.shutdown and not shape.is_one_process:
+        raise ValueError("--shutdown cannot be used with multiple processes: send SIGTERM instead")
 
 
 def _check_testing(options: argparse.Namespace) -> None:
@@ -148,7 +179,7 @@ def as_document(options: argparse.Namespace, argv: list[str]) -> Document:
             document.setdefault("replication", {})["oplogSizeMB"] = options.oplogSize
     if getattr(options, "configdb", None):
         document["sharding"] = {"configDB": options.configdb}
-    elif options.command in ("shardsvr", "configsvr"):
+    elif options.command in ("shardsvr", "configsvr") and not options.noClusterRole:
         document["sharding"] = {"clusterRole": options.command}
     security = _security_document(options)
     if security:

@@ -11,7 +11,8 @@ import io
 import sys
 from pathlib import Path
 
-from psdb.cli.exit_codes import EXIT_BAD_OPTIONS
+from psdb.cli.exit_codes import EXIT_BAD_OPTIONS, EXIT_CANNOT_OPEN
+from psdb_base.documents.values import Document
 
 
 def main(argv: list[str] | None = None) -> int:
@@ -21,7 +22,7 @@ def main(argv: list[str] | None = None) -> int:
         return EXIT_BAD_OPTIONS
     if sys.platform == "win32":
         _use_utf_8()
-    from psdb.cli.options import build_parser, parse
+    from psdb.cli.options import as_document, build_parser, parse
     from psdb.cli.passwords import hide_passwords
     from psdb.cli.server_options import DEFAULT_PORTS
 
@@ -32,7 +33,7 @@ def main(argv: list[str] | None = None) -> int:
     hide_passwords(arguments)
     options = parse(arguments)
     if options.command in DEFAULT_PORTS:
-        return _run_server(options, arguments)
+        return run_server(options, as_document(options, arguments))
     from psdb.cli.failures import run_tool
 
     # The tool's credentials are a context variable, and must not outlive this call.
@@ -57,30 +58,48 @@ def _dispatch_tool(options: argparse.Namespace) -> int:
     return _run_admin_tool(options)
 
 
-def _run_server(options: argparse.Namespace, arguments: list[str]) -> int:
-    from psdb.cli.options import as_document, shape_of
-    from psdb.launch import first_user
+def run_server(options: argparse.Namespace, document: Document) -> int:
+    """Run a server subcommand. `document` is the reply of `getCmdLineOpts`."""
+    from psdb.cli.options import shape_of
+    from psdb.launch import daemon, first_user
     from psdb.launch.imports import importing_server
 
-    if options.command == "up":
-        if options.auth and options.first_user is None:
-            options.first_user = first_user.prompt(Path(options.dbpath))
-        shape = shape_of(options)
-        if not shape.is_one_process and sys.platform == "win32":
-            sys.stderr.write(
-                "Error: a cluster of several processes needs fork, which Windows lacks. "
-                "Run psdb up without the options that add processes, or use WSL\n"
-            )
-            return EXIT_BAD_OPTIONS
-        if not shape.is_one_process:
+    if options.shutdown:
+        return daemon.shut_down(Path(options.dbpath))
+    if options.repair:
+        from psdb.cli.failures import run_tool
+
+        return EXIT_CANNOT_OPEN if run_tool(_repair_dbpath, options) else 0
+    if options.command == "up" and options.auth and options.first_user is None:
+        options.first_user = first_user.prompt(Path(options.dbpath))
+    shape = shape_of(options) if options.command == "up" else None
+    has_children = shape is not None and not shape.is_one_process
+    if sys.platform == "win32" and (has_children or options.fork or options.syslog):
+        sys.stderr.write(
+            "Error: a cluster of several processes, --fork and --syslog need functions that "
+            "Windows lacks. Run psdb up without these options, or use WSL\n"
+        )
+        return EXIT_BAD_OPTIONS
+    with daemon.managed(options) as report_ready:
+        if shape is not None and has_children:
             with importing_server():
                 from psdb.launch.supervisor import supervise
 
             return supervise(options, shape, main)
-    with importing_server():
-        from psdb.launch.serve import serve
+        with importing_server():
+            from psdb.launch.serve import serve
 
-    return serve(options, as_document(options, arguments))
+        return serve(options, document, on_ready=report_ready)
+
+
+def _repair_dbpath(options: argparse.Namespace) -> int:
+    from psdb.launch import data_directory
+    from psdb.recovery.repair import repair
+
+    dbpath = Path(options.dbpath)
+    data_directory.check_readable(dbpath)
+    # A start script may run `mongod --repair` before every start, including the first.
+    return repair(dbpath, dry_run=False) if data_directory.has_data(dbpath) else 0
 
 
 def _run_admin_tool(options: argparse.Namespace) -> int:

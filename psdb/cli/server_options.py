@@ -6,7 +6,7 @@ import argparse
 from typing import Any, Final
 
 from psdb.cli import argument_types as types
-from psdb.cli import compatibility_flags, tls_options
+from psdb.cli import tls_options
 from psdb_base.limits import CONNECTIONS_MAX
 
 DEFAULT_PORTS: Final = {"up": 27017, "router": 27017, "shardsvr": 27018, "configsvr": 27019}
@@ -32,6 +32,8 @@ def add_servers(commands: Any) -> None:
         metavar="[SET/]HOST:PORT,…",
         help="addresses of the config servers",
     )
+    router.add_argument("--router", action="store_true", help=argparse.SUPPRESS)
+    router.set_defaults(repair=False, shutdown=False)
     _add_shared_port(router)
     for name, summary in (
         ("shardsvr", "start a shard, replica set member or standalone server (like mongod)"),
@@ -47,6 +49,7 @@ def add_servers(commands: Any) -> None:
             help="name of this server's replica set",
         )
         member.add_argument(f"--{name}", action="store_true", help=argparse.SUPPRESS)
+        member.add_argument("--noClusterRole", action="store_true", help=argparse.SUPPRESS)
 
 
 def add_set_parameter(parser: Any) -> None:
@@ -83,6 +86,7 @@ def add_up(commands: Any) -> None:
     group.add_argument(
         "--replset",
         "--replSet",
+        "--replSetName",
         metavar="NAME",
         default="",
         help="start a replica set with this name instead of a sharded cluster",
@@ -122,14 +126,16 @@ def _add_server(commands: Any, name: str, summary: str) -> argparse.ArgumentPars
         "-f",
         "--config",
         metavar="FILE",
-        help="read options from a mongod YAML configuration file; flags take precedence",
+        help="read options from a mongod configuration file; flags take precedence",
     )
     add_set_parameter(parser)
     parser.add_argument("--supervised", action="store_true", help=argparse.SUPPRESS)
     parser.add_argument("--faults", action="store_true", help=argparse.SUPPRESS)
-    parser.set_defaults(rotates_log=False)
-    compatibility_flags.add_flags(parser)
+    for flag in ("--noauth", "--nounixsocket"):  # these request what PSDB does by default
+        parser.add_argument(flag, action="store_true", help=argparse.SUPPRESS)
+    parser.add_argument("--enableMajorityReadConcern", choices=("true",), help=argparse.SUPPRESS)
     _add_network(parser, DEFAULT_PORTS[name])
+    _add_process(parser)
     _add_logging(parser)
     _add_security(parser)
     tls_options.add_server_flags(parser)
@@ -153,6 +159,9 @@ def _add_network(parser: argparse.ArgumentParser, port: int) -> None:
     )
     group.add_argument("--bind_ip_all", action="store_true", help="listen on all IPv4 addresses")
     group.add_argument(
+        "--ipv6", action="store_true", help="also listen on ::1, or on :: with --bind_ip_all"
+    )
+    group.add_argument(
         "--maxConns",
         type=types.connection_limit,
         default=CONNECTIONS_MAX,
@@ -168,9 +177,42 @@ def _add_network(parser: argparse.ArgumentParser, port: int) -> None:
     )
 
 
+def _add_process(parser: argparse.ArgumentParser) -> None:
+    group = parser.add_argument_group("process management")
+    group.add_argument(
+        "--fork",
+        action="store_true",
+        help="continue in the background once the server is ready; requires --logpath or --syslog",
+    )
+    group.add_argument("--pidfilepath", metavar="FILE", help="write the process id to FILE")
+
+
 def _add_logging(parser: argparse.ArgumentParser) -> None:
     group = parser.add_argument_group("logging and monitoring")
     group.add_argument("--logpath", metavar="FILE", help="write the log to FILE instead of stdout")
+    group.add_argument(
+        "--logappend",
+        action="store_false",
+        dest="rotates_log",
+        default=False,
+        help="append to an existing log; only the launchers and the image rename it by default",
+    )
+    group.add_argument(
+        "--nologappend", action="store_true", dest="rotates_log", help=argparse.SUPPRESS
+    )
+    group.add_argument(
+        "--logRotate",
+        choices=("rename", "reopen"),
+        help="what logRotate and SIGUSR1 do with the log file (default: rename)",
+    )
+    group.add_argument("--syslog", action="store_true", help="write the log to syslog")
+    group.add_argument(
+        "--syslogFacility",
+        choices=("auth", "daemon", "user", *(f"local{number}" for number in range(8))),
+        default="user",
+        metavar="NAME",
+        help="facility for --syslog (default: %(default)s)",
+    )
     group.add_argument(
         "-v", "--verbose", action="count", default=0, help="log debug messages; repeat for more"
     )
@@ -233,6 +275,12 @@ def _add_storage(parser: argparse.ArgumentParser, dbpath: str) -> None:
     group = parser.add_argument_group("storage")
     group.add_argument(
         "--dbpath", default=dbpath, metavar="DIR", help="data directory (default: %(default)s)"
+    )
+    group.add_argument(
+        "--repair", action="store_true", help="run psdb repair on --dbpath, and exit"
+    )
+    group.add_argument(
+        "--shutdown", action="store_true", help="stop the server that runs on --dbpath, and exit"
     )
     cache = group.add_mutually_exclusive_group()
     cache.add_argument(

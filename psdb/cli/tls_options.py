@@ -5,49 +5,29 @@ from __future__ import annotations
 import argparse
 from typing import Any, Final
 
+from psdb.cli.mongodb_options import BY_FLAG
 from psdb.cli.passwords import KEY_PASSWORDS, REDACTED
 from psdb_base.documents.values import Document
 from psdb_world.tls import MEMBERSHIP, MODES, PROTOCOLS, TlsOptions
 
 _VALUE_FLAGS: Final = {
-    "tlsCertificateKeyFile": ("certificateKeyFile", "server certificate and private key (PEM)"),
-    "tlsCertificateKeyFilePassword": (
-        "certificateKeyFilePassword",
-        "password of the private key in --tlsCertificateKeyFile",
-    ),
-    "tlsCAFile": ("CAFile", "CA certificates for validating clients and other servers (PEM)"),
-    "tlsClusterCAFile": (
-        "clusterCAFile",
-        "CA certificates for validating incoming connections (default: --tlsCAFile)",
-    ),
-    "tlsClusterFile": (
-        "clusterFile",
-        "certificate and key for connections to other servers (default: --tlsCertificateKeyFile)",
-    ),
-    "tlsClusterPassword": ("clusterPassword", "password of the private key in --tlsClusterFile"),
-    "tlsCRLFile": ("CRLFile", "certificate revocation list (PEM)"),
-    "tlsDisabledProtocols": (
-        "disabledProtocols",
-        "comma-separated TLS versions to disable: TLS1_2, TLS1_3",
-    ),
+    "tlsCertificateKeyFile": "server certificate and private key (PEM)",
+    "tlsCertificateKeyFilePassword": "password of the private key in --tlsCertificateKeyFile",
+    "tlsCAFile": "CA certificates for validating clients and other servers (PEM)",
+    "tlsClusterCAFile": "CA certificates for validating incoming connections "
+    "(default: --tlsCAFile)",
+    "tlsClusterFile": "certificate and key for connections to other servers "
+    "(default: --tlsCertificateKeyFile)",
+    "tlsClusterPassword": "password of the private key in --tlsClusterFile",
+    "tlsCRLFile": "certificate revocation list (PEM)",
+    "tlsDisabledProtocols": "comma-separated TLS versions to disable: TLS1_2, TLS1_3",
 }
-"""Maps a flag to its name under `net.tls` in a configuration file and its help text."""
 _SWITCHES: Final = {
-    "tlsAllowConnectionsWithoutCertificates": (
-        "allowConnectionsWithoutCertificates",
-        "accept clients that present no certificate",
-    ),
-    "tlsAllowInvalidCertificates": (
-        "allowInvalidCertificates",
-        "skip certificate validation (insecure)",
-    ),
-    "tlsAllowInvalidHostnames": (
-        "allowInvalidHostnames",
-        "skip host name validation when connecting to other servers (insecure)",
-    ),
+    "tlsAllowConnectionsWithoutCertificates": "accept clients that present no certificate",
+    "tlsAllowInvalidCertificates": "skip certificate validation (insecure)",
+    "tlsAllowInvalidHostnames": "skip host name validation when connecting to other servers "
+    "(insecure)",
 }
-CONFIG_FLAGS: Final = {f"net.tls.{path}": f"--{flag}" for flag, (path, _) in _VALUE_FLAGS.items()}
-CONFIG_SWITCHES: Final = {f"net.tls.{path}": f"--{flag}" for flag, (path, _) in _SWITCHES.items()}
 
 
 def add_server_flags(parser: argparse.ArgumentParser) -> None:
@@ -55,9 +35,12 @@ def add_server_flags(parser: argparse.ArgumentParser) -> None:
     group.add_argument(
         "--tlsMode", metavar="MODE", help=f"one of {', '.join(MODES)} (default: disabled)"
     )
-    for flag, (_, text) in _VALUE_FLAGS.items():
+    group.add_argument(
+        "--tlsOnNormalPorts", action="store_true", help="same as --tlsMode=requireTLS"
+    )
+    for flag, text in _VALUE_FLAGS.items():
         group.add_argument(f"--{flag}", metavar=_metavar(flag), help=text)
-    for flag, (_, text) in _SWITCHES.items():
+    for flag, text in _SWITCHES.items():
         group.add_argument(f"--{flag}", action="store_true", help=text)
     group.add_argument(
         "--clusterAuthMode",
@@ -75,6 +58,10 @@ def tls_options(options: argparse.Namespace) -> TlsOptions | None:
 
     Raises ValueError if the flags are inconsistent.
     """
+    if options.tlsOnNormalPorts:
+        if options.tlsMode not in (None, "requireTLS"):
+            raise ValueError("--tlsOnNormalPorts cannot be used with --tlsMode")
+        options.tlsMode = "requireTLS"
     mode = options.tlsMode or "disabled"
     if mode not in MODES:
         raise ValueError(f"unsupported value for tlsMode {mode}")
@@ -148,10 +135,10 @@ def arguments_of(options: argparse.Namespace) -> list[str]:
 def as_document(options: argparse.Namespace) -> Document:
     """Return `net.tls` as `getCmdLineOpts` shows it."""
     document: Document = {} if options.tlsMode is None else {"mode": options.tlsMode}
-    for flag, (path, _) in (*_VALUE_FLAGS.items(), *_SWITCHES.items()):
-        value = getattr(options, flag)
-        if value:
-            document[path] = REDACTED if flag in KEY_PASSWORDS else value
+    for flag in (*_VALUE_FLAGS, *_SWITCHES):
+        if value := getattr(options, flag):
+            name = BY_FLAG[f"--{flag}"].setting.removeprefix("net.tls.")
+            document[name] = REDACTED if flag in KEY_PASSWORDS else value
     return document
 
 

@@ -1,89 +1,53 @@
-"""Translation of `mongod` and `mongos` command lines into `psdb` subcommands.
+"""The differences between the image's `mongod` and the launcher's.
 
-The defaults are those of MongoDB's official image: listen on all addresses and store data in
-`/data/db`, or `/data/configdb` for a config server. Flags and the configuration file override them.
-Flags without a program name are `mongod` flags, and a `mongod` without a replica set or a cluster
-role becomes a single-process cluster.
+A `mongod` without a replica set or a cluster role is a single-process cluster, and the volumes of
+earlier releases keep their place and topology. As in MongoDB's image, the entry point also makes a
+server listen on all addresses, and takes flags without a program name for those of `mongod`.
 """
 
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
-from psdb.cli.config_file import flag_value, implies_auth, settings_in
-from psdb.cli.config_reader import boolean
+from psdb.cli.config_file import flag_value
 from psdb.cli.messages import print_error
-from psdb.cli.server_options import DEFAULT_PORTS
 from psdb.launch import data_directory
-from psdb.mongod.command_line import with_two_dashes
+from psdb.mongod.command_line import CommandLine
+from psdb.mongod.link import PROGRAMS
 
 DATA: Final = Path("/data/db")
-CONFIG_DATA: Final = Path("/data/configdb")
-MONGOD_PORT: Final = 27017
+
+
+def with_program(arguments: list[str]) -> list[str]:
+    return arguments if arguments and not arguments[0].startswith("-") else ["mongod", *arguments]
 
 
 def as_psdb(arguments: list[str]) -> list[str]:
     """Return the command line to execute. Other programs' command lines are returned unchanged.
 
-    Raises ConfigError if the configuration file is unreadable.
+    Raises ConfigError if the configuration file is invalid.
     """
-    program = arguments[0] if arguments else "mongod"
-    if not program.startswith("-") and program not in ("mongod", "mongos"):
+    program, *flags = with_program(arguments)
+    if program not in PROGRAMS:
         return arguments
-    flags = with_two_dashes(arguments if program.startswith("-") else arguments[1:])
-    names = {flag.partition("=")[0] for flag in flags}
-    settings = settings_in(flags)
-    defaults = []
-    has_address = settings.get("net.bindIp") or settings.get("net.bindIpAll") is not None
-    if not has_address and not names & {"--bind_ip", "--bind_ip_all"}:
-        defaults.append("--bind_ip_all")
-    in_transition = "--transitionToAuth" in names or boolean(
-        settings.get("security.transitionToAuth", "false")
-    )
-    if implies_auth(flags) and not in_transition and "--auth" not in names:
-        defaults.append("--auth")
-    if program == "mongos" or "--configdb" in names or "sharding.configDB" in settings:
-        return ["psdb", "router", *defaults, *flags]
-    cluster_role = next(
-        (role for role in ("configsvr", "shardsvr") if f"--{role}" in names),
-        settings.get("sharding.clusterRole"),
-    )
-    dbpath = flag_value(flags, "--dbpath")
-    if dbpath is None:
-        dbpath = str(_default_dbpath(cluster_role, settings))
-        defaults += ["--dbpath", dbpath]
-    command = _subcommand(cluster_role, names, settings, Path(dbpath))
-    if command != "up" and "--port" not in names and "net.port" not in settings:
-        defaults += ["--port", str(DEFAULT_PORTS[command] if cluster_role else MONGOD_PORT)]
-    return ["psdb", command, *defaults, *flags]
+    line = CommandLine(program, flags)
+    command, *flags = server_arguments(line)
+    addresses = [] if line.has("--bind_ip", "--bind_ip_all") else ["--bind_ip_all"]
+    return ["psdb", command, *addresses, *flags]
 
 
-def _subcommand(cluster_role: Any, names: set[str], settings: dict[str, Any], dbpath: Path) -> str:
-    if cluster_role == "configsvr":
-        return "configsvr"
-    if cluster_role or "--replSet" in names:
-        return "shardsvr"
-    # PSDB 0.1 ran `psdb up --replset` for a set name in the file, and its volumes must still open.
-    if "replication.replSetName" in settings and not data_directory.contains(dbpath, "processes"):
-        return "shardsvr"
-    return "up"
-
-
-def _default_dbpath(cluster_role: Any, settings: dict[str, Any]) -> Path:
-    default = CONFIG_DATA if cluster_role == "configsvr" else DATA
-    preferred = Path(str(settings.get("storage.dbPath") or default))
+def server_arguments(line: CommandLine) -> list[str]:
+    """Return the arguments of `psdb` for the image's `mongod` or `mongos`."""
+    dbpath = Path(line.dbpath)
+    is_default = line.role != "router" and flag_value(line.flags, "--dbpath") is None
     # PSDB 0.1 always used /data/db. Starting empty elsewhere would look like data loss.
-    if not data_directory.has_data(preferred) and data_directory.has_data(DATA):
-        print_error(f"using the existing data in {DATA}, because {preferred} has none")
-        return DATA
-    return preferred
-
-
-def dbpath_of(arguments: list[str]) -> Path | None:
-    """Return the data directory of a `psdb` command line, or None for a router."""
-    if arguments[1:2] == ["router"]:
-        return None
-    is_server = len(arguments) > 1 and arguments[1] in DEFAULT_PORTS
-    configured = settings_in(arguments).get("storage.dbPath") if is_server else None
-    return Path(str(flag_value(arguments, "--dbpath") or configured or DATA))
+    if is_default and not data_directory.has_data(dbpath) and data_directory.has_data(DATA):
+        print_error(f"using the existing data in {DATA}, because {dbpath} has none")
+        dbpath = DATA
+    # PSDB 0.1 ran `psdb up --replset` for a set name in the file.
+    is_old_set = not flag_value(line.flags, "--replSet") and data_directory.contains(
+        dbpath, "processes"
+    )
+    command = line.role or ("shardsvr" if line.is_member and not is_old_set else "up")
+    return line.for_subcommand(command, str(dbpath))

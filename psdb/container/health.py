@@ -1,91 +1,68 @@
-"""The image's health check, run as `python -m psdb.container.health`.
+#!/usr/bin/env -S python3 -IS
+"""The image's health check, installed as `psdb-healthcheck [HOST:PORT]`.
 
-The check runs in a separate process that cannot see the server's command line. The entry point
-therefore records the matching `psdb ping` arguments in the file named by `PSDB_HEALTHCHECK_FILE`.
+It runs every few seconds, and imports would be most of its CPU time. It is therefore a single file
+that needs neither PSDB nor `site`.
+
+Without an argument it reads the file that `PSDB_HEALTHCHECK_FILE` names. That holds the address,
+and with TLS also a certificate's path and password, separated by NUL. It is empty during
+initialization.
 """
 
-from __future__ import annotations
-
-import json
 import os
 import socket
-import struct
 import sys
-from pathlib import Path
-from typing import TYPE_CHECKING, Final
 
-if TYPE_CHECKING:
-    import argparse
-
-_VARIABLE: Final = "PSDB_HEALTHCHECK_FILE"
-_PING: Final = b"\x10ping\0\1\0\0\0\2$db\0\6\0\0\0admin\0\0"
-_OK: Final = b"\1ok\0" + struct.pack("<d", 1)
-_TIMEOUT_SECONDS: Final = 5
+VARIABLE = "PSDB_HEALTHCHECK_FILE"
+_COMMAND = b"\x1e\0\0\0\x10ping\0\1\0\0\0\2$db\0\6\0\0\0admin\0\0"
+_HEADER = (21 + len(_COMMAND), 1, 0, 2013, 0)  # length, request id, response to, OP_MSG, flags
+_OK = b"\1ok\0\0\0\0\0\0\0\xf0\x3f"
+_TIMEOUT_SECONDS = 5
 
 
-def record(options: argparse.Namespace | None) -> None:
-    """Record how to reach the server. None makes the check fail during initialization."""
-    from psdb.cli.messages import print_error
-
-    if not os.environ.get(_VARIABLE):
-        return
-    path = Path(os.environ[_VARIABLE])
-    try:
-        path.unlink(missing_ok=True)
-        path.touch(mode=0o600, exist_ok=False)  # it may contain the password of a private key
-        path.write_text(json.dumps(options and _ping_arguments(options)), encoding="utf-8")
-    except OSError as error:
-        print_error(f"cannot write {path}; the health check will use its defaults: {error}")
-
-
-def _ping_arguments(options: argparse.Namespace) -> list[str]:
-    host = options.bind_ip.split(",")[0].strip()
-    if options.bind_ip_all or host == "0.0.0.0":  # noqa: S104 -- a comparison
-        host = "127.0.0.1"
-    arguments = [f"[{host}]:{options.port}" if ":" in host else f"{host}:{options.port}"]
-    tls = options.tls
-    if tls is None or tls.mode != "requireTLS":
-        return arguments
-    # The ping carries no secrets, and certificates are rarely issued for a loopback address.
-    arguments += ["--tls", "--tlsAllowInvalidCertificates"]
-    if not tls.without_certificates:
-        file = tls.cluster_file or tls.certificate_key_file
-        password = tls.cluster_password if tls.cluster_file else tls.password
-        arguments.append(f"--tlsCertificateKeyFile={Path(file).absolute()}")
-        if password:
-            arguments.append(f"--tlsCertificateKeyFilePassword={password}")
-    return arguments
-
-
-def check() -> int:
+def check(arguments: list[str]) -> int:
     """Ping the container's server and return the exit code."""
+    address, *credentials = arguments or _recorded()
     try:
-        arguments = json.loads(Path(os.environ[_VARIABLE]).read_text(encoding="utf-8"))
+        if _OK in _ping(address, credentials):
+            return 0
+        problem = "the ping failed"
+    except (OSError, ValueError) as error:
+        problem = f"{address}: {error}" if address else "the data directory is being initialized"
+    sys.stderr.write(f"psdb: {problem}\n")
+    return 1
+
+
+def _recorded() -> list[str]:
+    try:
+        with open(os.environ[VARIABLE], encoding="utf-8") as file:  # noqa: PTH123
+            return file.read().split("\0")
     except (KeyError, FileNotFoundError):  # the entry point was bypassed
-        arguments = []
-    except ValueError:  # the entry point is writing the file
-        arguments = None
-    if arguments is None:
-        sys.stderr.write("psdb: the data directory is being initialized\n")
-        return 1
-    if len(arguments) == 1 and _answers(arguments[0]):
-        return 0
-    from psdb.cli import main as psdb
-
-    return psdb(["ping", *arguments])
+        return ["127.0.0.1:27017"]
 
 
-def _answers(address: str) -> bool:
-    """Ping without TLS. Importing `psdb ping` would take most of the check's CPU time."""
+def _ping(address: str, credentials: list[str]) -> bytes:
     host, _, port = address.rpartition(":")
-    request = struct.pack("<iiiiIBi", 25 + len(_PING), 1, 0, 2013, 0, 0, 4 + len(_PING)) + _PING
-    try:
-        with socket.create_connection((host.strip("[]"), int(port)), _TIMEOUT_SECONDS) as server:
-            server.sendall(request)
-            return _OK in server.recv(4096)
-    except OSError:
-        return False
+    # A host given as bytes does not load the IDNA codec.
+    target = (host.strip("[]").encode(), int(port))
+    server = socket.create_connection(target, _TIMEOUT_SECONDS)  # type: ignore[arg-type]
+    with _with_tls(server, *credentials) if credentials else server as connection:
+        header = b"".join(field.to_bytes(4, "little") for field in _HEADER)
+        connection.sendall(header + b"\0" + _COMMAND)
+        with connection.makefile("rb") as reply:
+            return reply.read(max(0, int.from_bytes(reply.read(4), "little") - 4))
+
+
+def _with_tls(server: socket.socket, certificate: str, password: str) -> socket.socket:
+    import ssl  # only here, because it doubles the check's CPU time
+
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    # The ping carries no secrets, and certificates are rarely issued for a loopback address.
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    if certificate:
+        context.load_cert_chain(certificate, password=password)
+    return context.wrap_socket(server)
 
 
 if __name__ == "__main__":
-    sys.exit(check())
+    sys.exit(check(sys.argv[1:]))

@@ -8,27 +8,34 @@ from __future__ import annotations
 
 import argparse
 import json
+import math
 import os
 import subprocess
 import sys
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
-from queue import SimpleQueue
-from threading import Thread
+from threading import Event, Thread
 from typing import Final
 from urllib.parse import quote, urlsplit
+
+from pymongo import MongoClient
+from pymongo.errors import PyMongoError
 
 from psdb.cli import tls_options
 from psdb.cli.config_file import flag_value
 from psdb.cli.exit_codes import EXIT_FAILED
 from psdb.cli.messages import error_summary, print_error, print_line
+from psdb.cli.options import shape_of
 from psdb.cli.server_options import DEFAULT_PORTS, STORAGE_FLAGS
-from psdb.container.command_lines import MONGOD_PORT
-from psdb.launch import first_user
+from psdb.launch import activity, first_user
+from psdb.launch.activity import Patience
 from psdb.launch.child_arguments import tuning_flags, value_flags
+from psdb.mongod.command_line import MONGOD_PORT
 from psdb_store.files import seed_marker
 
+SECONDS_MAX: Final = 120.0
+"""How long the temporary server may start or stop without showing progress."""
 _READY: Final = "PSDB is ready: "
 _WAITING_FOR_CONNECTIONS: Final = 23016
 
@@ -40,22 +47,19 @@ def initialize(
     scripts: list[Path],
 ) -> int:
     """Create the root user and run the scripts in order. Return an exit code."""
-    from pymongo.errors import PyMongoError
-
     # An uninitiated member accepts no writes, so the user is created on a standalone server.
     # Without a user, MongoDB's image keeps the --replSet flag, and scripts call `rs.initiate()`.
     replica_set = None if root else flag_value(arguments, "--replSet")
     command = [sys.executable, "-P", "-m", "psdb", *_temporary_server(options, replica_set)]
     environment = first_user.without_variables(os.environ)
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment) as server:  # noqa: S603
-        uris: SimpleQueue[str] = SimpleQueue()
-        forwarder = Thread(target=_forward_output, args=(server.stdout, options.command, uris))
-        forwarder.start()
+        # A supervisor has its own time limits, and its servers do not log to its output.
+        is_supervisor = options.command == "up" and not shape_of(options).is_one_process
+        watcher = _Watcher(server, options.command, math.inf if is_supervisor else SECONDS_MAX)
         try:
-            uri = uris.get()
-            if not uri:
-                return server.wait() or EXIT_FAILED
-            _populate(uri, root, scripts, environment)
+            if not watcher.wait(watcher.started, "startup") or not watcher.uri:
+                return max(server.wait(), EXIT_FAILED)
+            _populate(watcher.uri, root, scripts, environment)
         except (OSError, PyMongoError, subprocess.CalledProcessError) as error:
             print_error(
                 f"{error_summary(error)}\nInitialization is incomplete: "
@@ -64,10 +68,12 @@ def initialize(
             return EXIT_FAILED
         finally:
             server.terminate()
-            forwarder.join()
+            watcher.wait(watcher.ended, "shutdown")
+    if server.returncode:
+        return max(server.returncode, EXIT_FAILED)
     if getattr(options, "replSet", "") and replica_set is None:
         (Path(options.dbpath) / seed_marker.NAME).write_bytes(seed_marker.CONTENT)
-    return server.returncode
+    return 0
 
 
 def _temporary_server(options: argparse.Namespace, replica_set: str | None) -> list[str]:
@@ -85,26 +91,54 @@ def _temporary_server(options: argparse.Namespace, replica_set: str | None) -> l
     return arguments if replica_set is None else [*arguments, "--replSet", replica_set]
 
 
-def _forward_output(output: Iterable[str], command: str, uris: SimpleQueue[str]) -> None:
-    """Copy a server's output to stdout. Queue its URI when it is ready, and "" when it exits."""
-    for line in output:
-        sys.stdout.write(line)
-        sys.stdout.flush()
-        if line.startswith(_READY):
-            uris.put(line.removeprefix(_READY).strip())
-        elif command != "up":
+class _Watcher:
+    """Copies the temporary server's output to stdout, and follows its progress.
+
+    Attributes:
+        started: Set when the server is ready at `uri`, or has exited.
+    """
+
+    def __init__(self, server: subprocess.Popen[str], command: str, seconds: float) -> None:
+        self._server, self._command = server, command
+        self._patience = Patience([], seconds)
+        self.uri = ""
+        self.started, self.ended = Event(), Event()
+        Thread(target=self._forward, args=(server.stdout,), daemon=True).start()
+
+    def wait(self, event: Event, phase: str) -> bool:
+        """Wait for an event. Kill the server and return False if it stops making progress."""
+        self._patience.renew()
+        while not event.wait(activity.INTERVAL_SECONDS):
+            if self._patience.has_run_out():
+                print_error(f"the temporary server makes no progress in its {phase}; killing it")
+                self._server.kill()
+                return False
+        return True
+
+    def _forward(self, output: Iterable[str]) -> None:
+        for line in output:
+            sys.stdout.write(line)
+            sys.stdout.flush()
+            if line.startswith(_READY):
+                self._set_ready(line.removeprefix(_READY).strip())
             with suppress(LookupError, TypeError, ValueError):
                 entry = json.loads(line)
-                if entry["id"] == _WAITING_FOR_CONNECTIONS:
-                    uris.put(f"mongodb://127.0.0.1:{entry['attr']['port']}/?directConnection=true")
-    uris.put("")
+                if entry["id"] == activity.LINE_ID:
+                    self._patience.renew()
+                elif entry["id"] == _WAITING_FOR_CONNECTIONS and self._command != "up":
+                    port = entry["attr"]["port"]
+                    self._set_ready(f"mongodb://127.0.0.1:{port}/?directConnection=true")
+        self.started.set()
+        self.ended.set()
+
+    def _set_ready(self, uri: str) -> None:
+        self.uri = uri
+        self.started.set()
 
 
 def _populate(
     uri: str, root: tuple[str, str] | None, scripts: list[Path], environment: dict[str, str]
 ) -> None:
-    from pymongo import MongoClient
-
     environment = dict(environment)
     db = environment["MONGO_INITDB_DATABASE"] = environment.get("MONGO_INITDB_DATABASE") or "test"
     if root is not None:

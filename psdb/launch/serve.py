@@ -71,11 +71,12 @@ def serve(
     host: Host | None = None,
     *,
     is_checked: bool = False,
+    on_ready: Callable[[], None] = lambda: None,
 ) -> int:
     """Run a server until it receives a stop signal or `shutdown`, and return the exit code.
 
-    A `host` takes the place of the ready message and the dashboard. `is_checked` means that the
-    caller has found the data directory to be whole.
+    A `host` takes the place of the ready message and the dashboard, and of `on_ready`. `is_checked`
+    means that the caller has found the data directory to be whole.
     """
     if getattr(options, "dbpath", None):
         options.dbpath = str(Path(options.dbpath).absolute())
@@ -113,7 +114,7 @@ def serve(
                 document,
                 _for_tests(world, options),
                 log,
-                host or partial(_host, options, stdout),
+                host or partial(_host, options, stdout, on_ready),
             )
         )
     except (KeyFileError, TlsError, _TestFileError) as error:
@@ -262,6 +263,7 @@ def _keeping_roster(options: argparse.Namespace) -> AbstractContextManager[None]
 async def _host(
     options: argparse.Namespace,
     stdout: Output | None,
+    on_ready: Callable[[], None],
     front: Node,
     port: int,
     stopped: asyncio.Event,
@@ -270,6 +272,9 @@ async def _host(
         tls = front.world.tls
         suffix = "" if tls is None or tls.accepts_plaintext else "/?tls=true"
         stdout.write(f"PSDB is ready: mongodb://127.0.0.1:{port}{suffix}")
+        if options.fork:
+            stdout.flush()
+    on_ready()
     await dashboard.serve_until(stopped, options, f"127.0.0.1:{port}")
 
 
@@ -347,6 +352,7 @@ async def _trim_memory(world: World) -> None:
 def _open_log(options: argparse.Namespace, stdout: Output | None) -> RealLog:
     """Open the log: JSON for a file or pipe, human-readable lines for a terminal."""
     is_terminal = not options.logpath and stdout is not None and sys.stdout.isatty()
+    Output.renames = options.logRotate != "reopen" and not options.syslog
     return RealLog(
         RealClock(),
         Output.to_file(options.logpath) if options.logpath else stdout,

@@ -13,6 +13,7 @@ from typing import Final, TypeVar
 from msgspec import Struct, field
 
 from psdb.cli.options import parse
+from psdb.launch.activity import INTERVAL_SECONDS, Patience
 from psdb.launch.child_arguments import command_line
 from psdb.launch.cluster_setup import BootstrapTimeoutError, ClusterBootstrap
 from psdb.launch.fork_server import Child, Launcher
@@ -139,6 +140,7 @@ class Deployment:
         self.layout.write(world.secrets)
         self._options.keyFile = str(self.layout.key_file)
         await self._spawn(process for process in self.layout.processes if process.role != "router")
+        patience = Patience(map(self.layout.log, self.layout.processes), START_SECONDS_MAX)
         routers: list[asyncio.Task[None]] = []
         bootstrap = ClusterBootstrap(
             self._network,
@@ -148,6 +150,7 @@ class Deployment:
                 asyncio.ensure_future(self._spawn(self.layout.of_role("router")))
             ),
             poll_seconds=POLL_SECONDS,
+            is_progressing=lambda: not patience.has_run_out(),
         )
         forming = asyncio.ensure_future(bootstrap.form())
         watching = [
@@ -225,15 +228,16 @@ class Deployment:
             await self._running[address].wait()
 
     async def shut_down(self, address: str) -> None:
-        """Shut a process down cleanly, and kill it if that takes too long."""
+        """Shut a process down cleanly, and kill it if its shutdown makes no progress."""
         if self.is_running(address):
+            patience = Patience([self.layout.log(self.processes[address])], STOP_SECONDS_MAX)
             self._running[address].resume()
             self._running[address].terminate()
-            try:
-                async with asyncio.timeout(STOP_SECONDS_MAX):
-                    await self._running[address].wait()
-            except TimeoutError:
-                await self.kill([address])
+            while self.is_running(address) and not patience.has_run_out():
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(INTERVAL_SECONDS):
+                        await self._running[address].wait()
+            await self.kill([address])
 
     async def start_members(self, addresses: Iterable[str]) -> None:
         """Start each of the processes that is not running, and wait until it accepts commands."""
@@ -241,11 +245,15 @@ class Deployment:
         for address in wanted:
             if address in self._pools:
                 self._pools[address].clear()
+        logs = [self.layout.log(self.processes[address]) for address in wanted]
         await self._spawn(self.processes[address] for address in wanted)
         for address in wanted:
             process = self.processes[address]
             await self.wait_until(
-                f"{process.name} accepts commands", partial(self._is_ready, address)
+                f"{process.name} accepts commands",
+                partial(self._is_ready, address),
+                START_SECONDS_MAX,
+                logs,
             )
 
     async def _is_ready(self, address: str) -> bool:
@@ -275,22 +283,27 @@ class Deployment:
         condition: str,
         probe: Callable[[], Awaitable[T | None]],
         seconds: float = START_SECONDS_MAX,
+        logs: Iterable[Path] = (),
     ) -> T:
-        """Poll until `probe` returns a true value. Raises DeploymentError after `seconds`."""
-        reason = ""
-        try:
-            async with asyncio.timeout(seconds):
-                while True:
-                    try:
-                        if answer := await probe():
-                            return answer
-                    except MongoError as error:
-                        reason = f": {error}"
-                    await asyncio.sleep(POLL_SECONDS)
-        except TimeoutError:
-            raise DeploymentError(
-                f"timed out after {seconds:g} s waiting until {condition}{reason}"
-            ) from None
+        """Poll until `probe` returns a true value.
+
+        Raises DeploymentError after `seconds` in which none of the `logs` reports progress.
+        """
+        reason, patience = "", Patience(logs, seconds)
+        while True:
+            try:
+                async with asyncio.timeout(seconds):
+                    if answer := await probe():
+                        return answer
+            except MongoError as error:
+                reason = f": {error}"
+            except TimeoutError:
+                pass
+            if patience.has_run_out():
+                raise DeploymentError(
+                    f"timed out after {seconds:g} s waiting until {condition}{reason}"
+                )
+            await asyncio.sleep(POLL_SECONDS)
 
     # -- replica sets ----------------------------------------------------------------------------
 

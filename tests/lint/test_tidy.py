@@ -49,9 +49,9 @@ PROCESS = {
     "psdb/container/health.py",
     "psdb/container/initdb.py",
     "psdb/container/user.py",
-    "psdb/mongod/daemon.py",
-    "psdb/mongod/program.py",
-    "psdb/mongod/system_log.py",
+    "psdb/launch/daemon.py",
+    "psdb/container/health_settings.py",
+    "psdb/launch/system_log.py",
     "psdb/tools/ping.py",
     "psdb/launch/serve.py",
     "psdb/launch/spawner.py",
@@ -91,7 +91,7 @@ CLIENTS = (
     {
         "psdb/cli/progress.py",
         "psdb/launch/activity.py",
-        "psdb/mongod/daemon.py",
+        "psdb/launch/daemon.py",
         "psdb/tools/status.py",
     }
     | DASHBOARD
@@ -109,7 +109,7 @@ BANNED_CALLS = {
     "datetime.utcnow": set(),
     "eval": set(),
     "exec": set(),
-    "open": REAL_WORLD,
+    "open": REAL_WORLD | {"psdb/container/health.py"},
     "print": set(),
     "random.random": set(),
     "time.monotonic": REAL_WORLD | CLIENTS,
@@ -163,7 +163,7 @@ BANNED_IMPORTS = {
         | EMBEDDED
         | DASHBOARD
         | SYNC
-        | {"psdb/container/initdb.py", "psdb/launch/activity.py", "psdb/mongod/system_log.py"}
+        | {"psdb/container/initdb.py", "psdb/launch/activity.py", "psdb/launch/system_log.py"}
     ),
     "time": REAL_WORLD | NOTATION | CLIENTS | SCRIPTS,
     "uuid": set(),

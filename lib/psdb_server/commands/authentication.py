@@ -67,6 +67,14 @@ async def _begin(
     name = Name(db, scram.user_of(payload))
     document = None if db == EXTERNAL else await node.accounts.document(name)
     stored = None if document is None else document["credentials"].get(mechanism.name)
+    if stored is None and document is not None:
+        # A driver guesses SCRAM-SHA-256 in its `hello`. A challenge would make it skip the first
+        # step of the mechanism that the user does have.
+        raise MongoError(
+            Code.MECHANISM_UNAVAILABLE,
+            f"Unable to use {mechanism.name} based authentication for user without any "
+            f"{mechanism.name} credentials registered",
+        )
     if stored is None:
         iterations = node.parameters[mechanism.parameter]
         stored = scram.mock_credentials(mechanism, name.identifier, node.login_secret, iterations)

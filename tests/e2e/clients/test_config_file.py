@@ -58,14 +58,19 @@ def test_flags_win_over_the_file(tmp_path: Path) -> None:
         ["up", "--port", "2", f"--config={path}", "--setParameter", "ttlMonitorSleepSecs=6"]
     )
     assert (options.port, options.parameters) == (2, {"ttlMonitorSleepSecs": "6"})
-    assert expanded(["ping", "--config", path]) == ["ping", "--config", path]
+    assert expanded(["ping", "--config", path]).flags == ["ping", "--config", path]
 
 
 @pytest.mark.parametrize(
     ("text", "named"),
     [
         ("net: {tls: {FIPSMode: true}}", "net.tls.FIPSMode"),
-        ("processManagement: {fork: true}", "processManagement.fork"),
+        ("processManagement: {fork: maybe}", "processManagement.fork"),
+        ("systemLog.component.query.verbosity: 6", "query.verbosity"),
+        ("security.clusterIpSourceAllowlist: [10.0.0.0/8]", "cannot enforce"),
+        ("auth=true\nauth=false", "duplicate key: auth"),
+        ("port=1\nauth", "line 2"),
+        ("port=1\nauht=true", "auht"),
         ("sharding: {clusterRole: configsvr}", "sharding.clusterRole"),
         ("systemLog: {verbosity: 9}", "systemLog.verbosity"),
         ("net: {port: [1]}", "net.port"),

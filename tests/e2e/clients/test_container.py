@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-import tempfile
 from pathlib import Path
 from typing import Any
 
@@ -109,11 +108,12 @@ def test_bare_flags_go_to_psdb_and_other_programs_run_unchanged() -> None:
 
 
 @pytest.mark.parametrize(("typed", "command"), [
-    ("--replSet rs0", "psdb shardsvr --bind_ip_all --dbpath /data/db --port 27017 --replSet rs0"),
+    ("--replSet rs0",
+     "psdb shardsvr --bind_ip_all --dbpath /data/db --noClusterRole --port 27017 --replSet rs0"),
     ("mongod --replSet=rs0 --bind_ip_all --port 5",
-     "psdb shardsvr --dbpath /data/db --replSet=rs0 --bind_ip_all --port 5"),
+     "psdb shardsvr --dbpath /data/db --noClusterRole --replSet=rs0 --bind_ip_all --port 5"),
     ("--configsvr --replSet c --dbpath /x",
-     "psdb configsvr --bind_ip_all --port 27019 --configsvr --replSet c --dbpath /x"),
+     "psdb configsvr --bind_ip_all --configsvr --replSet c --dbpath /x"),
     ("mongos --configdb c/h:1", "psdb router --bind_ip_all --configdb c/h:1"),
     ("mongod --auth", "psdb up --bind_ip_all --dbpath /data/db --auth"),
     ("", "psdb up --bind_ip_all --dbpath /data/db"), ("bash -c true", "bash -c true"),
@@ -124,19 +124,3 @@ def test_flags_select_the_subcommand(typed: str, command: str) -> None:
     assert found == command.split()
     if found[0] == "psdb":
         parse(found[1:])
-
-
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can change ownership")
-def test_a_directory_owned_by_root_is_chowned() -> None:
-    with tempfile.TemporaryDirectory(dir="/tmp") as name:
-        directory = Path(name) / "db"
-        Path(name).chmod(0o755)
-        directory.mkdir(mode=0o700)
-        (directory / "old").write_text("x", encoding="utf-8")
-        script = (
-            "import os, pathlib, psdb.container.user as user;"
-            f"directory = pathlib.Path({str(directory)!r}); user.become('nobody', directory);"
-            "(directory / 'new').write_text((directory / 'old').read_text()); print(os.getuid())"
-        )
-        done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True)
-        assert done.stdout.strip() == str((directory / "new").stat().st_uid) != "0", done.stderr

@@ -13,8 +13,8 @@ from pymongo import MongoClient
 from pymongo.errors import OperationFailure
 
 from psdb.cli.options import parse
-from psdb.container import command_lines, health
-from psdb.container.command_lines import as_psdb, dbpath_of
+from psdb.container import command_lines, health, health_settings
+from psdb.container.command_lines import as_psdb
 from psdb.container.entrypoint import main
 from psdb.launch.key_file import write_key
 from support.certificates import Authority
@@ -172,7 +172,6 @@ def test_the_configuration_file_overrides_the_defaults(
     arguments = as_psdb(["--config", str(tmp_path / "mongod.conf")])
     options = parse(arguments[1:])
     assert (options.command, options.bind_ip_all, options.dbpath, options.port) == expected
-    assert dbpath_of(arguments) == Path(options.dbpath)
 
 
 def test_volumes_of_earlier_releases_still_open(
@@ -180,12 +179,16 @@ def test_volumes_of_earlier_releases_still_open(
 ) -> None:
     old, new = tmp_path / "db", tmp_path / "configdb"
     monkeypatch.setattr(command_lines, "DATA", old)
-    monkeypatch.setattr(command_lines, "CONFIG_DATA", new)
-    assert dbpath_of(as_psdb(["--configsvr"])) == new
+    (tmp_path / "conf").write_text(f"storage.dbPath: {new}", encoding="utf-8")
+
+    def dbpath() -> Path:
+        return Path(parse(as_psdb(["--configsvr", "-f", str(tmp_path / "conf")])[1:]).dbpath)
+
+    assert dbpath() == new
     (old / "journal").mkdir(parents=True)
-    assert dbpath_of(as_psdb(["--configsvr"])) == old
+    assert dbpath() == old
     (new / "journal").mkdir(parents=True)
-    assert dbpath_of(as_psdb(["--configsvr"])) == new
+    assert dbpath() == new
     (old / "cluster.json").touch()
     (tmp_path / "conf").write_text("replication: {replSetName: rs0}", encoding="utf-8")
     assert as_psdb(["-f", str(tmp_path / "conf")])[1] == "up"
@@ -204,19 +207,18 @@ def test_the_health_check_follows_port_and_tls(
     assert health_check() == 1
     with server:
         assert health_check() == 0
-        health.record(None)
+        health_settings.record(None)
         assert health_check() == 1
 
 
-def test_the_health_check_imports_no_server_code(
+def test_the_health_check_needs_only_the_standard_library(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PSDB_HEALTHCHECK_FILE", str(tmp_path / "health.json"))
-    program = "import sys, psdb.container.health as h; print(h.check(), 'psdb.cli' in sys.modules)"
-    with container(tmp_path / "data"):
-        assert subprocess.check_output([sys.executable, "-c", program], text=True) == "0 False\n"
+    with container(tmp_path / "data") as server:
+        assert health_check() == health_check(f"localhost:{server.port}") == 0
     assert health_check() == 1
 
 
-def health_check() -> int:
-    return subprocess.run([sys.executable, "-m", "psdb.container.health"], check=False).returncode
+def health_check(*arguments: str) -> int:
+    return subprocess.run([sys.executable, "-IS", health.__file__, *arguments]).returncode

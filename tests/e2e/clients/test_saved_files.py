@@ -10,8 +10,8 @@ def test_a_configuration_that_was_pasted_from_a_page(tmp_path, encoding):
     clean, pasted = tmp_path / "clean.conf", tmp_path / "pasted.conf"
     clean.write_text("net:\n  port: 1234\n")
     pasted.write_text("net:\xa0\r\n\xa0\xa0port:\xa01234\r\n", encoding)
-    flags = config_file.flags_of(str(pasted), "shardsvr")
-    assert flags == config_file.flags_of(str(clean), "shardsvr") != []
+    flags = config_file.translate(["-f", str(pasted)]).flags
+    assert flags == config_file.translate(["-f", str(clean)]).flags != []
 
 
 def test_a_title_above_one_column_is_reported(tmp_path, server, capsys):

@@ -21,6 +21,8 @@ from typing import Any, Self
 
 import yaml
 
+from psdb.container import health
+
 ROOT = Path(__file__).resolve().parents[3]
 ETC_NETNS = Path("/etc/netns")
 
@@ -91,7 +93,7 @@ class Service:
         ip("addr", "add", f"{self.address}/24", "dev", "eth0", inside=self.namespace)
         ip("link", "set", "eth0", "up", inside=self.namespace)
 
-    def _inside(self, command: list[str]) -> list[str]:
+    def inside(self, command: list[str]) -> list[str]:
         """Return the command line that runs a command as in the service's container."""
         script = 'mount --bind "$0" /data/db && exec "$@"'
         return [
@@ -109,6 +111,16 @@ class Service:
         ]
 
     @property
+    def command(self) -> list[str]:
+        return self.spec["command"]
+
+    @property
+    def health_check(self) -> list[str]:
+        kind, program, *arguments = self.spec["healthcheck"]["test"]
+        assert kind == "CMD"
+        return [health.__file__ if program == "psdb-healthcheck" else program, *arguments]
+
+    @property
     def _environment(self) -> dict[str, str]:
         declared = self.spec.get("environment", {})
         if isinstance(declared, list):
@@ -120,7 +132,7 @@ class Service:
         """Run the service's command."""
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
-                self._inside(self.spec["command"]),
+                self.inside(self.command),
                 stdout=log,
                 stderr=log,
                 env=self._environment,
@@ -129,10 +141,8 @@ class Service:
 
     def healthy(self) -> bool:
         """Run the health check once."""
-        kind, *command = self.spec["healthcheck"]["test"]
-        assert kind == "CMD"
         run = subprocess.run(
-            self._inside(command), env=self._environment, capture_output=True, timeout=30
+            self.inside(self.health_check), env=self._environment, capture_output=True, timeout=30
         )
         return run.returncode == 0
 
@@ -203,6 +213,8 @@ class Service:
 class Network:
     """The Compose network and its services, as a context manager that cleans up on exit."""
 
+    service_class = Service
+
     def __init__(self, directory: Path, services: dict[str, dict[str, Any]]) -> None:
         self.directory = directory
         self.number = os.getpid() % 250
@@ -215,7 +227,7 @@ class Network:
 
     def declare(self, name: str, spec: dict[str, Any]) -> Service:
         """Add a service (as a second compose file does)."""
-        service = Service(self, name, spec, len(self.services))
+        service = self.service_class(self, name, spec, len(self.services))
         self.services[name] = service
         return service
 

@@ -41,7 +41,7 @@ def test_every_service_has_a_valid_command() -> None:
             assert service["healthcheck"] == {"disable": True}
             assert name in waited_for
             continue
-        assert service["healthcheck"]["test"][:3] == ["CMD", "psdb", "ping"], name
+        assert ("--ready" in service["healthcheck"]["test"]) == name.startswith("router")
         if "--dbpath" in arguments:
             assert service["volumes"] == [f"{name}:/data/db"]
             assert arguments[arguments.index("--dbpath") + 1] == "/data/db"

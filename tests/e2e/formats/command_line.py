@@ -123,10 +123,10 @@ def accepts_file(role: str, name: str, value: Any, directory: str) -> bool:
 
 def files() -> Iterator[list[Any]]:
     """Yield the role, option and value of each valid configuration file setting."""
-    from psdb.cli.config_file import OPTIONS
+    from psdb.cli.mongodb_options import BY_SETTING
 
     with tempfile.TemporaryDirectory() as directory:
-        for name in OPTIONS:
+        for name in BY_SETTING:
             settings = ("text",) if accepts_file("up", name, "text", directory) else SETTINGS
             for value in settings:
                 for role in ROLES:

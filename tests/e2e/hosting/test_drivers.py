@@ -76,6 +76,14 @@ def test_the_commands_that_old_drivers_send_as_op_query(server):
         assert op_query(server, "admin", {name: 1})["code"] == 352
 
 
+@pytest.mark.parametrize("mechanism", ["SCRAM-SHA-1", "SCRAM-SHA-256"])
+def test_a_user_with_one_mechanism_logs_in_without_naming_it(server, mechanism):
+    with MongoClient(server.uri, username="root", password="secret") as client:
+        client.app.command("createUser", mechanism, pwd="p", roles=["read"], mechanisms=[mechanism])
+    with MongoClient(server.uri, username=mechanism, password="p", authSource="app") as client:
+        assert client.app.missing.find_one() is None
+
+
 def test_the_last_step_of_a_login_may_repeat_the_signature(server, monkeypatch):
     """Version 4.2 and earlier of the Java driver send it instead of an empty payload."""
     command = Connection.command

@@ -15,12 +15,14 @@ from typing import Any
 import pytest
 from pymongo import MongoClient
 
-from psdb.mongod.command_line import parse_process_flags, server_options
+from psdb.cli.options import parse
+from psdb.mongod.command_line import CommandLine, as_psdb
 from psdb.mongod.link import write_launchers
 from psdb.mongod.program import main
 from psdb_base.limits import MONGODB_VERSION
 from support.errors import code_of
 from support.forking import run_psdb
+from support.servers import Server
 from support.waiting import wait_until
 
 
@@ -53,8 +55,7 @@ def started(*command: object) -> Iterator[tuple[MongoClient[Any], dict[int, Any]
 
 
 def options_of(program: str, *arguments: str) -> Any:
-    process, flags = parse_process_flags(program, list(arguments))
-    return server_options(program, flags, ipv6=process.ipv6)
+    return parse(as_psdb(CommandLine(program, list(arguments))))
 
 
 @pytest.mark.slow
@@ -114,9 +115,8 @@ def test_flags_override_the_configuration_file(tmp_path: Path) -> None:
         "replication: {replSetName: a}\n"
         "sharding: {clusterRole: configsvr}\n"
     )
-    process, _ = parse_process_flags("mongod", ["-f", str(file)])
-    assert (process.fork, process.pidfilepath, process.logappend) == (True, "/run/pid", False)
     options = options_of("mongod", "--port", "2", "--config", str(file))
+    assert (options.fork, options.pidfilepath, options.rotates_log) == (True, "/run/pid", True)
     assert (options.command, options.port, options.logpath) == ("configsvr", 2, "/log")
 
 
@@ -145,19 +145,20 @@ def test_storage_engine_tuning_is_accepted_with_a_notice(
 )
 def test_other_flags_are_rejected_by_name(flags: str, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as caught:
-        options_of("mongod", *flags.split())
+        main("mongod", flags.split())
     assert caught.value.code == 2
     assert flags.split(maxsplit=1)[0] in capsys.readouterr().err
 
 
-def test_a_missing_dbpath_and_one_of_mongodb_are_refused(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    assert main("mongod", ["--port=0", "--dbpath", str(tmp_path / "missing")]) == 100
-    assert "NonExistentPath" in capsys.readouterr().err
-    (tmp_path / "WiredTiger").touch()
-    assert main("mongod", ["--port=0", "--dbpath", str(tmp_path)]) == 100
-    assert "contains MongoDB's data files" in capsys.readouterr().err
+@pytest.mark.slow
+def test_a_missing_dbpath_and_one_of_mongodb_are_refused(mongod: Path, tmp_path: Path) -> None:
+    done = run(mongod, "--port=0", "--dbpath", tmp_path / "missing")
+    assert (done.returncode, "NonExistentPath" in done.stderr) == (100, True)
+    (tmp_path / "storage.bson").touch()
+    for flag in ("--port=0", "--repair"):
+        done = run(mongod, flag, "--dbpath", tmp_path)
+        assert (done.returncode, "mongodump --out dump" in done.stderr) == (100, True)
+    assert {path.name for path in tmp_path.iterdir()} == {mongod.parent.name, "storage.bson"}
 
 
 @pytest.mark.slow
@@ -232,9 +233,8 @@ def test_testserver_provides_the_launcher() -> None:
 
 
 def test_long_options_with_one_dash() -> None:
-    process, _ = parse_process_flags("mongod", ["-pidfilepath", "/run/pid", "-vv"])
     options = options_of("mongod", "-port=5", "-vv", "-auth", "-setParameter", "honorSystemUmask=1")
-    assert process.pidfilepath == "/run/pid"
+    assert options_of("mongod", "-pidfilepath", "/run/pid").pidfilepath == "/run/pid"
     assert (options.port, options.verbose, options.auth, options.parameters) == (5, 2, True, {})
 
 
@@ -274,3 +274,22 @@ def test_syslog(tmp_path: Path) -> None:
 def test_the_image_reports_the_version() -> None:
     done = run(sys.executable, "-m", "psdb.container", "mongod", "--version")
     assert done.stdout.startswith(f"db version v{MONGODB_VERSION}\n")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("module", ["psdb.mongod", "psdb.container"])
+def test_repair(tmp_path: Path, module: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=":")
+    data = tmp_path / "data"
+    data.mkdir()
+    repair = (sys.executable, "-m", module, "mongod", "--dbpath", data, "--repair")
+    assert run(*repair).returncode == 0
+    server = Server(["shardsvr" if module == "psdb.mongod" else "up", "--dbpath", str(data)], data)
+    with server, MongoClient[Any](server.uri) as client:
+        client.shop.items.insert_many({"_id": n} for n in range(10))
+        assert run(*repair).returncode == 100
+    (data if module == "psdb.mongod" else data / "shard0").joinpath("manifest.json").write_text("{")
+    assert run_psdb("repair", "--dry-run", "--dbpath", str(data)).returncode == 1
+    assert run(*repair).returncode == 0
+    with server, MongoClient[Any](server.uri) as client:
+        assert client.shop.items.count_documents({}) == 10

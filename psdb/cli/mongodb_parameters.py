@@ -1,0 +1,95 @@
+"""MongoDB's server parameters that PSDB does not implement, in families.
+
+`psdb_server.parameter_table` has the implemented ones. No pattern here matches one of those that
+can be set at startup.
+"""
+
+from __future__ import annotations
+
+from fnmatch import fnmatchcase
+from typing import Final
+
+WITHOUT_EFFECT: Final = {
+    "PSDB does not use WiredTiger": """
+        wiredTiger* spillWiredTiger* spillTable* storageEngine* throughputProbing* executionControl*
+        cachePressure* CachePressure* temporarilyUnavailable* writeConflictRetry* minimalWrite*
+        traceWriteConflict* enableAutoCompaction takeUnstableCheckpoint* useReadOnceCursors*""",
+    "PSDB has another memory allocator": """
+        tcmalloc* heapProfiling* operationMemoryPool* lockCodeSegments*""",
+    "PSDB does not collect these diagnostics": """
+        diagnosticDataCollectionDirectoryPath diagnosticDataCollectionDiscard* *LatencyHistograms
+        diagnosticDataCollection[MSV]* enableDiagnosticLogging enableDetailedConnectionHealth*
+        enableCompoundWildcardIndexLog enableQueryKilledByRangeDeletionLog backtraceLogFile
+        *LogIntervalSeconds delinquent* overdueInterrupt* slowConnection* slowService* slowTotal*
+        throwLogging* httpVerboseLogging ramLog* signalHandler* messageSizeErrorRateSec
+        disableNonSSLConnectionLogging disableNonTLSConnectionLogging suppressNoTLSPeer*
+        tlsX509ExpirationWarning* reportOpWriteConcern* procFileSizeLimit""",
+    "PSDB sizes its connection pools itself": """
+        ShardingTaskExecutorPool* taskExecutorPoolSize connPool* globalConnPool* warmMin*
+        mongotConnectionPool* pinTaskExec* tcpFastOpen* grpcKeepAlive*""",
+    "it tunes MongoDB's implementation of replication": """
+        flowControl[DFMS]* flowControlThreshold* flowControlTicket* replBatch* replWriter* bgSync*
+        initialSync[IOTW]* numInitialSync* fileBasedInitialSync* collectionCloner* collectionBulk*
+        oplog[BFINRST]* m??OplogTruncation* skipOplogSampling changeSyncSource* syncSource*
+        maxNumSyncSource* maxSyncSource* rollbackRemote* mirrorReads* heartBeatFrequencyMs
+        replicaSetMonitorProtocol localThresholdMs waitForSecondary* preImagesCollection*
+        useSlowCollectionTruncate* *InSingleOplogEntry*""",
+    "it tunes MongoDB's implementation of sharding": """
+        balancer* chunkMigration* chunkDefragmentation* migrateClone* migrationLock* rangeDeleter*
+        useBatchedDeletes* receiveChunk* autoMergerMax* autoMergerThrottling* catalogCache*
+        routingTableCache* persistedChunkCache* loadRoutingTable* enableFinerGrained*
+        metadataRefresh* find*OnConfigTimeoutMS *hardedIndexConsistencyCheck* minNumChunks*
+        multiUpdateCoordinator* shardRetryToken* resharding*Batch* resharding*ThreadCount
+        reshardingOplog* reshardingExponential* reshardingRemaining*""",
+    "it tunes MongoDB's implementation of indexes, deletions and sessions": """
+        maxIndexBuild* maxNumActiveUserIndexBuilds primaryDrivenIndexBuild* resumableIndexBuild*
+        maxIterators* maxValidate* batchedDeletes* batchUserMultiDeletes ttlIndexDelete*
+        ttlMonitor[BM]* ttlMonitorSubPass* planCacheSize authorizationManagerCacheSize
+        *RenameAcrossDatabases* disableLogicalSessionCacheRefresh sessionMaxBatchSize KillSessions*
+        clientCursorMonitor* AbortExpiredTransactions* *hutdownTimeoutMillisForSignaledShutdown""",
+    "only the owner can read PSDB's files": "honorSystemUmask",
+}
+"""Maps a reason to the `fnmatch` patterns of the parameters that are accepted with a notice."""
+
+REFUSED: Final = {
+    "it is a security setting that PSDB cannot enforce": """
+        authenticationMechanisms allowRolesFromX509Certificates clientSourceAuthentication*
+        enforceUserClusterSeparation enableAccessToUserRoles sasl* aws* ocsp* openssl* sslWithhold*
+        tlsCATrusts tlsCluster* tlsOCSP* tlsWithhold* tlsX509Cluster* javascriptProtection
+        enableExternalScripting processUmask preAuth* capMemory* startupAuthSchemaValidation
+        disabledSecureAllocatorDomains proxy*""",
+    "PSDB cannot enforce this limit": """
+        ingressAdmission* ingressRequest* ingressConnectionEstablishmentRateLimiterBypass js*
+        maxBSONDepth maxConcurrentMultiDocumentTransactions transactionSizeLimitBytes maxLogSizeKB
+        indexMaxNum* indexBuild*DiskSpace* bsonMax* bulkWriteMax* watchdogPeriodSeconds""",
+    "PSDB has search built in, and no separate search process": """
+        mongotHost searchIndexManagement* searchTLSMode skipAuthenticationTo* useGrpcForSearch""",
+    "PSDB exports metrics through --metricsPort": "open[Tt]elemetry*",
+    "PSDB stores time series without buckets": """
+        timeseries* performTimeseries* allowDirectSystemBucketsAccess""",
+    "PSDB has no feature flags": "featureFlag*",
+}
+"""The same for refused parameters. The server refuses all others that it does not implement."""
+
+
+def reason_for(name: str, families: dict[str, str]) -> str:
+    """Return the reason of the family that includes a parameter, or ""."""
+    for reason, patterns in families.items():
+        if any(fnmatchcase(name, pattern) for pattern in patterns.split()):
+            return reason
+    return ""
+
+
+def remove_unimplemented(parameters: dict[str, str]) -> list[str]:
+    """Remove the parameters without effect, and return their notices.
+
+    Raises ValueError for a refused parameter.
+    """
+    notices = []
+    for name in list(parameters):
+        if reason := reason_for(name, REFUSED):
+            raise ValueError(f"the parameter '{name}' is not supported: {reason}")
+        if reason := reason_for(name, WITHOUT_EFFECT):
+            del parameters[name]
+            notices.append(f"'{name}' has no effect: {reason}")
+    return notices

@@ -1,0 +1,113 @@
+"""The flags that manage a server's process: `--fork`, `--pidfilepath`, `--syslog`, `--shutdown`."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import select
+import signal
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+from typing import Final
+
+from psdb.cli.exit_codes import EXIT_FAILED
+from psdb.cli.messages import print_error, print_line
+from psdb.launch.activity import INTERVAL_SECONDS, Patience
+from psdb_world import ownership
+from psdb_world.file_lock import is_locked
+
+START_SECONDS_MAX: Final = 120.0
+"""How long `--fork` waits for a server whose log shows no progress."""
+_POLL_SECONDS: Final = 0.01
+
+
+@contextmanager
+def managed(options: argparse.Namespace) -> Iterator[Callable[[], None]]:
+    """Prepare the process of a server, and yield the function to call once that is ready."""
+    report_ready = _fork(Path(options.logpath or os.devnull)) if options.fork else lambda: None
+    if options.command != "router":
+        ownership.preserve(options.dbpath)
+    if options.pidfilepath:
+        _write_process_id(Path(options.pidfilepath).absolute())
+    options.rotates_log = options.rotates_log and Path(options.logpath or os.devnull).is_file()
+    with ExitStack() as stack:
+        if options.syslog:
+            from psdb.launch.system_log import forwarding  # Windows has no syslog module
+
+            program = "mongos" if options.command == "router" else "mongod"
+            options.logpath = stack.enter_context(forwarding(program, options.syslogFacility))
+        yield report_ready
+
+
+def _write_process_id(path: Path) -> None:
+    try:
+        with path.open("w", encoding="ascii") as file:
+            ownership.hand_over(str(path))
+            file.write(f"{os.getpid()}\n")
+    except OSError as error:
+        print_error(f"cannot write --pidfilepath {path}: {error.strerror}")
+        sys.exit(EXIT_FAILED)
+
+
+def _fork(log: Path) -> Callable[[], None]:
+    """Continue in a child process, and return the function with which it reports that it is ready.
+
+    The parent exits after that report, or with the child's exit code if the child fails. Until
+    then, the child's error messages reach the parent's stderr.
+    """
+    print_line("about to fork child process, waiting until server is ready for connections.")
+    reader, writer = os.pipe()
+    patience = Patience([log], START_SECONDS_MAX)
+    if pid := os.fork():
+        os.close(writer)
+        print_line(f"forked process: {pid}")
+        while not select.select([reader], [], [], INTERVAL_SECONDS)[0]:
+            if patience.has_run_out() and log.is_file():  # syslog or a pipe cannot be read back
+                print_error("the server makes no progress in its startup; killing it")
+                os.kill(pid, signal.SIGKILL)
+                break
+        if os.read(reader, 1):
+            print_line("child process started successfully, parent exiting")
+            sys.exit(0)
+        code = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+        print_line(f"ERROR: child process failed, exited with {code}")
+        sys.exit(code if code > 0 else EXIT_FAILED)
+    os.close(reader)
+    os.setsid()
+
+    def report_ready() -> None:
+        # A caller that captures the output waits until every process has closed its pipes.
+        null = os.open(os.devnull, os.O_RDWR)
+        for descriptor in (0, 1, 2):
+            os.dup2(null, descriptor)
+        os.close(null)
+        with suppress(OSError):  # the parent has been killed
+            os.write(writer, b"1")
+        os.close(writer)
+
+    return report_ready
+
+
+def shut_down(dbpath: Path) -> int:
+    """Stop the server of a data directory, wait until it has released the data, and return 0."""
+    from psdb.launch.data_directory import member_names
+    from psdb_store.files.inventory import LOCK_NAME
+
+    names = ("", *member_names(dbpath, "one process"))
+    try:
+        locks = [lock for name in names if is_locked(lock := str(dbpath / name / LOCK_NAME))]
+        pid = Path(locks[0]).read_text(encoding="ascii").strip() if locks else ""
+        if not pid.isdigit():
+            print_error(f"no server is running with the dbpath {dbpath}")
+            return EXIT_FAILED
+        print_line(f"Killing process with pid: {pid}")
+        os.kill(int(pid), signal.SIGTERM)
+    except OSError as error:
+        print_error(f"cannot stop the server of {dbpath}: {error}")
+        return EXIT_FAILED
+    while any(map(is_locked, locks)):
+        time.sleep(_POLL_SECONDS)
+    return 0

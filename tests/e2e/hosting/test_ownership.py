@@ -1,0 +1,140 @@
+"""Processes that run as root on a volume that belongs to another user."""
+
+from __future__ import annotations
+
+import os
+import pwd
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+import pytest
+
+import psdb
+from psdb.container import entrypoint, user
+from psdb.launch import data_directory
+from support.forking import run_psdb
+from support.replication_kit import free_ports
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can change ownership")
+OWNER = "nobody"
+
+
+@pytest.fixture(scope="module")
+def template(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("template") / "db"
+    with psdb.open(directory) as client:
+        client.shop.o.insert_one({})
+    return directory
+
+
+@pytest.fixture
+def volume(template):
+    with tempfile.TemporaryDirectory(dir="/tmp") as name:
+        Path(name).chmod(0o755)
+        yield Path(shutil.copytree(template, Path(name, "db")))
+
+
+def status(directory):
+    return {path: path.lstat() for path in (directory, *directory.rglob("*"))}
+
+
+def owners(directory):
+    return {pwd.getpwuid(one.st_uid).pw_name for one in status(directory).values()}
+
+
+@pytest.fixture
+def enter(monkeypatch):
+    """A function that runs the entry point, and returns its exit code and whether it left root."""
+    switched = []
+    monkeypatch.setattr(user, "NAME", OWNER)
+    monkeypatch.setattr(user, "_switch_to", switched.append)
+    return lambda *line: (
+        entrypoint.main(list(map(str, line)), Path("/none"), lambda *_: None),
+        bool(switched),
+    )
+
+
+def test_the_entry_point_takes_over_a_whole_volume(volume):
+    script = (
+        "import os, sys; from psdb.container import entrypoint, user;"
+        f"user.NAME = {OWNER!r};"
+        "entrypoint.main(sys.argv[1:], start=lambda *_: print(os.getuid(), os.getgid()))"
+    )
+    found = subprocess.check_output([sys.executable, "-c", script, "--dbpath", volume], text=True)
+    assert found.split() == [str(number) for number in pwd.getpwnam(OWNER)[2:4]]
+    assert owners(volume) == {OWNER}
+
+
+@pytest.mark.parametrize(
+    ("damage", "flags", "code", "message"),
+    [
+        (lambda volume: (volume / "WiredTiger").touch(), [], 100, "mongodump"),
+        (lambda volume: (volume / "WiredTiger").touch(), ["--repair"], 100, "mongodump"),
+        (lambda volume: shutil.rmtree(volume / "config"), [], 100, "psdb repair"),
+        (lambda volume: None, ["--replSet", "rs0"], 2, "psdb up --dbpath"),
+    ],
+)
+def test_a_refused_volume_keeps_its_owner(enter, volume, capsys, damage, flags, code, message):
+    damage(volume)
+    before = {path: one.st_ctime_ns for path, one in status(volume).items()}
+    assert enter("mongod", "--dbpath", volume, *flags) == (code, False)
+    assert message in capsys.readouterr().err
+    assert {path: one.st_ctime_ns for path, one in status(volume).items()} == before
+
+
+def test_only_a_tool_that_may_write_takes_over_a_volume(enter, volume):
+    for tool in (["backup", "/copy"], ["journal"], ["repair", "--dry-run"]):
+        assert enter("psdb", *tool, "--dbpath", volume) == (0, False)
+        assert owners(volume) == {"root"}
+    assert enter("psdb", "repair", "--dbpath", volume) == (0, True)
+    assert owners(volume) == {OWNER}
+
+
+@pytest.mark.slow
+def test_servers_and_tools_leave_their_files_to_the_owner(volume, tmp_path):
+    subprocess.run(["chown", "-R", f"{OWNER}:", volume], check=True)
+    (port,) = free_ports(1)
+    mongod = [sys.executable, "-m", "psdb.container.launcher", "mongod", "--dbpath", volume]
+    files = ["--logpath", volume / "mongod.log", "--pidfilepath", volume / "mongod.pid"]
+    subprocess.run([*mongod, *files, "--fork", f"--port={port}"], check=True)
+    try:
+        subprocess.run(
+            [sys.executable, "-m", "psdb.container.health", f"127.0.0.1:{port}"], check=True
+        )
+        assert (
+            run_psdb(
+                "backup", str(volume / "online"), "--uri", f"mongodb://127.0.0.1:{port}"
+            ).returncode
+            == 0
+        )
+    finally:
+        subprocess.run([*mongod, "--shutdown"], check=True)
+    shutil.rmtree(volume / "shard0" / "journal")
+    subprocess.run([*mongod, "--repair"], check=True)
+    for tool in (["backup", str(volume / "copies" / "1")], ["journal"], ["repair"]):
+        assert run_psdb(*tool, "--dbpath", str(volume)).returncode == 0
+    with psdb.open(volume) as client:
+        assert client.shop.o.count_documents({}) == 1
+    # Backups stay root's, and do not keep the owner's server from starting.
+    roots = {path.relative_to(volume) for path, one in status(volume).items() if not one.st_uid}
+    assert {path.parts[0] for path in roots} == {"online", "copies"}
+    os.seteuid(pwd.getpwnam(OWNER).pw_uid)
+    try:
+        data_directory.require_whole(volume, "one process")
+    finally:
+        os.seteuid(0)
+
+
+@pytest.mark.long
+def test_a_cluster_of_processes_leaves_its_files_to_the_owner(tmp_path):
+    volume = tmp_path / "db"
+    volume.mkdir()
+    shutil.chown(volume, OWNER)
+    command = [sys.executable, "-m", "psdb", "up", "--replset", "rs0", "--dbpath", volume]
+    with subprocess.Popen([*command, "--port=0"], stdout=subprocess.PIPE, text=True) as cluster:
+        next(line for line in cluster.stdout if line.startswith("PSDB is ready"))
+        cluster.terminate()
+    assert owners(volume) == {OWNER}

@@ -1,0 +1,121 @@
+"""The built image, with `compose.yaml` and with the setups that applications document."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+
+import pytest
+import yaml
+
+from support.sources import ROOT
+
+pytestmark = pytest.mark.timeout(1800)
+
+# UniFi's container is set up with a shell script of this form.
+USER_SCRIPT = """
+mongosh <<END
+use admin
+db.auth("$MONGO_INITDB_ROOT_USERNAME", "$MONGO_INITDB_ROOT_PASSWORD")
+db.createUser({user: "app", pwd: "secret", roles: [{db: "app", role: "dbOwner"}]})
+END
+"""
+ASYNCHRONOUS_SCRIPT = """
+(async () => { await db.c.insertOne({_id: 1}); await db.c.insertOne({_id: 2}) })();
+db.c.insertOne({_id: 3, text: ObjectId("507f1f77bcf86cd799439011").toString()});
+"""
+
+
+def output(command, **options):
+    done = subprocess.run(command, capture_output=True, text=True, timeout=300, **options)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout.strip()
+
+
+def evaluate(project, name, script, *flags):
+    return output(project.inside(name, "mongosh", "--quiet", *flags, "--eval", script))
+
+
+@pytest.fixture
+def single(project_of, tmp_path):
+    """A function that returns a project with the one service `db`."""
+
+    def make(**service):
+        file = tmp_path / "compose.yaml"
+        file.write_text(yaml.safe_dump({"services": {"db": {"image": "psdb:latest", **service}}}))
+        return project_of(file)
+
+    return make
+
+
+def test_the_cluster_of_compose_yaml_survives_a_crash_and_a_restart(project_of):
+    with project_of(ROOT / "compose.yaml") as project:
+        project.up()
+        insert = "db.c.insertMany(Array.from({length: 100}, (_, n) => ({n})))"
+        evaluate(project, "router1", f"sh.shardCollection('test.c', {{n: 'hashed'}}); {insert}")
+        project.kill(evaluate(project, "a1", "db.hello().primary", "--port=27018").split(":")[0])
+        evaluate(project, "router2", insert)
+        project.up()
+        project.stop()
+        project.up()
+        assert evaluate(project, "router2", "db.c.countDocuments()") == "200"
+
+
+def test_initialization_scripts_and_the_default_topology(single, tmp_path):
+    scripts = tmp_path / "scripts"
+    scripts.mkdir(mode=0o755)
+    (scripts / "1.sh").write_text(USER_SCRIPT)
+    (scripts / "2.js").write_text(ASYNCHRONOUS_SCRIPT)
+    root = {"MONGO_INITDB_ROOT_USERNAME": "root", "MONGO_INITDB_ROOT_PASSWORD": "top"}
+    with single(
+        command=["mongod", "--logpath", "/dev/null", "--oplogSize", "128", "--quiet"],
+        environment={**root, "MONGO_INITDB_DATABASE": "app"},
+        volumes=[f"{scripts}:/docker-entrypoint-initdb.d:ro"],
+    ) as project:
+        project.up()
+        project.stop()
+        project.up()
+        login = ("mongodb://app:secret@localhost/app?authSource=admin",)
+        script = """
+            db.getMongo().startSession().withTransaction(() => {});
+            db.runCommand({compact: "c"});
+            print(db.c.countDocuments(), db.c.findOne({_id: 3}).text)"""
+        assert evaluate(project, "db", script, *login) == "3 507f1f77bcf86cd799439011"
+        owners = output(project.inside("db", "find", "/data/db", "-printf", "%u\\n"))
+        assert set(owners.split()) == {"psdb"}
+
+
+def test_a_replica_set_with_a_health_check_in_the_shell(single):
+    """Overleaf's Compose file."""
+    with single(command=["--replSet", "overleaf"]) as project:
+        project.up()
+        evaluate(project, "db", "rs.initiate({_id: 'overleaf', members: [{_id: 0, host: 'db'}]})")
+        for shell in ("mongosh", "mongo"):
+            command = project.inside("db", shell, "localhost:27017/test", "--quiet")
+            assert re.search(r"> 1$", output(command, input="db.stats().ok\n"), re.MULTILINE)
+
+
+def test_the_contents_of_the_image(single):
+    with single() as project:
+        project.up()
+        locked = re.findall(r"(?m)^[\w.-]+==\S+", (ROOT / "requirements-image.lock").read_text())
+        installed = output(project.inside("db", "pip", "freeze")).lower().replace("_", "-")
+        assert set(locked) <= set(installed.split())
+        assert output(project.inside("db", "mongod", "--version")).startswith("db version v8")
+        assert output(project.inside("db", "mongos", "--version")).startswith("mongos version")
+        assert evaluate(project, "db", "config.get('enableTelemetry')") == "false"
+
+
+def test_a_volume_of_mongodb_is_refused_untouched(single, tmp_path):
+    volume = tmp_path / "volume"
+    (volume / "journal").mkdir(parents=True)
+    (volume / "WiredTiger").touch()
+
+    def state():
+        return {path: path.stat().st_ctime_ns for path in (volume, *volume.rglob("*"))}
+
+    before = state()
+    with single(volumes=[f"{volume}:/data/db"]) as project:
+        done = subprocess.run(project.one_off("db"), capture_output=True, text=True, timeout=120)
+    assert (done.returncode, "mongodump" in done.stderr) == (100, True)
+    assert state() == before
