@@ -21,8 +21,8 @@ db.createUser({user: "app", pwd: "secret", roles: [{db: "app", role: "dbOwner"}]
 END
 """
 ASYNCHRONOUS_SCRIPT = """
-(async () => { await db.c.insertOne({_id: 1}); await db.c.insertOne({_id: 2}) })();
 db.c.insertOne({_id: 3, text: ObjectId("507f1f77bcf86cd799439011").toString()});
+(async () => { await db.c.insertOne({_id: 1}); await db.c.insertOne({_id: 2}) })();
 """
 
 

@@ -60,21 +60,33 @@ async def sasl_start(request: Request) -> Reply:
 
 
 async def _begin(
-    request: Request, mechanism: scram.Mechanism, db: str, payload: bytes, *, skips_end: bool
+    request: Request,
+    mechanism: scram.Mechanism,
+    db: str,
+    payload: bytes,
+    *,
+    skips_end: bool,
+    is_speculative: bool = False,
 ) -> Document:
+    """Start a conversation.
+
+    A speculative start is a guess: drivers assume SCRAM-SHA-256, and the Java driver 4.2 assumes
+    the database `admin`. A wrong guess must fail now, because a driver that gets a challenge does
+    not start again.
+    """
     node, connection = request.node, request.connection
     connection.login = None
     name = Name(db, scram.user_of(payload))
     document = None if db == EXTERNAL else await node.accounts.document(name)
     stored = None if document is None else document["credentials"].get(mechanism.name)
     if stored is None and document is not None:
-        # A driver guesses SCRAM-SHA-256 in its `hello`. A challenge would make it skip the first
-        # step of the mechanism that the user does have.
         raise MongoError(
             Code.MECHANISM_UNAVAILABLE,
             f"Unable to use {mechanism.name} based authentication for user without any "
             f"{mechanism.name} credentials registered",
         )
+    if stored is None and is_speculative:
+        raise scram.failed()
     if stored is None:
         iterations = node.parameters[mechanism.parameter]
         stored = scram.mock_credentials(mechanism, name.identifier, node.login_secret, iterations)
@@ -151,6 +163,7 @@ async def hello_fields(request: Request) -> Document:
                     db,
                     bytes(payload),
                     skips_end=bool(options.get("skipEmptyExchange")),
+                    is_speculative=True,
                 )
     return fields
 

@@ -259,6 +259,8 @@ class Network:
     def __exit__(self, *_: object) -> None:
         for service in self.services.values():
             service.remove()
+        # The kernel would remove the link only some time after its namespace.
+        subprocess.run(["ip", "link", "del", f"psdb{self.number:02x}"], capture_output=True)
         subprocess.run(["ip", "netns", "del", self.hub], capture_output=True)
 
     def __getitem__(self, name: str) -> Service:

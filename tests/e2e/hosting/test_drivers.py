@@ -84,6 +84,14 @@ def test_a_user_with_one_mechanism_logs_in_without_naming_it(server, mechanism):
         assert client.app.missing.find_one() is None
 
 
+def test_a_speculative_login_in_the_wrong_database_gets_no_challenge(server):
+    """Version 4.2 of the Java driver always tries `admin` first."""
+    start = {"saslStart": 1, "mechanism": "SCRAM-SHA-256", "payload": b"n,,n=app,r=YWJjZGVm"}
+    for db in ("admin", "app"):
+        hello = {"isMaster": 1, "speculativeAuthenticate": start | {"db": db}}
+        assert ("speculativeAuthenticate" in op_query(server, "admin", hello)) == (db == "app")
+
+
 def test_the_last_step_of_a_login_may_repeat_the_signature(server, monkeypatch):
     """Version 4.2 and earlier of the Java driver send it instead of an empty payload."""
     command = Connection.command
