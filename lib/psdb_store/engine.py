@@ -14,7 +14,7 @@ entry (`committed`). The components are public attributes:
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from contextlib import nullcontext
 from typing import Any
 
@@ -180,8 +180,17 @@ class Engine:
         """Whether the engine is closed or closing."""
         return self.writer.is_closed
 
-    async def close(self, *, save: bool = True, keep_lock: bool = False) -> None:
-        """Run a final checkpoint if `save` is set, close the log and unlock the directory."""
+    async def close(
+        self,
+        *,
+        save: bool = True,
+        keep_lock: bool = False,
+        save_derived: Callable[[], Awaitable[None]] | None = None,
+    ) -> None:
+        """Run a final checkpoint if `save` is set, close the log and unlock the directory.
+
+        `save_derived` runs after that checkpoint, while the directory is still locked.
+        """
         if self.is_closed:
             return
         self.writer.is_closed = True
@@ -194,6 +203,8 @@ class Engine:
         try:
             if save and self.writer.failure is None:
                 await self.checkpoint()
+                if save_derived is not None:
+                    await save_derived()
         finally:
             await self.journal.close()
             self.record_cache.close()

@@ -41,6 +41,7 @@ def sizes(catalog: Catalog, record_cache: RecordCache) -> Document:
             "columnBytes": Int64(
                 sum(c.column_cache.size_bytes for c in collections if c.column_cache)
             ),
+            "searchBytes": Int64(record_cache.lent_bytes),
             "coldRecords": Int64(record_cache.records),
             "coldBytes": Int64(record_cache.evicted_bytes),
             "recordsReadBack": Int64(record_cache.reads),

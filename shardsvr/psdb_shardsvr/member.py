@@ -152,7 +152,7 @@ class Member(Node):
         self.backups = Backups()
         self.change_streams = ChangeStreams(self.storage, self.settings, world.clock)
         self.search_indexes = SearchIndexes(
-            world.clock, self.parameters, self.operations, self.tasks
+            self.parameters, self.operations, self.tasks, self.fsync_lock
         )
         self.replica_set: ReplicaSet | None = None
         self._replication_service: ReplicationService | None = None
@@ -561,11 +561,12 @@ class Member(Node):
         if (service := self._replication_service) is not None:
             await service.stop()
         await super().stop()
+        await self.search_indexes.prepare_to_stop()
         await self.tasks.stop()
         self.change_streams.close()
         await self.peers.close()
         await self.local_database.close()
-        await self.storage.engine.close()
+        await self.storage.engine.close(save_derived=self.search_indexes.save)
 
     def slow_fields(self, op: Operation) -> Document:
         """Return the plan summary and the examined counts for the slow-operation log."""

@@ -272,10 +272,7 @@ SCHEDULES_CALLBACKS = {
 
 def test_long_work_yields_only_through_the_pausing_module() -> None:
     allowed = {
-        "sleep(0)": {
-            "lib/psdb_base/scheduling/pausing.py",
-            "shardsvr/psdb_shardsvr/search/index.py",
-        },
+        "sleep(0)": {"lib/psdb_base/scheduling/pausing.py"},
         ".call_soon(": SCHEDULES_CALLBACKS,
     }
     wrong = [

@@ -47,8 +47,6 @@ LONG_SCAN_BYTES: Final = 16 * 1024
 CHUNK: Final = 1024
 
 _PURE_PACKAGES: Final = ("psdb_base.", "psdb_query.")
-_STATEFUL_PACKAGES: Final = ("psdb_query.search.vector.",)
-"""The parts of the pure packages that work on indexes, which writes change."""
 _AWAITS: Final = 0x80 | 0x100 | 0x200
 """The code flags of coroutines, generator-based coroutines and asynchronous generators."""
 _CALLS_PER_COUNT: Final = 32
@@ -268,7 +266,7 @@ def may_pause(frame: types.FrameType | None, up_to: Callable[..., Any] | None = 
 def _is_pure(module: str) -> bool:
     if module in _pure_modules:
         return True
-    return module.startswith(_PURE_PACKAGES) and not module.startswith(_STATEFUL_PACKAGES)
+    return module.startswith(_PURE_PACKAGES)
 
 
 class _Runner(greenlet):  # type: ignore[misc]

@@ -24,6 +24,11 @@ def parse_definition(index_type: str, definition: Document) -> Definition:
     return parsed
 
 
+def import_queries(index_type: str) -> None:
+    """Import the code that searches a type of index, so that the first search need not."""
+    importlib.import_module(f"psdb_query.search.{ENGINES[index_type]}.query")
+
+
 def parse_query(stage: str, spec: Document) -> Query:
     """Validate the specification of a search stage. Raises UnknownError (8) if it is invalid."""
     module = importlib.import_module(f"psdb_query.search.{ENGINES[INDEX_TYPES[stage]]}.query")

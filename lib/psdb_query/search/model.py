@@ -2,19 +2,22 @@
 
 An engine does no I/O. The server passes it each document under a key, the record id, and fetches
 the documents of the hits itself. A long search is a generator, so that the server can run other
-tasks at each `yield`. Those tasks may change the contents of the index.
+tasks at each `yield`. It reads a snapshot, which those tasks do not change.
 """
 
 from __future__ import annotations
 
 from collections.abc import Generator, Iterator, Mapping
 from collections.abc import Set as AbstractSet
-from typing import Any, Protocol, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, TypeVar
 
 from msgspec import Struct
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+
+if TYPE_CHECKING:
+    from psdb_query.search.segments.contents import SegmentedContents
 
 T = TypeVar("T")
 Steps: TypeAlias = Generator[None, None, T]
@@ -26,32 +29,8 @@ def search_error(message: str) -> MongoError:
     return MongoError(Code.UNKNOWN_ERROR, message)
 
 
-class Contents(Protocol):
-    """The derived data of one search index."""
-
-    def put(self, key: int, document: Document) -> None:
-        """Index a document, replacing any earlier one with this key. No document is rejected.
-
-        The caller must not modify the document afterward.
-        """
-        ...
-
-    def remove(self, key: int) -> None:
-        """Remove a document. An unknown key is ignored."""
-        ...
-
-    def settle(self) -> Steps[None]:
-        """Do the work that `put` and `remove` have deferred. Several tasks may run this at once."""
-        ...
-
-    def load_synonyms(self, name: str, documents: list[Document]) -> None:
-        """Replace a synonym mapping with the documents of its source collection."""
-        ...
-
-    @property
-    def size_bytes(self) -> int:
-        """The estimated memory use."""
-        ...
+class UnreadableIndexError(MongoError):
+    """A page of an index is missing or damaged. The server then rebuilds the index."""
 
 
 class Definition(Protocol):
@@ -67,7 +46,12 @@ class Definition(Protocol):
         """The source collection of each synonym mapping, by the name of the mapping."""
         ...
 
-    def create_contents(self) -> Contents:
+    @property
+    def version(self) -> str:
+        """Identifies the code and the Unicode data that determine the contents."""
+        ...
+
+    def create_contents(self) -> SegmentedContents:
         """Return empty contents."""
         ...
 
@@ -153,7 +137,7 @@ class SearchSource(Protocol):
         limit: int | None,
         is_partial: bool,
         synonyms: bool | Mapping[str, list[Document]],
-    ) -> tuple[Contents, Scope] | None:
+    ) -> tuple[SegmentedContents, Scope] | None:
         """Bring an index up to date and return its contents, or None if it does not exist.
 
         Args:

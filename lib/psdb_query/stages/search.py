@@ -18,7 +18,15 @@ from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_query.describe import type_name
 from psdb_query.numeric import clamp_to_long, is_number
 from psdb_query.search.engines import INDEX_TYPES, parse_query
-from psdb_query.search.model import Hit, Query, Results, SearchSource, Steps, search_error
+from psdb_query.search.model import (
+    Hit,
+    Query,
+    Results,
+    SearchSource,
+    Steps,
+    UnreadableIndexError,
+    search_error,
+)
 from psdb_query.search.options import Options
 from psdb_query.search.synonyms import uses_synonyms
 from psdb_query.stages.lookup_plans import references_variable
@@ -118,12 +126,9 @@ class SearchStage(Stage):
         collection = run.ports.search_source(self._database, self._collection)
         if collection is None:
             return empty(), run
-        results = await self._search(collection, run)
+        results, summaries = await self._search(collection, run)
         if results is not None and self._traced_ids() is not None:
             raise search_error('"explainOptions" can be specified only in explain mode')
-        summaries = []
-        if results is not None and self.needs_summary:
-            summaries.append(await _complete(results.summary(), run))
         if self._partial is not None:
             return self._rows(collection, results, summaries, run), run
         if self.name == "$searchMeta":
@@ -132,8 +137,16 @@ class SearchStage(Stage):
             run = run.binding({SEARCH_META: self.query.combine(summaries)})
         return (empty() if results is None else self._documents(collection, results, run)), run
 
-    async def _search(self, collection: SearchSource, run: Run) -> Results | None:
-        """Search the index. Returns None if it does not exist."""
+    async def _search(self, collection: SearchSource, run: Run) -> tuple[Results | None, Batch]:
+        """Return the results, or None without an index, and their summary if it is needed."""
+        try:
+            return await self._search_once(collection, run)
+        except UnreadableIndexError:  # the next attempt waits until the index is rebuilt
+            return await self._search_once(collection, run)
+
+    async def _search_once(
+        self, collection: SearchSource, run: Run
+    ) -> tuple[Results | None, Batch]:
         query = self.query
         self._traced_ids()
         opened = await collection.open(
@@ -143,7 +156,10 @@ class SearchStage(Stage):
             is_partial=self._partial is not None,
             synonyms=(self._partial or {}).get("synonyms", uses_synonyms(self.serialize())),
         )
-        return None if opened is None else await _complete(query.search(*opened), run)
+        if opened is None:
+            return None, []
+        results = await _complete(query.search(*opened), run)
+        return results, [await _complete(results.summary(), run)] if self.needs_summary else []
 
     async def _fetch(
         self, collection: SearchSource, results: Results, run: Run
@@ -194,7 +210,7 @@ class SearchStage(Stage):
     async def explain(self, run: Run) -> Document:
         """Run the search, and return the stage with its index and the rank of traced documents."""
         collection = run.ports.search_source(self._database, self._collection)
-        results = None if collection is None else await self._search(collection, run)
+        results = None if collection is None else (await self._search(collection, run))[0]
         report: Document = {"index": self.query.index, "indexFound": results is not None}
         ids = self._traced_ids()
         if collection is not None and results is not None and ids is not None:

@@ -188,6 +188,13 @@ class Checkpointer:
         while state.catalog_index > state.versions.commit_index:
             await self._engine.committed(state.catalog_index)
 
+    def digest_of(self, c: Collection) -> str | None:
+        """Return the digest of a collection's data file if the file holds exactly its records."""
+        if c.data is None or c.dirty or self._lock.locked():
+            return None
+        digest: str = c.data.digest.hexdigest()
+        return digest
+
     async def verify(self, c: Collection) -> None:
         """Verify a collection's data file. Raises DataCorruptionDetected (301) if it is corrupt."""
         async with self._lock:

@@ -87,7 +87,8 @@ class RecordCache:
     """The memory budget for an engine's checkpointed records, and its open data files.
 
     Attributes:
-        bytes_max: The limit on resident bytes.
+        bytes_max: The limit on resident and lent bytes together.
+        lent_bytes: The memory of search indexes.
         resident_bytes: BSON size of the checkpointed records in memory.
         reads: Number of records read back.
         evictions: Number of records evicted.
@@ -97,7 +98,7 @@ class RecordCache:
         self._disk = disk
         self._dbpath = dbpath
         self.bytes_max = bytes_max
-        self.resident_bytes = 0
+        self.resident_bytes = self.lent_bytes = 0
         self.reads = 0
         self.evictions = 0
         self._cached_files: dict[int, CachedFile] = {}
@@ -116,16 +117,22 @@ class RecordCache:
     @property
     def has_room(self) -> bool:
         """Whether more records can be read in without causing evictions."""
-        return self.resident_bytes * 8 < self.bytes_max * 7
+        return (self.resident_bytes + self.lent_bytes) * 8 < self.bytes_max * 7
 
     def make_room(self, wanted: int) -> None:
         """Evict records until `wanted` more bytes fit or nothing more can be evicted."""
+        wanted += self.lent_bytes
         while self.resident_bytes and self.resident_bytes + wanted > self.bytes_max:
             cached_file = max(self._cached_files.values(), key=_resident_bytes)
             over = self.resident_bytes + wanted - self.bytes_max
             share = min(self.bytes_max // _EVICTION_DIVISOR, _EVICTION_BYTES_MAX)
             if not cached_file.evict(max(over, share)):
                 return
+
+    def lend(self, size_bytes: int) -> None:
+        """Set `lent_bytes`, and evict records to stay within the limit."""
+        self.lent_bytes = size_bytes
+        self.make_room(0)
 
     def register(self, cached_file: CachedFile) -> None:
         """Start accounting for a file's records."""

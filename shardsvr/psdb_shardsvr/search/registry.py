@@ -12,15 +12,30 @@ from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.numpy_support import has_numpy
 from psdb_server.dispatch.operations import Operation, Operations
 from psdb_server.parameters import Parameters
+from psdb_shardsvr.concurrency.fsync_lock import FsyncLock
 from psdb_shardsvr.core.tasks import BackgroundTasks
+from psdb_shardsvr.search.environment import Environment
+from psdb_shardsvr.search.pages import PageCache
 from psdb_store.engine import Engine
+from psdb_store.files import derived
 from psdb_store.records.collection import Collection
-from psdb_world.ports import Clock
 
 if TYPE_CHECKING:
     from psdb_shardsvr.search.index import SearchIndex
 
 DELAY: Final = "searchVisibilityDelayMillis"
+_FINAL_BACKLOG_MAX: Final = 10_000
+
+
+def _index_class() -> type[SearchIndex]:
+    """The gateway to the search engines, which import NumPy."""
+    from psdb_shardsvr.search.index import SearchIndex
+
+    return SearchIndex
+
+
+async def _continue() -> None:
+    """The `pause` of a wait that cannot be interrupted."""
 
 
 def specs_of(collection: Collection) -> list[Document]:
@@ -37,23 +52,67 @@ def pause_of(op: Operation) -> Callable[[], Awaitable[None]]:
 class SearchIndexes:
     """Opens and closes indexes as the catalog changes, on a primary and on a secondary alike."""
 
+    _environment: Environment
+
     def __init__(
-        self, clock: Clock, parameters: Parameters, operations: Operations, tasks: BackgroundTasks
+        self,
+        parameters: Parameters,
+        operations: Operations,
+        tasks: BackgroundTasks,
+        fsync_lock: FsyncLock,
     ) -> None:
-        self._clock = clock
         self._parameters = parameters
         self._operations = operations
         self._tasks = tasks
+        self._fsync_lock = fsync_lock
         self._open: dict[Collection, dict[str, SearchIndex]] = {}
 
     def follow(self, engine: Engine) -> None:
-        """Switch to a newly opened engine, and start to build its indexes."""
+        """Switch to a newly opened engine, and start to load or build its indexes."""
         while self._open:
             for index in self._open.popitem()[1].values():
                 index.close()
+        self._environment = Environment(
+            engine,
+            PageCache(engine.record_cache),
+            self._operations,
+            self._tasks,
+            engine.world.log.bind(component="INDEX"),
+            self._delay_seconds,
+            lambda: bool(self._fsync_lock.locks),
+        )
         engine.catalog.on_search_change = partial(self._reconcile, is_new=True)
         for collection in engine.catalog.all():
             self._reconcile(collection, is_new=False)
+        if self.is_enabled:
+            self._remove_unused_files()
+
+    def _all(self) -> list[SearchIndex]:
+        return [index for indexes in self._open.values() for index in indexes.values()]
+
+    async def prepare_to_stop(self) -> None:
+        """Apply short backlogs, so that the next start need not look for their changes."""
+        for index in self._all():
+            if index.status == "READY" and index.backlog_length <= _FINAL_BACKLOG_MAX:
+                await index.catch_up(_continue)
+
+    async def save(self) -> None:
+        """Save all indexes. Call this after the last checkpoint, once their tasks have stopped."""
+        for index in self._all():
+            if index.opened is not None:
+                await index.opened.upkeep.save()
+
+    def _remove_unused_files(self) -> None:
+        disk, directory = self._environment.engine.world.disk, self._environment.directory
+
+        async def remove() -> None:
+            used = {index.directory_name for index in self._all()}
+            await disk.submit(
+                derived.THREAD, partial(derived.retain_derived, disk, directory, used)
+            )
+
+        if disk.exists(directory):
+            self._tasks.keep(remove())
 
     @property
     def is_enabled(self) -> bool:
@@ -86,6 +145,7 @@ class SearchIndexes:
                 "queryable": status == "READY",
                 "latestVersion": index.spec["version"],
                 "latestDefinition": index.spec["definition"],
+                **({"message": index.failure} if status == "FAILED" else {}),
             }
             for index in self.of(collection).values()
             if selector.items() <= index.spec.items()
@@ -102,19 +162,26 @@ class SearchIndexes:
                 current[name] = previous.pop(name)
             else:
                 current[name] = self._start(
-                    collection, spec, is_new=is_new and name not in previous
+                    collection, spec, is_new=is_new and name not in previous, resumes=not is_new
                 )
         for index in previous.values():
             index.close()
         if current:
             self._open[collection] = current
+        if previous:
+            self._remove_unused_files()
 
-    def _start(self, collection: Collection, spec: Document, *, is_new: bool) -> SearchIndex:
-        from psdb_shardsvr.search.index import SearchIndex
+    def _start(
+        self, collection: Collection, spec: Document, *, is_new: bool, resumes: bool
+    ) -> SearchIndex:
+        def restart(*, resumes: bool) -> None:
+            indexes = self._open[collection]
+            indexes[spec["name"]].close()
+            indexes[spec["name"]] = self._start(collection, spec, is_new=False, resumes=resumes)
 
-        index = SearchIndex(collection, spec, self._clock, self._delay_seconds, is_new=is_new)
-        self._tasks.keep(index.maintain(self._operations))
-        return index
+        return _index_class()(
+            self._environment, collection, spec, restart, is_new=is_new, resumes=resumes
+        )
 
     def _delay_seconds(self) -> float:
         milliseconds: int = self._parameters[DELAY]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from functools import partial
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.limits import YIELD_DOCUMENTS
@@ -15,6 +15,9 @@ from psdb_shardsvr.migration.cloning import rids_in
 from psdb_shardsvr.pipelines.ports import Ports
 from psdb_shardsvr.search.registry import SearchIndexes
 from psdb_store.records.collection import Collection
+
+if TYPE_CHECKING:
+    from psdb_query.search.segments.contents import SegmentedContents
 
 _ALL_KEYS: Final = Ranges([(b"", b"\xff" * 64)])
 
@@ -47,7 +50,7 @@ class LocalSource:
         limit: int | None,
         is_partial: bool,
         synonyms: bool | Mapping[str, list[Document]],
-    ) -> tuple[model.Contents, model.Scope] | None:
+    ) -> tuple[SegmentedContents, model.Scope] | None:
         """See `SearchSource.open`."""
         collection = self._collection
         # The orphans are listed first, so that the index learns of those deleted meanwhile.
@@ -62,19 +65,21 @@ class LocalSource:
                     f"Cannot execute a query of type {index_type} over the {index.spec['type']} "
                     f"index '{name}'"
                 )
-            if synonyms is True:
-                engine = self._ports.runner.storage.engine
-                await index.synonyms.read(partial(engine.collection, collection.db), self._pause)
             await index.catch_up(self._pause)
-            if not index.is_closed:  # otherwise its definition has changed
+            if synonyms is True and index.opened is not None:
+                find = partial(self._ports.runner.storage.engine.collection, collection.db)
+                await index.opened.synonyms.read(find, self._pause)
+            if (opened := index.opened) is not None:
                 break
+            if not index.is_closed:  # otherwise another has replaced it
+                raise model.search_error(f"The search index '{name}' has failed. {index.failure}")
         if not isinstance(synonyms, bool):
-            index.synonyms.supply(synonyms)
+            opened.synonyms.supply(synonyms)
         if self._guard is not None and not self._guard.hides_nothing:
             owns = self._guard.ownership.owns
             arrived = collection.scan(last_listed, collection.next_rid - last_listed)
             orphans.update(record.rid for record in arrived if not owns(record.peek()))
-        return index.contents, model.Scope(orphans, self._shard if is_partial else "", limit)
+        return opened.contents, model.Scope(orphans, self._shard if is_partial else "", limit)
 
     async def _pause(self) -> None:
         await self._ports.yield_point(YIELD_DOCUMENTS)

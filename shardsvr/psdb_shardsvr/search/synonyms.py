@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Mapping
 
 from psdb_base.documents.values import Document
 from psdb_base.limits import YIELD_DOCUMENTS
-from psdb_query.search.model import Contents
+from psdb_query.search.segments.contents import SegmentedContents
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
 
@@ -35,7 +35,7 @@ class SynonymSources:
         names: The name of each mapping's source collection.
     """
 
-    def __init__(self, names: Mapping[str, str], contents: Contents) -> None:
+    def __init__(self, names: Mapping[str, str], contents: SegmentedContents) -> None:
         self._names = names
         self._contents = contents
         self._read: dict[str, _Source] = {}

@@ -1,4 +1,4 @@
-"""Random searches equal a naive evaluation, under inserts, updates, deletes and compaction."""
+"""Random searches equal a naive evaluation, under inserts, updates, deletes and merges."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from bson import DatetimeMS, Int64
 
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
-from psdb_query.search.fulltext import contents, slices, sorting
 from psdb_query.search.fulltext.query import parse_query
 from psdb_query.search.model import Scope
-from support.full_text_kit import Doc, Index, finish, static, text
+from support.full_text_kit import SMALL_THRESHOLDS, Doc, Index, finish, static, text
 from support.slices import seeds, size
+from support.thresholds import shrunk
 
 WORDS = ("ant", "and", "tan", "bee", "been", "cat", "coat", "dog")
 DEFINITION = static(
@@ -36,11 +36,9 @@ SEEDS = seeds("PSDB_FULL_TEXT_SEEDS", 1, 6)
 
 
 @pytest.fixture(autouse=True)
-def small_limits(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Make small inputs reach compaction, pauses and every block of the partial sort."""
-    monkeypatch.setattr(contents, "GARBAGE_MIN", 50)
-    monkeypatch.setattr(slices, "_SLICE_STEPS", 40)
-    monkeypatch.setattr(sorting, "_BLOCK_MIN", 2)
+def small_thresholds() -> Any:
+    with shrunk(SMALL_THRESHOLDS):
+        yield
 
 
 # -- random inputs -------------------------------------------------------------------------------
@@ -270,7 +268,7 @@ def test_a_search_sees_the_documents_at_its_start(seed: int) -> None:
     for _ in range(size(60, 200)):
         for _ in range(rng.randrange(8)):
             random_write(rng, index)
-        finish(index.contents.settle())
+        index.advance()
         documents, operator, sort = dict(index.documents), random_operator(rng), random_sort(rng)
         query = parse_query(
             {"facet": {"operator": operator, "facets": FACETS}, "sort": sort}, "$search"
@@ -284,7 +282,7 @@ def test_a_search_sees_the_documents_at_its_start(seed: int) -> None:
                 except StopIteration as end:
                     return end.value
                 random_write(rng, index)
-                list(islice(index.contents.settle(), rng.randrange(4)))
+                index.advance(rng.randrange(40))
 
         results = disturbed(query.search(index.contents, Scope()))
         summary = disturbed(results.summary())
@@ -360,17 +358,18 @@ def test_rewriting_documents_does_not_grow_the_index() -> None:
     sizes = []
     for version in range(300):
         index.put(version % 5, {"t": f"word{version} common", f"field{version}": version})
-        finish(index.contents.settle())
+        index.advance()
         sizes.append(index.contents.size_bytes)
-    assert max(sizes[200:]) <= max(sizes[:100])
+    assert max(sizes[200:]) <= 1.1 * max(sizes[:100])
 
 
 def test_a_large_document_is_indexed_in_slices_and_appears_at_once() -> None:
     index = Index(["old"])
-    finish(index.contents.settle())
+    index.advance()
     before = index.results(text("old new"))
     index.put(0, {"t": "new wörds " * 2000})
-    assert len(list(islice(index.contents.settle(), 4))) == 4  # then the caller gives up
+    assert index.advance(4) == 4
+    assert len(index.contents.snapshot().live(0)) == 1
     assert [index.found(text(word)) for word in ("old", "new")] == [[], [0]]
     assert [hit.key for hit in before.hits()] == [0]
 

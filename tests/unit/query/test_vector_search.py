@@ -12,18 +12,22 @@ from bson.decimal128 import Decimal128
 from psdb_base.errors import MongoError
 from psdb_query.search.engines import parse_definition, parse_query
 from psdb_query.search.model import Scope
-from psdb_query.search.vector import blocks, scan
 from support import search_kit as kit
+from support.full_text_kit import SMALL_THRESHOLDS, finish, settle
 from support.search_kit import Doc
 from support.slices import sample
+from support.thresholds import shrunk
 
 
 def contents_of(documents: list[Doc], similarity: str = "cosine", **options: Any) -> Any:
     definition = kit.vector_index(similarity=similarity, **options)["definition"]
     contents = parse_definition("vectorSearch", definition).create_contents()
-    for key, document in enumerate(documents, 1):
-        contents.put(key, document)
+    finish(settle(contents, dict(enumerate(documents, 1))))
     return contents
+
+
+def put(contents: Any, key: int, document: Doc | None) -> None:
+    finish(settle(contents, {key: document}))
 
 
 def search(contents: Any, stage: Doc, scope: Scope | None = None, between: Any = None) -> list[Doc]:
@@ -39,11 +43,9 @@ def search(contents: Any, stage: Doc, scope: Scope | None = None, between: Any =
 
 
 @pytest.fixture
-def small_slices(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(scan, "_SLICE_ROWS", 40)
-    monkeypatch.setattr(blocks, "_BLOCK_ELEMENTS", 32 * kit.DIMENSIONS)
-    monkeypatch.setattr(scan, "_MASK_COST_MAX", 2)
-    monkeypatch.setattr(scan, "_EXACT_ELEMENTS", 1)
+def small_slices() -> Any:
+    with shrunk(SMALL_THRESHOLDS):
+        yield
 
 
 @pytest.mark.parametrize(
@@ -67,11 +69,11 @@ def test_results_equal_a_naive_search_under_writes(seed: int) -> None:
     for removals in (0, 0.1, 0.3, 0.95, 0.95, 0.1):
         for key in rng.choices(range(1, 200), k=150):
             if rng.random() < removals:
-                contents.remove(key)
+                put(contents, key, None)
                 documents.pop(key, None)
             else:
                 documents[key] = kit.random_fields(rng)
-                contents.put(key, documents[key])
+                put(contents, key, documents[key])
         for limit in (1, 5, 30, 500):
             pre_filter = kit.random_filter(rng) if rng.random() < 0.7 else {}
             stage = kit.nearest(kit.random_vector(rng), limit, filter=pre_filter)
@@ -90,9 +92,9 @@ def test_writes_during_a_scan_do_not_hide_other_documents() -> None:
 
     def write() -> None:
         for key in rng.sample(others, 20):
-            contents.remove(key)
+            put(contents, key, None)
         others.append(others[-1] + 2)
-        contents.put(others[-1], {"v": kit.random_vector(rng), "g": 0})
+        put(contents, others[-1], {"v": kit.random_vector(rng), "g": 0})
 
     stage = kit.nearest([1, 0, 0, 0], 300, filter={"g": {"$eq": 1}})
     scores = kit.vector_scores(documents, stage["$vectorSearch"], "cosine")
@@ -133,8 +135,8 @@ def test_nested_vectors_are_filtered_and_combined_per_document() -> None:
     ]
     definition = parse_definition("vectorSearch", {"nestedRoot": "a", "fields": fields})
     contents = definition.create_contents()
-    contents.put(1, {"g": 1, "a": [{"n": 1, "v": [1]}, {"n": 2, "v": [0]}]})
-    contents.put(2, {"g": 2, "a": [{"n": 2, "v": [0.75]}]})
+    put(contents, 1, {"g": 1, "a": [{"n": 1, "v": [1]}, {"n": 2, "v": [0]}]})
+    put(contents, 2, {"g": 2, "a": [{"n": 2, "v": [0.75]}]})
 
     def scores(**options: Any) -> list[tuple[int, float]]:
         found = search(contents, kit.nearest([1], path="a.v", **options))
@@ -144,9 +146,9 @@ def test_nested_vectors_are_filtered_and_combined_per_document() -> None:
     assert scores(nestedOptions={"scoreMode": "avg"}) == [(2, 0.875), (1, 0.75)]
     assert scores(filter={"a.n": 2}, parentFilter={"g": 1}) == [(1, 0.5)]
     assert scores(filter={"g": 1}) == []
-    contents.put(1, {"a": [{"v": [-1]}]})
+    put(contents, 1, {"a": [{"v": [-1]}]})
     assert scores() == [(2, 0.875), (1, 0)]
-    contents.put(1, {"a": [{}] * 9999 + [{"v": [0]}, {"v": [1]}]})
+    put(contents, 1, {"a": [{}] * 9999 + [{"v": [0]}, {"v": [1]}]})
     assert scores() == [(2, 0.875), (1, 0.5)]
 
 
@@ -159,8 +161,7 @@ def test_memory_follows_the_number_of_vectors() -> None:
     vector = kit.binary_vector([1.0] * 384)
     contents = contents_of([{"v": vector, "f": n % 5} for n in range(1000)], numDimensions=384)
     assert contents.size_bytes < 1.3 * 1000 * 384 * 4
-    for key in range(1, 901):
-        contents.remove(key)
+    finish(settle(contents, dict.fromkeys(range(1, 901))))
     assert contents.size_bytes < 1.6 * 100 * 384 * 4
 
 

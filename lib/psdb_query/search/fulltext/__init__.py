@@ -1,5 +1,5 @@
 """The full-text engine behind `$search` and `$searchMeta`.
 
-`definition` parses an index definition, `contents` indexes documents into append-only `columns`,
-and `query` runs the `operators` on a `snapshot`. Importing any of them imports NumPy.
+`definition` parses an index definition, `index` writes documents to segments, and `query` runs the
+`operators` on a snapshot of them. Importing any of these imports NumPy.
 """

@@ -9,12 +9,14 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
+from psdb_base.scheduling.pausing import pace
 from psdb_query.search.fulltext.analysis import autocomplete
 from psdb_query.search.fulltext.analysis.analyzers import STANDARD, Analyzers
 from psdb_query.search.fulltext.analysis.tokenizers import gram_sizes
 from psdb_query.search.fulltext.analysis.tokens import Analyzer
-from psdb_query.search.fulltext.contents import FullTextContents
-from psdb_query.search.fulltext.mappings import (
+from psdb_query.search.fulltext.analysis.version import analysis_version
+from psdb_query.search.fulltext.index.contents import FullTextContents
+from psdb_query.search.fulltext.index.mappings import (
     INDEX_OPTIONS,
     DocumentType,
     FieldTypes,
@@ -25,7 +27,7 @@ from psdb_query.search.fulltext.mappings import (
     TokenType,
     dynamic_types,
 )
-from psdb_query.search.fulltext.stored_source import parse_stored_source
+from psdb_query.search.fulltext.index.stored_source import parse_stored_source
 from psdb_query.search.model import search_error
 from psdb_query.search.options import Options
 
@@ -60,6 +62,10 @@ class FullTextDefinition(Struct, frozen=True):
     default_text: TextType
     synonym_sources: Mapping[str, str]
     synonym_analyzers: Mapping[str, Analyzer]
+
+    @property
+    def version(self) -> str:
+        return analysis_version()
 
     def create_contents(self) -> FullTextContents:
         return FullTextContents(self.root, self.default_text, self.synonym_analyzers)
@@ -155,6 +161,7 @@ class _MappingParser:
 
     def _type(self, given: Options, *, is_multi: bool = False) -> tuple[str, Any, Document]:
         self._field_count += 1
+        pace(30)
         if self._field_count > _FIELDS_MAX:
             raise search_error(f"An index cannot have more than {_FIELDS_MAX} field mappings")
         kind = given.choice("type", ("string",) if is_multi else _TYPE_NAMES)
@@ -202,12 +209,17 @@ class _MappingParser:
             words = autocomplete.with_folding(words)
         sizes = gram_sizes(options, "minGrams", "maxGrams")
         tokenization = options.choice("tokenization", autocomplete.TOKENIZATIONS)
-        return TextType(
+        text_type = TextType(
             autocomplete.with_grams(words, tokenization, sizes),
             words,
+            index_options="freqs",
             boolean_similarity=_has_boolean_similarity(options),
             longest_gram=sizes[-1],
         )
+        if tokenization == "rightEdgeGram":
+            return text_type
+        stored = autocomplete.with_longest_grams(words, tokenization, sizes)
+        return replace(text_type, stored_analyzer=stored, prefix_lengths=sizes)
 
 
 def _without_nulls(document: Document) -> Document:

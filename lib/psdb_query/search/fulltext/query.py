@@ -13,20 +13,20 @@ from psdb_base.documents import order
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.numpy_import import np
-from psdb_query.search.fulltext.contents import FullTextContents
-from psdb_query.search.fulltext.facets import Facet, parse_facets
-from psdb_query.search.fulltext.highlights import (
+from psdb_query.search.fulltext.index.contents import FullTextContents
+from psdb_query.search.fulltext.index.mappings import values_at
+from psdb_query.search.fulltext.matching.matches import Matches
+from psdb_query.search.fulltext.matching.searcher import Clause, Operator, Searcher, ready
+from psdb_query.search.fulltext.operators.nested import embedded_level
+from psdb_query.search.fulltext.operators.table import OPERATORS, OperatorParser
+from psdb_query.search.fulltext.results.facets import Facet, parse_facets
+from psdb_query.search.fulltext.results.highlights import (
     Highlighter,
     HighlightOptions,
     parse_highlight,
     prepare_highlighter,
 )
-from psdb_query.search.fulltext.mappings import values_at
-from psdb_query.search.fulltext.matches import Matches
-from psdb_query.search.fulltext.operators.nested import embedded_level
-from psdb_query.search.fulltext.operators.table import OPERATORS, OperatorParser
-from psdb_query.search.fulltext.searcher import Clause, Operator, Searcher, ready
-from psdb_query.search.fulltext.sorting import (
+from psdb_query.search.fulltext.results.sorting import (
     BY_SCORE,
     Ordering,
     Position,
@@ -66,9 +66,8 @@ class FullTextQuery(Struct, frozen=True, kw_only=True):
     return_scope: str | None
 
     def search(self, contents: FullTextContents, scope: Scope) -> Steps[FullTextResults]:
-        yield from contents.settle()
         snapshot = contents.snapshot()
-        level = snapshot.root
+        level = contents.root
         if self.return_scope is not None:
             level = embedded_level(level, self.return_scope)
         if self.return_stored_source and level.mapping.stored_source is None:
@@ -91,7 +90,7 @@ class FullTextQuery(Struct, frozen=True, kw_only=True):
         matches = yield from self.operator(searcher)
         if not scope.excluded:
             return matches
-        keys = searcher.snapshot.keys(searcher.level, matches.docs)
+        keys = searcher.keys(matches.docs)
         return matches.select(~np.isin(keys, np.fromiter(scope.excluded, np.int64)))
 
     def combine(self, summaries: list[Document]) -> Document:

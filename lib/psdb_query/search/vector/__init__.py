@@ -1,1 +1,1 @@
-"""The vector search engine: exact nearest neighbor search over NumPy matrices."""
+"""The vector search engine: exact nearest neighbor search over the matrices of segments."""

@@ -10,6 +10,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_query.search.options import Options
 from psdb_query.search.vector.contents import VectorContents, VectorField
+from psdb_query.search.vector.filters import terms_version
 from psdb_query.search.vector.similarity import SIMILARITIES
 
 if TYPE_CHECKING:
@@ -35,6 +36,10 @@ class VectorDefinition(Struct, frozen=True):
     @property
     def synonym_sources(self) -> Mapping[str, str]:
         return {}
+
+    @property
+    def version(self) -> str:
+        return terms_version()
 
     def create_contents(self) -> VectorContents:
         return VectorContents(

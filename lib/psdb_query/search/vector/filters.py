@@ -1,32 +1,45 @@
 """The pre-filters of `$vectorSearch`, a subset of the query language with its own semantics.
 
-An index stores a *cell* for each vector and filter path: the keys of the values at that path.
+An index stores the values of each filter path as a keyword column.
 Unlike in `$match`, null matches only an explicit null, and strings ignore the collation.
 """
 
 from __future__ import annotations
 
 import operator
-from collections.abc import Callable, Iterable
-from functools import reduce
+from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any, Final, TypeAlias
 
 from bson.binary import UUID_SUBTYPE, Binary
 from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 from bson.objectid import ObjectId
+from msgspec import Struct
 
 from psdb_base.documents import order
+from psdb_base.numpy_import import np
 from psdb_base.scheduling.pausing import paced
-from psdb_query.search.model import search_error
-from psdb_query.search.vector.values import Array
+from psdb_query.search.arrays import Array
+from psdb_query.search.model import Steps, search_error
+from psdb_query.search.segments import selection
+from psdb_query.search.segments.columns import KeywordColumn
+from psdb_query.search.slices import Meter
 
-Cell: TypeAlias = tuple[bytes, ...]
-Select: TypeAlias = Callable[[str, Callable[[Cell], bool]], Array]
-"""Applies a test to the cells of one path, for a range of rows."""
-Predicate: TypeAlias = Callable[[Select], Array]
-"""Returns a Boolean mask over a range of rows."""
 
+class Documents(Struct, frozen=True):
+    """The documents of one level of a segment, with their columns by path and kind."""
+
+    count: int
+    columns: Mapping[str, Mapping[str, Any]]
+    meter: Meter
+
+
+Predicate: TypeAlias = Callable[[Documents], Steps[Array]]
+"""Returns a mask by document number."""
+
+FILTER: Final = "filter"
+"""The kind of a filter path's column."""
 CONDITIONS_MAX: Final = 1024
 _TYPE_TAGS: Final[dict[type, bytes]] = {
     bool: b"b",
@@ -39,11 +52,11 @@ _TYPE_TAGS: Final[dict[type, bytes]] = {
     DatetimeMS: b"d",
     ObjectId: b"o",
 }
-_RANGES: Final = {"$gt": operator.gt, "$gte": operator.ge, "$lt": operator.lt, "$lte": operator.le}
+_RANGES: Final = ("$gt", "$gte", "$lt", "$lte")
 
 
-def _key(value: Any) -> bytes | None:
-    """Return a key that sorts like a value and begins with its type, or None if not indexable."""
+def term_of(value: Any) -> bytes | None:
+    """Return a term that sorts like a value and begins with its type, or None if not indexable."""
     tag = _TYPE_TAGS.get(type(value))
     is_other_binary = type(value) is Binary and value.subtype != UUID_SUBTYPE
     if tag is None or is_other_binary or value != value:  # or NaN
@@ -51,8 +64,18 @@ def _key(value: Any) -> bytes | None:
     return tag + order.key(value)
 
 
-def cell_of(values: Iterable[Any]) -> Cell:
-    return tuple(filter(None, map(_key, values)))
+def terms_version() -> str:
+    """Return the terms of some values, which change with the encoding of sort keys."""
+    numbers = (-1.5, 0, 1, Int64(2**53 + 1), 1e300)
+    others = (
+        None,
+        True,
+        "é\0",
+        DatetimeMS(-1),
+        ObjectId(bytes(12)),
+        Binary(bytes(16), UUID_SUBTYPE),
+    )
+    return repr([term_of(value) for value in (*numbers, *others)])
 
 
 class PreFilter:
@@ -63,14 +86,13 @@ class PreFilter:
 
     Attributes:
         paths: The paths that it reads, in order.
-        cost: The number of its conditions.
-        matches: The predicate, or None if every row matches.
+        matches: The predicate, or None if every document matches.
     """
 
     def __init__(self, spec: Any, name: str) -> None:
         self._name = name
         self.paths: dict[str, None] = {}
-        self.cost = 0
+        self._conditions = 0
         self.matches = None if spec == {} else self._clause(spec)
 
     def _invalid(self, problem: str) -> Exception:
@@ -103,27 +125,28 @@ class PreFilter:
         return _combined(operator.and_, parts)
 
     def _operator(self, path: str, name: str, operand: Any) -> Predicate:
-        self.cost += 1
-        if self.cost > CONDITIONS_MAX:
+        self._conditions += 1
+        if self._conditions > CONDITIONS_MAX:
             raise self._invalid(f"cannot have more than {CONDITIONS_MAX} conditions")
         if name in ("$eq", "$in", "$ne", "$nin"):
             keys = self._list(name, operand) if name.endswith("in") else [self._operand(operand)]
-            lacks = _each(path, frozenset(keys).isdisjoint)
-            return _negated(lacks) if name in ("$eq", "$in") else lacks
+            has = partial(_has_value, path, partial(_equal_to, keys))
+            return has if name in ("$eq", "$in") else _negated(has)
         if name in _RANGES:
             if operand is None:
                 raise self._invalid(f"does not support null with {name}")
-            return _each(path, _in_range(_RANGES[name], self._operand(operand)))
+            return partial(_has_value, path, partial(_within, name[1:], self._operand(operand)))
         if name == "$exists":
             if type(operand) is not bool:
                 raise self._invalid("requires a boolean for $exists")
-            return _each(path, bool if operand else operator.not_)
+            exists = partial(_has_value, path, None)
+            return exists if operand else _negated(exists)
         if name == "$not" and type(operand) is dict and operand:
             return _negated(self._field(path, operand))
         raise self._invalid(f"does not support {name} in the condition on '{path}'")
 
     def _operand(self, value: Any) -> bytes:
-        key = _key(value)
+        key = term_of(value)
         if key is None:
             raise self._invalid(
                 "supports only values of type boolean, date, null, number, objectId, string or uuid"
@@ -139,25 +162,42 @@ class PreFilter:
         return keys
 
 
-def _in_range(compare: Callable[[bytes, bytes], bool], bound: bytes) -> Callable[[Cell], bool]:
-    tag = bound[0]
+def _has_value(
+    path: str, select: Callable[[KeywordColumn, Meter], Steps[Array]] | None, documents: Documents
+) -> Steps[Array]:
+    """Return which documents have an entry that a function selects, or any entry."""
+    mask = np.zeros(documents.count, bool)
+    if (column := documents.columns.get(path, {}).get(FILTER)) is not None:
+        docs = column.docs.read()
+        mask[docs if select is None else docs[(yield from select(column, documents.meter))]] = True
+        documents.meter.add(0, elements=len(docs))
+    if documents.meter.scanned(documents.count // 8):
+        yield
+    return mask
 
-    def test(cell: Cell) -> bool:
-        for key in cell:  # noqa: SIM110 -- three times as fast as `any`
-            if compare(key, bound) and key[0] == tag:
-                return True
-        return False
 
-    return test
+def _equal_to(terms: list[bytes], column: KeywordColumn, meter: Meter) -> Steps[Array]:
+    return selection.equal_to(column.dictionary, column.values.read(), terms, meter)
 
 
-def _each(path: str, test: Callable[[Cell], bool]) -> Predicate:
-    return lambda select: select(path, test)
+def _within(name: str, bound: bytes, column: KeywordColumn, _: Meter) -> Steps[Array]:
+    yield from ()
+    same_type = {"gte": bound[:1], "lt": bytes([bound[0] + 1])}
+    return selection.within(column.dictionary, column.values.read(), same_type | {name: bound})
 
 
 def _negated(predicate: Predicate) -> Predicate:
-    return lambda select: ~predicate(select)
+    def evaluate(documents: Documents) -> Steps[Array]:
+        return ~(yield from predicate(documents))
+
+    return evaluate
 
 
 def _combined(combine: Callable[[Array, Array], Array], parts: list[Predicate]) -> Predicate:
-    return lambda select: reduce(combine, (part(select) for part in parts))
+    def evaluate(documents: Documents) -> Steps[Array]:
+        mask = yield from parts[0](documents)
+        for part in parts[1:]:
+            mask = combine(mask, (yield from part(documents)))
+        return mask
+
+    return evaluate

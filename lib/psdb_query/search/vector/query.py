@@ -2,20 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
+from functools import partial
 from typing import Any, Final
 
 from psdb_base.documents import order
 from psdb_base.documents.values import Document
 from psdb_base.numpy_import import np
+from psdb_query.search.arrays import Array, is_among
 from psdb_query.search.model import Hit, Scope, Steps, search_error
 from psdb_query.search.options import INT32_MAX, Options
-from psdb_query.search.vector.contents import VectorContents, VectorField
-from psdb_query.search.vector.filters import Cell, PreFilter
-from psdb_query.search.vector.matrix import Matrix
-from psdb_query.search.vector.scan import Mask, Scan
+from psdb_query.search.segments.segment import ROOT
+from psdb_query.search.segments.snapshot import Placed
+from psdb_query.search.slices import Meter
+from psdb_query.search.vector.contents import NESTED, VectorContents, VectorField
+from psdb_query.search.vector.filters import Documents, PreFilter
+from psdb_query.search.vector.scan import Scan
 from psdb_query.search.vector.similarity import similarity_to, unsuitable
-from psdb_query.search.vector.values import Array, InvalidVectorError, dimensions_of, read_vector
+from psdb_query.search.vector.values import InvalidVectorError, dimensions_of, read_vector
 
 CANDIDATES_MAX: Final = 10_000
 _EXACT_LIMIT_MAX: Final = INT32_MAX - 17
@@ -66,13 +70,12 @@ class VectorQuery:
 
     def search(self, contents: VectorContents, scope: Scope) -> Steps[VectorResults]:
         field = self._check(contents)
-        matrix = contents.matrix(self._path, self._vector)
-        if matrix is None:
-            return VectorResults([], [], scope.shard)
+        snapshot, level = contents.snapshot(), contents.level_of(self._path)
+        columns = snapshot.columns(level, self._path, self._vector.dtype.char)
+        orphans = np.sort(np.fromiter(scope.excluded, np.int64, len(scope.excluded)))
         similarity = similarity_to(field.similarity, self._vector)
-        cost = self._filter.cost + self._parent_filter.cost
-        scan = Scan(matrix, similarity, self._masks(contents, matrix, scope), cost)
-        if contents.is_nested(self._path):
+        scan = Scan(snapshot, columns, similarity, partial(self._eligible, orphans))
+        if level == NESTED:
             keys, scores = yield from scan.nearest_parents(self._limit, self._score_mode)
         else:
             keys, scores = yield from scan.nearest(self._limit)
@@ -93,40 +96,31 @@ class VectorQuery:
         for path in (*self._filter.paths, *self._parent_filter.paths):
             if path not in contents.filter_paths:
                 raise search_error(f"Path '{path}' needs to be indexed as filter")
-        if self._has_nested_options and not contents.is_nested(self._path):
+        if self._has_nested_options and contents.level_of(self._path) != NESTED:
             raise search_error(f"nestedOptions requires that {self._path} is in a nestedRoot")
         if self._returns_stored_source and not contents.stores_source:
             raise search_error("storedSource is not configured for this index")
         return field
 
-    def _masks(self, contents: VectorContents, matrix: Matrix, scope: Scope) -> list[Mask]:
-        """Return the masks of the pre-filters and of the orphans.
+    def _eligible(self, orphans: Array, placed: Placed, meter: Meter) -> Steps[Array]:
+        """Return which documents of a column are live, are no orphans, and pass the pre-filters.
 
         For a nested vector, `filter` sees only its element and `parentFilter` only the rest.
         """
-        masks = []
-        levels = ((self._filter, contents.is_nested(self._path)), (self._parent_filter, False))
-        for pre_filter, is_nested in levels:
-            if pre_filter.matches is not None:
-                visible = {p for p in pre_filter.paths if contents.is_nested(p) == is_nested}
-                masks.append(_filter_mask(matrix, pre_filter, visible))
-        if scope.excluded:
-            excluded = np.fromiter(scope.excluded, np.int64, len(scope.excluded))
-            masks.append(lambda rows: np.isin(matrix.keys[rows], excluded, invert=True))
-        return masks
+        view, segment = placed.view, placed.view.segment
 
+        def passing(pre_filter: PreFilter, level: int, mask: Array) -> Steps[Array]:
+            if pre_filter.matches is None:
+                return mask
+            documents = Documents(len(mask), segment.columns.get(level, {}), meter)
+            return np.asarray(mask & (yield from pre_filter.matches(documents)))
 
-def _filter_mask(matrix: Matrix, pre_filter: PreFilter, visible: set[str]) -> Mask:
-    def mask(rows: slice) -> Array:
-        def select(path: str, test: Callable[[Cell], bool]) -> Array:
-            if path in visible:
-                return matrix.columns[path].select(rows, test)
-            return np.full(rows.stop - rows.start, test(()))
-
-        assert pre_filter.matches is not None
-        return pre_filter.matches(select)
-
-    return mask
+        mask = yield from passing(self._parent_filter, ROOT, view.live())
+        if len(orphans):
+            mask = mask & ~is_among(segment.keys.read(), orphans)
+        if placed.level == NESTED:
+            mask = mask[segment.nestings[NESTED].roots.read()]
+        return (yield from passing(self._filter, placed.level, mask))
 
 
 def _query_vector(options: Options) -> Array:
@@ -134,9 +128,13 @@ def _query_vector(options: Options) -> Array:
         if options.has(name):
             raise options.error("requires an embedding service; use queryVector instead", name)
     try:
-        return read_vector(options.value("queryVector"))
+        vector = read_vector(options.value("queryVector"))
     except InvalidVectorError as error:
         raise options.error(str(error), "queryVector") from None
+    if not np.isfinite(vector).all():
+        problem = "must contain only finite numbers in the range of float32"
+        raise options.error(problem, "queryVector")
+    return vector
 
 
 def _limit(options: Options) -> int:

@@ -1,4 +1,4 @@
-"""Exact top-k search of a matrix, in slices between which other tasks may change it."""
+"""Exact top-k search of the vectors of a snapshot, in slices between which other tasks may run."""
 
 from __future__ import annotations
 
@@ -6,18 +6,17 @@ from collections.abc import Callable, Iterator
 from typing import Final, TypeAlias
 
 from psdb_base.numpy_import import np
+from psdb_query.search.arrays import Array, joined
 from psdb_query.search.model import Steps
-from psdb_query.search.vector.blocks import power_of_two_within
-from psdb_query.search.vector.matrix import HOLE, Matrix
+from psdb_query.search.segments.columns import VectorColumn
+from psdb_query.search.segments.snapshot import Placed, Snapshot
+from psdb_query.search.slices import Meter
 from psdb_query.search.vector.similarity import Similarity
-from psdb_query.search.vector.values import Array
 
-Mask: TypeAlias = Callable[[slice], Array]
-"""Returns which rows of a slice may be returned."""
+Eligible: TypeAlias = Callable[[Placed, Meter], Steps[Array]]
+"""Returns which documents of a column's level and segment may be returned."""
 
 _SLICE_ROWS: Final = 1 << 16
-_MASK_COST_MAX: Final = 128
-"""Beyond this, the fixed cost of each condition would outweigh the gain of shorter slices."""
 _EXACT_ELEMENTS: Final = 1 << 18
 """The size of one step of exact scoring, which is about ten times as slow as an estimate."""
 _GATHER_FRACTION: Final = 0.25
@@ -25,72 +24,60 @@ _GATHER_FRACTION: Final = 0.25
 
 
 class Scan:
-    """One search of a matrix.
-
-    Args:
-        masks: A row is eligible if it passes all of these.
-        mask_cost: The number of conditions that they evaluate per row.
-    """
+    """One search of the columns that hold the vectors of a path."""
 
     def __init__(
-        self, matrix: Matrix, similarity: Similarity, masks: list[Mask], mask_cost: int
+        self, snapshot: Snapshot, columns: list[Placed], similarity: Similarity, eligible: Eligible
     ) -> None:
-        self._matrix = matrix
+        self._snapshot = snapshot
+        self._columns = columns
         self._similarity = similarity
-        self._masks = masks
-        # Powers of two divide the size of a block, so that no slice spans two blocks.
-        rows = power_of_two_within(_SLICE_ROWS // min(1 + mask_cost, _MASK_COST_MAX))
-        self._slice_rows = min(rows, matrix.vectors.block_rows)
-        self._exact_rows = power_of_two_within(max(16, _EXACT_ELEMENTS // matrix.vectors.width))
+        self._eligible = eligible
+        self._meter = Meter()
 
     def nearest(self, limit: int) -> Steps[tuple[Array, Array]]:
-        """Return the keys and scores of the best `limit` documents, each by its best row."""
+        """Return the keys and scores of the best `limit` documents."""
         keys, closeness = np.zeros(0, np.int64), np.zeros(0)
         floor = -np.inf
-        with self._matrix.scanning():
-            for number, rows in enumerate(self._slices(self._slice_rows)):
-                if number:
+        for placed in self._columns:
+            passes = yield from self._eligible(placed, self._meter)
+            for docs, vectors, norms, rows in _slices(placed.column, passes):
+                rows = self._candidates(vectors, norms, rows, limit, floor)
+                if self._meter.spent(50 + vectors.size // 2048 + len(norms) // 64):
                     yield
-                candidates = self._candidates(rows, limit, floor)
-                if not len(candidates):
+                if not len(rows):
                     continue
-                more_keys, more = yield from self._measure(candidates, rows)
-                keys, closeness = np.append(keys, more_keys), np.append(closeness, more)
+                closeness = np.append(closeness, (yield from self._measure(vectors, rows)))
+                keys = np.append(keys, self._keys(placed, docs[rows]))
                 if len(keys) >= limit:
                     floor = np.partition(closeness, -limit)[-limit]
                 if len(keys) > 2 * limit:
                     kept = np.lexsort((keys, -closeness))[:limit]
                     keys, closeness = keys[kept], closeness[kept]
-        return _top(*_by_document(keys, self._similarity.scores(closeness), "max"), limit)
+        return _top(keys, self._similarity.scores(closeness), limit)
 
     def nearest_parents(self, limit: int, mode: str) -> Steps[tuple[Array, Array]]:
         """Like `nearest` for documents with several rows, whose scores are combined by `mode`."""
-        keys, scores = [np.zeros(0, np.int64)], [np.zeros(0)]
-        with self._matrix.scanning():
-            for rows in self._slices(min(self._slice_rows, self._exact_rows)):
-                found, closeness = yield from self._measure(self._eligible(rows), rows)
-                keys.append(found)
-                scores.append(self._similarity.scores(closeness))
+        best_keys, best = np.zeros(0, np.int64), np.zeros(0)
+        for placed in self._columns:
+            passes = yield from self._eligible(placed, self._meter)
+            keys, scores = [], []
+            for docs, vectors, _, rows in _slices(placed.column, passes):
+                scores.append(self._similarity.scores((yield from self._measure(vectors, rows))))
+                keys.append(self._keys(placed, docs[rows]))
+            parents, combined = _by_document(joined(keys), joined(scores), mode)
+            best_keys, best = _top(np.append(best_keys, parents), np.append(best, combined), limit)
+            if self._meter.scanned(8 * len(placed.column.docs)):
                 yield
-        return _top(*_by_document(np.concatenate(keys), np.concatenate(scores), mode), limit)
+        return best_keys, best
 
-    def _slices(self, size: int) -> Iterator[slice]:
-        length = self._matrix.length
-        return (slice(start, min(start + size, length)) for start in range(0, length, size))
+    def _keys(self, placed: Placed, docs: Array) -> Array:
+        return self._snapshot.keys(placed.level, placed.numbered(docs))
 
-    def _eligible(self, rows: slice) -> Array:
-        """Return the offsets of the eligible rows within a slice."""
-        mask = self._matrix.keys[rows] != HOLE
-        for passes in self._masks:
-            mask &= passes(rows)
-        return np.flatnonzero(mask)
-
-    def _candidates(self, rows: slice, limit: int, floor: float) -> Array:
-        """Return the offsets of the rows that may be among the best `limit` and reach `floor`."""
-        vectors, norms = self._matrix.vectors.view(rows), self._matrix.norms[rows]
-        eligible = self._eligible(rows)
-        if not len(eligible):
-            return eligible
+    def _candidates(
+        self, vectors: Array, norms: Array, eligible: Array, limit: int, floor: float
+    ) -> Array:
+        """Return the eligible rows that may be among the best `limit` and reach `floor`."""
         if len(eligible) < _GATHER_FRACTION * len(norms):
             vectors, norms = vectors[eligible], norms[eligible]
         estimated = self._similarity.estimate(vectors, norms)
@@ -103,20 +90,34 @@ class Scan:
         if len(chosen) > limit:
             estimates = estimates[chosen]
             chosen = chosen[estimates >= np.partition(estimates, -limit)[-limit] - 2 * error]
-        offsets: Array = eligible[chosen]
-        return offsets
+        rows: Array = eligible[chosen]
+        return rows
 
-    def _measure(self, offsets: Array, rows: slice) -> Steps[tuple[Array, Array]]:
-        """Return the keys and the exact closeness of some rows of a slice."""
-        matrix, positions = self._matrix, offsets + rows.start
-        keys, closeness = matrix.keys[positions], np.zeros(len(positions))
-        for start in range(0, len(positions), self._exact_rows):
-            if start:
+    def _measure(self, vectors: Array, rows: Array) -> Steps[Array]:
+        """Return the exact closeness of some rows."""
+        closeness, step = np.zeros(len(rows)), max(16, _EXACT_ELEMENTS // vectors.shape[1])
+        for start in range(0, len(rows), step):
+            chosen = vectors[rows[start : start + step]]
+            closeness[start : start + step] = self._similarity.closeness(chosen)
+            if self._meter.scanned(chosen.size // 4):
                 yield
-            part = slice(start, start + self._exact_rows)
-            closeness[part] = self._similarity.closeness(matrix.vectors.view(rows)[offsets[part]])
-        unchanged = matrix.keys[positions] == keys  # another document may have taken a row
-        return keys[unchanged], closeness[unchanged]
+        return closeness
+
+
+def _slices(column: VectorColumn, passes: Array) -> Iterator[tuple[Array, Array, Array, Array]]:
+    """Yield the documents, vectors, norms and eligible rows of each slice that has such a row."""
+    all_docs, page_rows = column.docs.read(), column.vectors.page_rows
+    for page in range(0, len(all_docs), page_rows):
+        end = min(page + page_rows, len(all_docs))
+        docs = all_docs[page:end]
+        mask = passes.take(docs)
+        if not mask.any():
+            continue
+        vectors, norms = column.vectors.read(page, end), column.norms.read(page, end)
+        for start in range(0, len(docs), _SLICE_ROWS):
+            part = slice(start, start + _SLICE_ROWS)
+            if len(rows := mask[part].nonzero()[0]):
+                yield docs[part], vectors[part], norms[part], rows
 
 
 def _by_document(keys: Array, scores: Array, mode: str) -> tuple[Array, Array]:

@@ -11,7 +11,8 @@ import math
 from typing import Final
 
 from psdb_base.numpy_import import np
-from psdb_query.search.vector.values import Array, is_bits
+from psdb_query.search.arrays import Array
+from psdb_query.search.vector.values import is_bits
 
 _EPSILON: Final = 2.0**-23
 _SAFE_NORMS: Final = (1e-15, 1e15)

@@ -8,6 +8,7 @@ from typing import Final
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
+from psdb_base.scheduling.pausing import pausable
 from psdb_query.search.engines import parse_definition
 from psdb_query.search.model import search_error
 from psdb_server.arguments.fields import Field
@@ -16,6 +17,7 @@ from psdb_shardsvr.catalog.collections import not_on_view
 from psdb_shardsvr.commands.ddl.collections import cursor_reply
 from psdb_shardsvr.commands.targets import find_collection
 from psdb_shardsvr.member import Member
+from psdb_shardsvr.search.registry import specs_of
 from psdb_store.records.collection import Collection
 
 INDEXES_MAX: Final = 64
@@ -23,6 +25,7 @@ DEFINITIONS_BYTES_MAX: Final = 4 * 1024 * 1024
 """The limit on all definitions of a collection, which every change logs in full."""
 
 
+@pausable
 async def create_search_indexes(request: Request[Member]) -> Reply:
     """Create all of the indexes or none, and wait until they are built."""
     collection = _collection(request)
@@ -33,6 +36,7 @@ async def create_search_indexes(request: Request[Member]) -> Reply:
     if not request.args["indexes"]:
         raise search_error('"indexes" cannot be empty')
     new = [_new_spec(request.node, given) for given in request.args["indexes"]]
+    collection = _collection(request)  # again, because validation may have paused
 
     def add(specs: list[Document]) -> list[Document]:
         names = {spec["name"] for spec in specs}
@@ -51,6 +55,7 @@ async def create_search_indexes(request: Request[Member]) -> Reply:
     return {"indexesCreated": [{"id": spec["id"], "name": spec["name"]} for spec in new]}
 
 
+@pausable
 def _new_spec(member: Member, given: Document) -> Document:
     name, index_type = given.get("name", "default"), given.get("type", "search")
     if not name:
@@ -64,14 +69,19 @@ def _new_spec(member: Member, given: Document) -> Document:
     }
 
 
+@pausable
 async def update_search_index(request: Request[Member]) -> Reply:
     """Replace the definition of an index, and wait until it is rebuilt."""
     selector = _selector(request, required=True)
     collection = _collection(request)
+    index_type = _selected(collection, specs_of(collection), selector)["type"]
+    definition = parse_definition(index_type, request.args["definition"]).normalized
+    collection = _collection(request)  # again, because validation may have paused
 
     def update(specs: list[Document]) -> list[Document]:
         old = _selected(collection, specs, selector)
-        definition = parse_definition(old["type"], request.args["definition"]).normalized
+        if old["type"] != index_type:
+            raise search_error("The index was replaced by one of another type during the update")
         new = {**old, "version": old["version"] + 1, "definition": definition}
         return [new if spec is old else spec for spec in specs]
 

@@ -89,7 +89,7 @@ def storage_stats(
         stats["clusteredIndex"] = True
     if searchable := search_indexes.of(collection):
         stats["searchIndexSizes"] = {
-            name: _scaled(index.contents.size_bytes, scale) for name, index in searchable.items()
+            name: _scaled(index.size_bytes, scale) for name, index in searchable.items()
         }
     return stats | {
         "nindexes": len(collection.indexes),

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from functools import cache, partial
 from typing import Final, TypeVar
 
+from psdb_base.scheduling.pausing import pace
 from psdb_query.search.fulltext.analysis import light_stemmers, token_filters, tokenizers
 from psdb_query.search.fulltext.analysis.char_filters import CHAR_FILTERS
 from psdb_query.search.fulltext.analysis.stop_words import STOP_WORDS
@@ -26,6 +27,8 @@ STANDARD: Final = Analyzer(
     "lucene.standard", tokenizers.standard, (LOWERCASE,), shortcut=tokenizers.lowercase_ascii_words
 )
 _FILTERS_MAX: Final = 32
+_COMPONENT_STEPS: Final = 5000
+"""A component may compile a regular expression."""
 _RESERVED_PREFIXES: Final = ("lucene.", "builtin.", "mongodb.")
 _LIGHT_STEMMERS: Final = {
     "french": light_stemmers.light_french,
@@ -123,6 +126,7 @@ class Analyzers:
 
 
 def _component(options: Options, table: Mapping[str, Callable[[Options], T]]) -> T:
+    pace(_COMPONENT_STEPS)
     with options:
         return table[options.choice("type", table)](options)
 

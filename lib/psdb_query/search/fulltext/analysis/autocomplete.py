@@ -1,4 +1,8 @@
-"""The analyzers of `autocomplete` fields, which index fragments of up to three adjacent words."""
+"""The analyzers of `autocomplete` fields, which index fragments of up to three adjacent words.
+
+The fragments that begin at one place are the prefixes of the longest. The index stores only that
+one, and finds the others as ranges of its sorted terms. `rightEdgeGram` has no such structure.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +24,29 @@ def _extended(analyzer: Analyzer, last: TokenFilter) -> Analyzer:
 
 
 def with_folding(analyzer: Analyzer) -> Analyzer:
-    return _extended(analyzer, mapping(fold_diacritics))
+    # A shortcut applies only to ASCII, which folding does not change.
+    return replace(_extended(analyzer, mapping(fold_diacritics)), shortcut=analyzer.shortcut)
+
+
+def with_longest_grams(analyzer: Analyzer, tokenization: str, sizes: range) -> Analyzer:
+    """Like `with_grams`, but with only the longest fragment that begins at each place."""
+    shortest, longest = sizes[0], sizes[-1]
+
+    def fragments(words: list[Token]) -> Iterator[Token]:
+        first = words[0]
+        text = " ".join([word.term for word in words])
+        for start in range(1 if tokenization == "edgeGram" else len(first.term) + 1):
+            if len(text) - start >= shortest:
+                yield Token(text[start : start + longest], first.position, first.start, first.end)
+
+    def shortcut(text: str) -> list[str] | None:
+        if analyzer.shortcut is None or (words := analyzer.shortcut(text)) is None:
+            return None
+        joined = [" ".join(words[at : at + SHINGLE_WORDS]) for at in range(len(words))]
+        return [window[:longest] for window in joined if len(window) >= shortest]
+
+    extended = _extended(analyzer, windows(SHINGLE_WORDS, fragments))
+    return replace(extended, shortcut=shortcut) if tokenization == "edgeGram" else extended
 
 
 def with_grams(analyzer: Analyzer, tokenization: str, sizes: range) -> Analyzer:

@@ -9,9 +9,9 @@ from collections.abc import Callable, Generator
 from typing import Final
 
 from psdb_query.search.fulltext.analysis.tokens import CharFilter, OffsetMap, Token
-from psdb_query.search.fulltext.slices import batched
 from psdb_query.search.model import search_error
 from psdb_query.search.options import LIST_LENGTH_MAX, Options
+from psdb_query.search.slices import batched
 
 _TEXT_LENGTH_MAX: Final = 64 * 1024 * 1024
 _MARKUP: Final = (

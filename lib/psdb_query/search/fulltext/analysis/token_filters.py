@@ -22,8 +22,8 @@ from psdb_query.search.fulltext.analysis.tokenizers import (
 )
 from psdb_query.search.fulltext.analysis.tokens import Batches, Token, TokenFilter
 from psdb_query.search.fulltext.analysis.word_delimiter import parse_word_delimiter
-from psdb_query.search.fulltext.slices import batched
 from psdb_query.search.options import Options
+from psdb_query.search.slices import batched
 from psdb_query.text.languages import snowball_stemmer
 
 _STEM_CACHE_MAX: Final = 50_000

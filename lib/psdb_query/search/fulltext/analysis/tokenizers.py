@@ -12,8 +12,8 @@ import regex
 from psdb_base.errors import MongoError
 from psdb_query.regex.engine import CompiledRegex, Match, compile_regex
 from psdb_query.search.fulltext.analysis.tokens import Batches, Token, Tokenizer
-from psdb_query.search.fulltext.slices import batched
 from psdb_query.search.options import Options
+from psdb_query.search.slices import batched
 
 TOKEN_LENGTH_MAX: Final = 255
 """Longer words are split."""

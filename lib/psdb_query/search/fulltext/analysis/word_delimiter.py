@@ -11,8 +11,8 @@ from msgspec import Struct
 
 from psdb_query.search.fulltext.analysis.tokenizers import TERM_LENGTH_MAX
 from psdb_query.search.fulltext.analysis.tokens import Batches, Token, TokenFilter
-from psdb_query.search.fulltext.slices import batched
 from psdb_query.search.options import Options
+from psdb_query.search.slices import batched
 
 _LETTER: Final = r"[\p{L}\p{M}]"
 _UPPERCASE_THEN_OTHERS: Final = rf"(?={_LETTER})\p{{Lu}}*+[[\p{{L}}\p{{M}}]--\p{{Lu}}]*+"

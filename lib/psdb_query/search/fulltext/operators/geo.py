@@ -5,20 +5,21 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from psdb_base.numpy_import import np
-from psdb_query.search.fulltext.columns import Array, KeywordColumn, NumberColumn
-from psdb_query.search.fulltext.geometry import (
+from psdb_query.search.arrays import Array, distinct
+from psdb_query.search.fulltext.index.geometry import (
     InvalidShapeError,
     Point,
     Shape,
+    decode_shape,
     meters_from,
     parse_shape,
 )
-from psdb_query.search.fulltext.matches import constant, distinct
-from psdb_query.search.fulltext.paths import parse_plain_paths
-from psdb_query.search.fulltext.searcher import Clause, Operator, Searcher, each_path
-from psdb_query.search.fulltext.slices import Meter
+from psdb_query.search.fulltext.matching.matches import constant
+from psdb_query.search.fulltext.matching.paths import parse_plain_paths
+from psdb_query.search.fulltext.matching.searcher import Clause, Operator, Searcher, each_path
 from psdb_query.search.model import Steps, search_error
 from psdb_query.search.options import Options
+from psdb_query.search.slices import Meter
 
 
 def _parse_geometry(parent: Options, name: str, allowed: tuple[str, ...] | None = None) -> Shape:
@@ -44,8 +45,7 @@ def stored_points(searcher: Searcher, path: str) -> tuple[Array, Array]:
     if "geo" not in searcher.level.types_at(path):
         raise search_error(f"Path '{path}' needs to be indexed as geo")
     (docs, longitudes), (_, latitudes) = (
-        searcher.entries(searcher.level.column(path, kind) or NumberColumn())
-        for kind in ("longitude", "latitude")
+        searcher.entries(path, kind) for kind in ("longitude", "latitude")
     )
     return docs, np.column_stack((longitudes, latitudes))
 
@@ -106,16 +106,16 @@ def parse_geo_shape(options: Options) -> Operator:
         points_related = yield from query.covers(points, searcher.meter)
         if relation == "contains":
             points_related &= (query.edges.reshape(-1, 2) == query.edges[0, :2]).all()
-        column = searcher.level.column(path, "shape") or KeywordColumn()
-        shape_docs, codes = searcher.entries(column)
-        shapes_related = np.zeros(len(codes), bool)
-        for index, code in enumerate(codes.tolist()):
-            shapes_related[index] = yield from relates(column.distinct[code], searcher.meter)
-            if searcher.meter.spent(3):
-                yield
-        docs = np.concatenate((point_docs, shape_docs))
-        related = np.concatenate((points_related, shapes_related))
-        some, not_all = searcher.mask(docs[related]), searcher.mask(docs[~related])
+        some, not_all = (
+            searcher.mask(point_docs[one]) for one in (points_related, ~points_related)
+        )
+        for placed in searcher.columns(path, "shape"):
+            shapes = placed.column.dictionary.load()
+            for doc, ordinal in zip(*placed.entries(), strict=True):
+                related = yield from relates(decode_shape(shapes[ordinal]), searcher.meter)
+                (some if related else not_all)[doc] = True
+                if searcher.meter.spent(5):
+                    yield
         found = {"within": some & ~not_all, "disjoint": not_all & ~some}.get(relation, some)
         return constant(np.flatnonzero(found), f"geoShape({path})")
 

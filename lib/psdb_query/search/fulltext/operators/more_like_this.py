@@ -7,10 +7,10 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Any, Final
 
-from psdb_query.search.fulltext.mappings import flattened
-from psdb_query.search.fulltext.paths import Path, text_field
-from psdb_query.search.fulltext.searcher import Clause, Operator, Searcher
-from psdb_query.search.fulltext.text_fields import TextField
+from psdb_query.search.fulltext.index.mappings import flattened
+from psdb_query.search.fulltext.matching.paths import Path, text_field
+from psdb_query.search.fulltext.matching.searcher import Clause, Operator, Searcher
+from psdb_query.search.fulltext.matching.text_fields import TextField
 from psdb_query.search.model import Steps
 from psdb_query.search.options import Options
 
@@ -47,7 +47,7 @@ def parse_more_like_this(options: Options) -> Operator:
         texts: dict[str, list[str]] = {}
         for example in examples:
             for path, value in _values(example):
-                if type(value) is str and searcher.level.column(path, "string"):
+                if type(value) is str and searcher.columns(path, "string"):
                     texts.setdefault(path, []).append(value)
                 if searcher.meter.spent(1):
                     yield

@@ -7,10 +7,11 @@ from typing import Any, Final, TypeAlias
 
 from psdb_base.documents.values import Document
 from psdb_base.numpy_import import np
-from psdb_query.search.fulltext.levels import Level
-from psdb_query.search.fulltext.matches import Matches, detail, runs, single_precision
-from psdb_query.search.fulltext.scores import Rescore, parse_score
-from psdb_query.search.fulltext.searcher import Clause, Operator, Searcher, ready
+from psdb_query.search.arrays import runs
+from psdb_query.search.fulltext.index.levels import Level
+from psdb_query.search.fulltext.matching.matches import Matches, detail, single_precision
+from psdb_query.search.fulltext.matching.scores import Rescore, parse_score
+from psdb_query.search.fulltext.matching.searcher import Clause, Operator, Searcher, ready
 from psdb_query.search.model import search_error
 from psdb_query.search.options import Options
 
@@ -74,7 +75,7 @@ def parse_embedded_document(options: Options, parse: ParseOperator) -> Operator:
     def run(searcher: Searcher) -> Clause:
         level = embedded_level(searcher.level, path)
         children = yield from inner(searcher.at(level))
-        parents = level.ancestors(children.docs, searcher.level)
+        parents = searcher.at(level).ancestors(children.docs, searcher.level)
         starts = runs(parents)
         counts = np.diff(starts, append=len(parents))
         totals = _AGGREGATES[aggregate].reduceat(children.scores.astype(float), starts)
@@ -102,7 +103,7 @@ def _within_ancestor(inner: Operator, is_wanted: Callable[[Level], bool], what: 
             raise search_error(f"{what} requires a returnScope or an embeddedDocument below it")
         found = yield from inner(searcher.at(ancestor))
         docs = searcher.everything().docs
-        owners = searcher.level.ancestors(docs, ancestor)
+        owners = searcher.ancestors(docs, ancestor)
         kept = searcher.at(ancestor).mask(found.docs)[owners]
         indexes = np.searchsorted(found.docs, owners[kept])
         return Matches(docs[kept], found.scores[indexes], lambda at: found.explain(indexes[at]))

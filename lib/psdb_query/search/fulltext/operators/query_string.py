@@ -12,19 +12,19 @@ from typing import Final, TypeAlias
 
 from psdb_base.errors import MongoError
 from psdb_base.possessive import any_number_of
-from psdb_query.search.fulltext.fuzzy import Fuzzy
-from psdb_query.search.fulltext.matches import NO_MATCHES
-from psdb_query.search.fulltext.operators.text import analyze, as_phrase, word_clauses
-from psdb_query.search.fulltext.paths import Path, text_field
-from psdb_query.search.fulltext.patterns import compile_regexp, compile_wildcard
-from psdb_query.search.fulltext.searcher import (
+from psdb_query.search.fulltext.matching.fuzzy import Fuzzy
+from psdb_query.search.fulltext.matching.matches import NO_MATCHES
+from psdb_query.search.fulltext.matching.paths import Path, text_field
+from psdb_query.search.fulltext.matching.patterns import compile_regexp, compile_wildcard
+from psdb_query.search.fulltext.matching.searcher import (
     Clause,
     Operator,
     Searcher,
     check_clause_count,
     ready,
 )
-from psdb_query.search.fulltext.text_fields import TextField
+from psdb_query.search.fulltext.matching.text_fields import TextField
+from psdb_query.search.fulltext.operators.text import analyze, as_phrase, word_clauses
 from psdb_query.search.model import Steps, search_error
 from psdb_query.search.options import Options
 
@@ -151,13 +151,12 @@ def _normal(field: TextField, text: str) -> str:
 
 
 def _range(field: TextField, opening: str, first: str, last: str, closing: str) -> Clause:
-    low, high = _normal(field, _unescape(first)), _normal(field, _unescape(last))
-
-    def within(term: str) -> bool:
-        above = first == "*" or term > low or (term == low and opening == "[")
-        return above and (last == "*" or term < high or (term == high and closing == "]"))
-
-    return field.selected(lambda terms: filter(within, terms))
+    low, high = (_normal(field, _unescape(bound)).encode() for bound in (first, last))
+    # A term followed by a zero byte is the next higher term.
+    return field.between(
+        b"" if first == "*" else low + b"\0" * (opening == "{"),
+        b"\xff" if last == "*" else high + b"\0" * (closing == "]"),
+    )
 
 
 def _everything(searcher: Searcher) -> Steps[Clause | None]:

@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterator
 from typing import Final, TypeAlias
 
 from psdb_base.numpy_import import np
-from psdb_query.search.fulltext.paths import Path, parse_paths, text_field
-from psdb_query.search.fulltext.scores import Rescore, parse_score
-from psdb_query.search.fulltext.searcher import (
+from psdb_query.search.fulltext.matching.paths import Path, parse_paths, text_field
+from psdb_query.search.fulltext.matching.scores import Rescore, parse_score
+from psdb_query.search.fulltext.matching.searcher import (
     Clause,
     Operator,
     Searcher,
@@ -44,7 +44,7 @@ def parse_span(options: Options) -> Operator:
         by_doc: dict[int, _Positions] = {}
         frequencies = []
         for term in dict.fromkeys(parser.terms):
-            found = yield from field.positions([term])
+            found = yield from field.positions(term)
             frequencies += [len(found)] * bool(found)
             for doc, positions in found.items():
                 by_doc.setdefault(doc, {})[term] = positions

@@ -7,12 +7,17 @@ from typing import Final
 
 from msgspec import Struct
 
+from psdb_query.search.fulltext.matching.scores import parse_score
+from psdb_query.search.fulltext.matching.searcher import (
+    Clause,
+    Operator,
+    Searcher,
+    check_clause_count,
+)
 from psdb_query.search.fulltext.operators import geo, nested, text, values
 from psdb_query.search.fulltext.operators.more_like_this import parse_more_like_this
 from psdb_query.search.fulltext.operators.query_string import parse_query_string
 from psdb_query.search.fulltext.operators.span import parse_span
-from psdb_query.search.fulltext.scores import parse_score
-from psdb_query.search.fulltext.searcher import Clause, Operator, Searcher, check_clause_count
 from psdb_query.search.options import Options
 
 

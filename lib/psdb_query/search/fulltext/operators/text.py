@@ -9,12 +9,12 @@ from operator import attrgetter
 
 from psdb_query.search.fulltext.analysis.autocomplete import SHINGLE_WORDS
 from psdb_query.search.fulltext.analysis.tokens import Token
-from psdb_query.search.fulltext.fuzzy import Fuzzy, parse_fuzzy
-from psdb_query.search.fulltext.paths import Path, parse_paths, text_field, text_fields
-from psdb_query.search.fulltext.patterns import Pattern, compile_regexp, compile_wildcard
-from psdb_query.search.fulltext.searcher import Clause, Operator, Phrase, Searcher
-from psdb_query.search.fulltext.synonyms import Words
-from psdb_query.search.fulltext.text_fields import TextField
+from psdb_query.search.fulltext.index.synonyms import Words
+from psdb_query.search.fulltext.matching.fuzzy import Fuzzy, parse_fuzzy
+from psdb_query.search.fulltext.matching.paths import Path, parse_paths, text_field, text_fields
+from psdb_query.search.fulltext.matching.patterns import Pattern, compile_regexp, compile_wildcard
+from psdb_query.search.fulltext.matching.searcher import Clause, Operator, Phrase, Searcher
+from psdb_query.search.fulltext.matching.text_fields import TextField
 from psdb_query.search.model import Steps, search_error
 from psdb_query.search.options import Options
 
@@ -146,7 +146,7 @@ def parse_term(options: Options) -> Operator:
 
     def match(field: TextField, query: str) -> Clause:
         if modes == ["prefix"]:
-            return field.selected(lambda terms: [term for term in terms if term.startswith(query)])
+            return field.between(query.encode(), query.encode() + b"\xff")
         if modes:
             return _match_pattern(
                 field, compile_regexp if "regex" in modes else compile_wildcard, query

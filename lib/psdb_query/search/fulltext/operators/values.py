@@ -9,16 +9,18 @@ from typing import Any, Final
 
 from psdb_base.numpy_import import np
 from psdb_base.scheduling.pausing import paced
-from psdb_query.search.fulltext.columns import Array, IntegerColumn, KeywordColumn
-from psdb_query.search.fulltext.geometry import meters_from
-from psdb_query.search.fulltext.indexer import type_name
-from psdb_query.search.fulltext.matches import NO_MATCHES, constant, distinct, runs, scored
+from psdb_query.search.arrays import Array, distinct, joined, runs
+from psdb_query.search.fulltext.index.geometry import meters_from
+from psdb_query.search.fulltext.index.indexer import type_name
+from psdb_query.search.fulltext.index.keywords import ENCODERS
+from psdb_query.search.fulltext.matching.matches import NO_MATCHES, constant, scored
+from psdb_query.search.fulltext.matching.paths import parse_plain_paths
+from psdb_query.search.fulltext.matching.searcher import Clause, Operator, Searcher, each_path
 from psdb_query.search.fulltext.operators.geo import parse_point, stored_points
-from psdb_query.search.fulltext.paths import parse_plain_paths
-from psdb_query.search.fulltext.searcher import Clause, Operator, Searcher, each_path
-from psdb_query.search.fulltext.slices import BATCH
 from psdb_query.search.model import Steps, search_error
 from psdb_query.search.options import Options
+from psdb_query.search.segments import selection
+from psdb_query.search.segments.snapshot import Placed
 
 _IN_VALUES_MAX: Final = 100_000
 _BOUNDS: Final[dict[str, Callable[[Any, Any], Any]]] = {
@@ -45,36 +47,50 @@ def _as_stored(searcher: Searcher, path: str, kind: str, values: list[Any]) -> l
     if kind == "token":
         if kind not in types:
             raise search_error(f"Path '{path}' needs to be indexed as token")
-        return [types[kind].normalize(value) for value in values]
+        values = [types[kind].normalize(value) for value in values]
     if kind == "number" and not (kind in types and types[kind].as_integer):
         return [float(value) for value in values]
     if kind in ("number", "date"):
         return [value if type(value) is float else int(value) for value in values]
-    return values
+    return list(map(ENCODERS[kind], values))
+
+
+def _selected(
+    searcher: Searcher, path: str, kind: str, select: Callable[[Placed, Array], Steps[Array]]
+) -> Clause:
+    """Match the documents of the entries that a function selects among each segment's values."""
+    found = []
+    for placed in searcher.columns(path, kind):
+        docs, values = placed.entries()
+        found.append(distinct(docs[(yield from select(placed, values))]))
+        if searcher.meter.scanned(len(docs)):
+            yield
+    return constant(joined(found), f"$type:{kind}/{path}")
+
+
+def _equal_numbers(found: Array, wanted: list[Any]) -> Array:
+    if found.dtype.kind == "i":
+        wanted = [
+            int(value) for value in wanted if value % 1 == 0 and abs(value) <= 2**63 - (value > 0)
+        ]
+    sought = np.array(wanted, found.dtype)
+    equal = np.isin(found, sought)
+    return equal | np.isnan(found) if np.isnan(sought).any() else equal
 
 
 def _any_value(paths: list[str], kind: str, values: list[Any]) -> Operator:
     def match(searcher: Searcher, path: str) -> Clause:
-        wanted = _as_stored(searcher, path, kind, values)
-        column = searcher.level.column(path, kind)
-        if column is None:
-            return NO_MATCHES
-        if isinstance(column, KeywordColumn):
-            wanted = [column.codes[value] for value in wanted if value in column.codes]
-        elif isinstance(column, IntegerColumn):
-            wanted = [
-                int(value)
-                for value in wanted
-                if value % 1 == 0 and abs(value) <= 2**63 - (value > 0)
-            ]
-        docs, found = searcher.entries(column)
-        sought = np.array(wanted, found.dtype)
-        equal = np.isin(found, sought)
-        if np.isnan(sought).any():
-            equal |= np.isnan(found)
-        if searcher.meter.spent(len(values)) | searcher.meter.scanned(len(docs)):
-            yield
-        return constant(distinct(docs[equal]), f"$type:{kind}/{path}")
+        wanted, meter = _as_stored(searcher, path, kind, values), searcher.meter
+
+        def select(placed: Placed, found: Array) -> Steps[Array]:
+            if kind in ENCODERS:
+                return (
+                    yield from selection.equal_to(placed.column.dictionary, found, wanted, meter)
+                )
+            meter.add(len(wanted))
+            return _equal_numbers(found, wanted)
+
+        return _selected(searcher, path, kind, select)
 
     return each_path(paths, match)
 
@@ -113,21 +129,6 @@ def _parse_bounds(options: Options) -> tuple[str, dict[str, Any]]:
     return kind, bounds
 
 
-def _codes_within(
-    searcher: Searcher, column: KeywordColumn, bounds: dict[str, Any]
-) -> Steps[Array]:
-    """Return a mask by code. It covers at least the codes of live documents."""
-    within = np.ones(len(column.distinct), bool)
-    for start in range(0, len(within), BATCH):
-        values = column.distinct[start : min(start + BATCH, len(within))]
-        for name, bound in bounds.items():
-            compare = _BOUNDS[name]
-            within[start : start + BATCH] &= [compare(value, bound) for value in values]
-        if searcher.meter.spent(len(values) // 2):
-            yield
-    return within
-
-
 def parse_range(options: Options) -> Operator:
     paths = parse_plain_paths(options)
     kind, given = _parse_bounds(options)
@@ -138,17 +139,14 @@ def parse_range(options: Options) -> Operator:
         if kind == "token" and types.keys() == {"number"}:
             return NO_MATCHES
         bounds = dict(zip(given, _as_stored(searcher, path, kind, [*given.values()]), strict=True))
-        column = searcher.level.column(path, kind)
-        if column is None:
-            return NO_MATCHES
-        docs, values = searcher.entries(column)
-        if isinstance(column, KeywordColumn):
-            within = (yield from _codes_within(searcher, column, bounds))[values]
-        else:
-            within = np.logical_and.reduce([_BOUNDS[name](values, bounds[name]) for name in bounds])
-        if searcher.meter.scanned(len(docs)):
-            yield
-        return constant(distinct(docs[within]), f"$type:{kind}/{path}")
+
+        def select(placed: Placed, values: Array) -> Steps[Array]:
+            yield from ()
+            if kind in ENCODERS:
+                return selection.within(placed.column.dictionary, values, bounds)
+            return np.asarray(np.all([_BOUNDS[name](values, bounds[name]) for name in bounds], 0))
+
+        return (yield from _selected(searcher, path, kind, select))
 
     return each_path(paths, match)
 
@@ -156,8 +154,8 @@ def parse_range(options: Options) -> Operator:
 def parse_exists(options: Options) -> Operator:
     def match(searcher: Searcher, path: str) -> Clause:
         mask = searcher.mask()
-        for column in searcher.level.columns.get(path, {}).values():
-            mask[searcher.documents(column)] = True
+        for placed in searcher.columns(path):
+            mask[placed.documents()] = True
         if searcher.meter.scanned(len(mask)):
             yield
         return constant(np.flatnonzero(mask), f"exists({path})")
@@ -177,7 +175,7 @@ def parse_near(options: Options) -> Operator:
         if kind == "geo":
             docs, points = stored_points(searcher, path)
             return docs, meters_from(origin, points)
-        docs, values = searcher.entries(searcher.level.column(path, kind) or IntegerColumn())
+        docs, values = searcher.entries(path, kind)
         return docs, np.abs(values - float(int(origin) if kind == "date" else origin))
 
     def match(searcher: Searcher, path: str) -> Clause:

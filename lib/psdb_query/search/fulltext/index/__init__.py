@@ -1,0 +1,1 @@
+"""What a full-text index holds: its mappings, and the conversion of documents to columns."""
