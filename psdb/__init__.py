@@ -4,13 +4,17 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from psdb_base.gateways import submodule_loader
 from psdb_base.version import PSDB_VERSION as __version__
 
 if TYPE_CHECKING:
     from _typeshed import StrPath
 
+    from psdb import testing  # noqa: F401
     from psdb.embedded.async_client import PendingClient
     from psdb.embedded.client import EmbeddedClient
+else:
+    __getattr__ = submodule_loader(__name__)
 
 # Without `open`, so that `from psdb import *` does not replace the built-in function.
 __all__ = ["OpenError", "__version__", "open_async"]

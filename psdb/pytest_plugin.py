@@ -23,6 +23,9 @@ from weakref import WeakKeyDictionary
 
 import pytest
 
+import psdb
+from psdb_base import libraries
+
 if TYPE_CHECKING:
     from pymongo import MongoClient
     from pymongo.asynchronous.database import AsyncDatabase
@@ -139,10 +142,8 @@ def pytest_itemcollected(item: pytest.Item) -> None:
     config = item.config
     runs = not (config.option.collectonly or config.option.showfixtures)
     if requested and runs and not _setting(config, "psdb_uri", ""):
-        from psdb.testing import DeploymentError, control
-
-        with contextlib.suppress(DeploymentError):  # the fixture reports the error
-            control.begin()
+        with contextlib.suppress(psdb.testing.DeploymentError):  # the fixture reports the error
+            psdb.testing.control.begin()
 
 
 # -- collection scans ------------------------------------------------------------------------------
@@ -151,9 +152,7 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 def _watch_scans(config: pytest.Config) -> None:
     if _setting(config, "psdb_uri", ""):
         raise pytest.UsageError("--psdb-forbid-scans needs PSDB's own servers, not --psdb-uri")
-    from psdb.testing.scans import ScanReport
-
-    report = _SCANS[config] = ScanReport.activate()
+    report = _SCANS[config] = psdb.testing.scans.ScanReport.activate()
     config.add_cleanup(report.close)
 
 
@@ -188,9 +187,7 @@ def _is_shared(config: pytest.Config) -> bool:
 def pytest_configure_node(node: Any) -> None:
     """Pass the control socket of the shared test server to an xdist worker."""
     if _is_shared(node.config):
-        from psdb.testing import control
-
-        node.workerinput[_SHARED] = control.path()
+        node.workerinput[_SHARED] = psdb.testing.control.path()
 
 
 def _worker(config: pytest.Config) -> dict[str, Any]:
@@ -207,13 +204,11 @@ def _run(config: pytest.Config, deployment: D, shared: tuple[str, str] | None) -
 
     The deployment outlives all fixtures and hooks, which may still close clients or delete data.
     """
-    from psdb.testing import DeploymentError
-
     if shared is not None:
         deployment.share(*shared)
     try:
         deployment.start()
-    except DeploymentError as error:
+    except psdb.testing.DeploymentError as error:
         pytest.fail(str(error), pytrace=False)
     config.add_cleanup(deployment.stop)
     if shared is None:
@@ -226,25 +221,23 @@ def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, Any, None]:
     """Reset the clocks after each test, however the test has reached them."""
     yield
     for deployment in _OWN_DEPLOYMENTS.get(item.config, ()):
-        from psdb.testing import DeploymentError
-
-        with contextlib.suppress(DeploymentError):  # the test has stopped it
+        with contextlib.suppress(psdb.testing.DeploymentError):  # the test has stopped it
             deployment.clock.reset()
 
 
 def _make(config: pytest.Config, kind: str, *, any_port: bool = False) -> Any:
     """Create the configured deployment, unstarted. `any_port` overrides `psdb_port`."""
-    from psdb.testing import ReplicaSet, ShardedCluster, Standalone
-
     if _setting(config, "psdb_uri", ""):
         pytest.skip("needs a server that PSDB has started; the tests run against --psdb-uri")
     durability = _durability(config)
     port = 0 if any_port or kind != _kind(config) else _number(config, "psdb_port")
     if kind == "standalone":
-        return Standalone(port=port, durability=durability)
+        return psdb.testing.Standalone(port=port, durability=durability)
     if kind == "replica_set":
-        return ReplicaSet(_number(config, "psdb_members"), port=port, durability=durability)
-    return ShardedCluster(
+        return psdb.testing.ReplicaSet(
+            _number(config, "psdb_members"), port=port, durability=durability
+        )
+    return psdb.testing.ShardedCluster(
         _number(config, "psdb_shards"),
         _number(config, "psdb_replicas"),
         _number(config, "psdb_routers"),
@@ -313,10 +306,10 @@ class _Server:
     """The host of the test databases: a deployment, or the server named by --psdb-uri."""
 
     def __init__(self, uri: str, deployment: Any = None) -> None:
-        from psdb.testing.deployments import HEARTBEAT_MS
-
         self.uri = uri
-        self.options: dict[str, Any] = {"heartbeatFrequencyMS": HEARTBEAT_MS}
+        self.options: dict[str, Any] = {
+            "heartbeatFrequencyMS": psdb.testing.deployments.HEARTBEAT_MS
+        }
         self._deployment = deployment
         self._client: MongoClient[dict[str, Any]] | None = None
 
@@ -325,9 +318,7 @@ class _Server:
         if self._client is None and self._deployment is not None:
             self._client = self._deployment.client()
         elif self._client is None:
-            from pymongo import MongoClient
-
-            self._client = MongoClient(self.uri, **self.options)
+            self._client = libraries.pymongo.MongoClient(self.uri, **self.options)
         return self._client
 
     def close(self) -> None:
@@ -380,10 +371,10 @@ def _async_fixture(*, for_asyncio: bool) -> Any:
     async def database(
         _psdb_server: _Server, _psdb_name: str
     ) -> AsyncIterator[AsyncDatabase[dict[str, Any]]]:
-        from pymongo import AsyncMongoClient
-
-        client: AsyncMongoClient[dict[str, Any]]
-        async with AsyncMongoClient(_psdb_server.uri, **_psdb_server.options) as client:
+        client: libraries.pymongo.AsyncMongoClient[dict[str, Any]]
+        async with libraries.pymongo.AsyncMongoClient(
+            _psdb_server.uri, **_psdb_server.options
+        ) as client:
             yield client[_psdb_name]
             await client.drop_database(_psdb_name)
 

@@ -8,11 +8,13 @@ truncated data.
 from __future__ import annotations
 
 import struct
+import zlib
 from collections.abc import Callable, Collection, Iterable
 from typing import Any, Final
 
 from msgspec import Struct
 
+from psdb_base import libraries
 from psdb_base.codes import Code
 from psdb_base.errors import MongoError
 from psdb_base.limits import MESSAGE_BYTES_MAX
@@ -34,19 +36,15 @@ def _inflate_noop(data: bytes, size: int) -> bytes:  # noqa: ARG001 -- one signa
 
 
 def _inflate_snappy(data: bytes, size: int) -> bytes:
-    import cramjam
-
     try:
-        if cramjam.snappy.decompress_raw_len(data) != size:
+        if libraries.cramjam.snappy.decompress_raw_len(data) != size:
             raise _protocol_error("snappy data declares a size that differs from the header")
-        return bytes(cramjam.snappy.decompress_raw(data))
-    except cramjam.DecompressionError as error:
+        return bytes(libraries.cramjam.snappy.decompress_raw(data))
+    except libraries.cramjam.DecompressionError as error:
         raise _protocol_error("malformed snappy data in a compressed message") from error
 
 
 def _inflate_zlib(data: bytes, size: int) -> bytes:
-    import zlib
-
     inflater = zlib.decompressobj()
     try:
         # Allow one extra byte, which is enough to detect oversized data.
@@ -59,15 +57,13 @@ def _inflate_zlib(data: bytes, size: int) -> bytes:
 
 
 def _inflate_zstd(data: bytes, size: int) -> bytes:
-    import zstandard
-
     try:
         # The one-shot API trusts the size in the zstd frame, so check that first.
-        if zstandard.frame_content_size(data) not in {-1, size}:
+        if libraries.zstandard.frame_content_size(data) not in {-1, size}:
             raise _protocol_error("zstd data declares a size that differs from the header")
-        inflater = zstandard.ZstdDecompressor(max_window_size=_ZSTD_WINDOW_BYTES_MAX)
+        inflater = libraries.zstandard.ZstdDecompressor(max_window_size=_ZSTD_WINDOW_BYTES_MAX)
         return inflater.decompress(data, max_output_size=size, allow_extra_data=False)
-    except zstandard.ZstdError as error:
+    except libraries.zstandard.ZstdError as error:
         raise _protocol_error("malformed zstd data in a compressed message") from error
 
 
@@ -76,21 +72,15 @@ def _deflate_noop(data: bytes) -> bytes:
 
 
 def _deflate_snappy(data: bytes) -> bytes:
-    import cramjam
-
-    return bytes(cramjam.snappy.compress_raw(data))
+    return bytes(libraries.cramjam.snappy.compress_raw(data))
 
 
 def _deflate_zlib(data: bytes) -> bytes:
-    import zlib
-
     return zlib.compress(data, _ZLIB_LEVEL)
 
 
 def _deflate_zstd(data: bytes) -> bytes:
-    import zstandard
-
-    return zstandard.ZstdCompressor(level=_ZSTD_LEVEL).compress(data)
+    return libraries.zstandard.ZstdCompressor(level=_ZSTD_LEVEL).compress(data)
 
 
 class Compressor(Struct, frozen=True):

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from msgspec import Struct, field
 
+from psdb_base import libraries
 from psdb_base.codes import Code
 from psdb_base.errors import MongoError
 from psdb_base.limits import MESSAGE_BYTES_MAX, WRITE_BATCH_COUNT_MAX
@@ -250,10 +251,8 @@ def parse(raw: bytes) -> Message:
 
 
 def _verify_checksum(raw: bytes) -> None:
-    import google_crc32c  # imported lazily: few clients send checksums
-
     expected = _UINT32.unpack_from(raw, len(raw) - 4)[0]
-    if google_crc32c.value(raw[:-4]) != expected:
+    if libraries.google_crc32c.value(raw[:-4]) != expected:
         raise MongoError(Code.CHECKSUM_MISMATCH, "OP_MSG checksum does not match contents")
 
 
@@ -405,9 +404,7 @@ def build_op_msg(
     parts[0] = _pack_body_head(length, request_id, response_to, OP_MSG, flags, 0)
     raw = b"".join(parts)
     if flags & CHECKSUM_PRESENT:
-        import google_crc32c  # imported lazily: checksums are rarely needed
-
-        raw += _UINT32.pack(google_crc32c.value(raw))
+        raw += _UINT32.pack(libraries.google_crc32c.value(raw))
     return raw
 
 

@@ -7,6 +7,7 @@ raises an exception or kills the process with SIGILL, so there it is tried in a 
 from __future__ import annotations
 
 import os
+import signal
 import sys
 from contextlib import suppress
 from functools import cache
@@ -80,7 +81,6 @@ def _survives_import() -> bool:
 
 def _try_import(writer: int) -> NoReturn:
     import resource
-    import signal
 
     try:
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))

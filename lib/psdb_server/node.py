@@ -11,7 +11,7 @@ import asyncio
 import contextlib
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
@@ -35,6 +35,7 @@ from psdb_server.dispatch.middleware import MiddlewareStack
 from psdb_server.dispatch.operations import Operation, Operations
 from psdb_server.dispatch.parse_cache import ParseCache
 from psdb_server.dispatch.templates import FastPath, RequestTemplate
+from psdb_server.execution.scripting import Scripts
 from psdb_server.failpoints.registry import FailPoints
 from psdb_server.optimizations import Optimizations
 from psdb_server.parameters import COMPONENTS, LOG_LEVEL, Parameters, settings_at_start
@@ -45,9 +46,6 @@ from psdb_wire.rate_limit import RateLimit
 from psdb_wire.server import Server
 from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import World
-
-if TYPE_CHECKING:
-    from psdb_server.execution.scripting import Scripts
 
 REAPER_SECONDS: Final = 30.0
 _MODES: Final = {"clusterAuthMode": "membership", "tlsMode": "mode"}
@@ -170,8 +168,6 @@ class Node:
         host = self.world.scripts
         if host is None or not self.options.get("security", {}).get("javascriptEnabled", True):
             return None
-        from psdb_server.execution.scripting import Scripts
-
         return Scripts(host)
 
     def spawn(self, work: Any) -> None:

@@ -26,9 +26,10 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 from psdb_base.errors import MongoError
 from psdb_world.keepalive import configure_outgoing
 from psdb_world.platforms import system
+from psdb_world.standby import Standby
 
 if TYPE_CHECKING:
-    from psdb_world.standby import Standby, Supply
+    from psdb_world.standby import Supply
     from psdb_world.tls import Tls
 
 STALL_SECONDS_MAX: Final = 10.0
@@ -134,8 +135,6 @@ class _StandbyLinks:
         """Keep the process supplied with exactly these messages, and restart it if it failed."""
         try:
             if self._standby is None and messages and time.monotonic() >= self._restart_at:
-                from psdb_world.standby import Standby
-
                 self._standby = Standby(STALL_SECONDS_MAX)
             if self._standby is not None:
                 self._standby.pulse()

@@ -15,6 +15,7 @@ from __future__ import annotations
 import asyncio
 import os
 import secrets
+import shutil
 import socket
 import time
 from collections.abc import Awaitable, Callable
@@ -23,15 +24,17 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from psdb_world import keepalive, ownership
 from psdb_world.descriptors import Reserve
 from psdb_world.file_lock import FileIdentity, lock_file
+from psdb_world.heaps import Glibc
+from psdb_world.javascript import RealScripts
 from psdb_world.liveness import RealLiveness
 from psdb_world.log import Logger
 from psdb_world.log_writer import RealLog
 from psdb_world.platforms import system
 from psdb_world.ports import Disk, DiskFile, Listener, Network, Random, ScriptHost, World
+from psdb_world.tls_listener import TlsListener
 from psdb_world.worker import FAST_STREAK_MIN, Worker
 
 if TYPE_CHECKING:
-    from psdb_world.heaps import Glibc
     from psdb_world.tls import Tls
 
 __all__ = ["RealClock", "RealDisk", "RealLog", "RealNetwork", "real_world"]
@@ -231,8 +234,6 @@ class RealDisk:
             FILES.close(descriptor)
 
     def space(self, path: str) -> tuple[int, int]:
-        import shutil
-
         usage = shutil.disk_usage(path)
         return usage.total - usage.free, usage.total  # reserved blocks count as used
 
@@ -341,8 +342,6 @@ class RealNetwork:
         loop = asyncio.get_running_loop()
         host = "127.0.0.1" if host == "localhost" else host
         if self._tls is not None:
-            from psdb_world.tls_listener import TlsListener
-
             assert self._log is not None
             sockets = await _listening(host, port, shared=shared)
             return TlsListener(sockets, self._tls, factory, self._log)
@@ -384,8 +383,6 @@ class RealMemory:
 
     def _trim(self) -> int:
         if self._heaps is None:
-            from psdb_world.heaps import Glibc
-
             self._heaps = Glibc()
         return self._heaps.trim()
 
@@ -436,7 +433,5 @@ class _Scripts:
 
     def __call__(self) -> ScriptHost:
         if self._host is None:
-            from psdb_world.javascript import RealScripts
-
             self._host = RealScripts()
         return self._host

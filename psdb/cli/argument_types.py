@@ -7,6 +7,8 @@ import codecs
 import os
 from typing import Any, Final, NamedTuple
 
+from psdb.tools.addresses import addresses_of
+
 _AUTO_ROUTERS_MAX: Final = 8
 
 
@@ -129,8 +131,6 @@ def set_address(text: str) -> SetAddress:
 
 def seed_list(text: str) -> list[str]:
     """Parse a list of addresses or a connection string."""
-    from psdb.tools.addresses import addresses_of
-
     try:
         return addresses_of(text)
     except ValueError as error:

@@ -12,6 +12,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final, TypeAlias
 
+from psdb.tools.transfer.text_encoding import detect_encoding
+from psdb_base import libraries
+
 Setting: TypeAlias = tuple[str, Any]
 """An option's dotted name with its text, a list of texts, or None; or a flag with its text."""
 
@@ -30,8 +33,6 @@ class ConfigError(Exception):
 
 def read_settings(path: str) -> list[Setting]:
     """Return the options in a file. Raises ConfigError if it is unreadable or ambiguous."""
-    from psdb.tools.transfer.text_encoding import detect_encoding
-
     try:
         data = Path(path).read_bytes()
         text = data.decode(detect_encoding(data))
@@ -72,11 +73,13 @@ def _flags(text: str) -> Iterator[Setting]:
 
 
 def _yaml_options(text: str) -> Iterator[Setting]:
-    import yaml
-
     try:
-        documents = [node for node in yaml.compose_all(text, yaml.SafeLoader) if not _is_null(node)]
-    except (yaml.YAMLError, RecursionError) as error:
+        documents = [
+            node
+            for node in libraries.yaml.compose_all(text, libraries.yaml.SafeLoader)
+            if not _is_null(node)
+        ]
+    except (libraries.yaml.YAMLError, RecursionError) as error:
         raise ConfigError(f"not valid YAML: {' '.join(str(error).split())}") from None
     if len(documents) > 1:
         # MongoDB ignores all but the first, which could drop an option that restricts access.

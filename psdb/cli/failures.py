@@ -12,8 +12,11 @@ import traceback
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
+from bson.errors import BSONError
+
 from psdb.cli.exit_codes import EXIT_FAILED, EXIT_INTERRUPTED
 from psdb.cli.messages import error_summary, print_error
+from psdb_base import libraries
 from psdb_base.errors import Code, MongoError
 
 if TYPE_CHECKING:
@@ -46,12 +49,9 @@ def run_tool(tool: Callable[[argparse.Namespace], int], options: argparse.Namesp
 
 def describe(error: BaseException, command: str = "") -> str:
     """Return one line with the cause of an error and, if one is known, the remedy."""
-    from bson.errors import BSONError
-    from pymongo.errors import PyMongoError
-
     from psdb.launch.data_directory import DirectoryError
 
-    if isinstance(error, PyMongoError):
+    if isinstance(error, libraries.pymongo.errors.PyMongoError):
         text = _describe_driver_error(error, command)
     elif isinstance(error, MongoError):
         text = _with_remedy(error.message, error.code, command)
@@ -76,15 +76,13 @@ def describe_listen_error(error: OSError, flag: str, port: int) -> str:
 
 
 def _describe_driver_error(error: PyMongoError, command: str) -> str:
-    from pymongo.errors import ConfigurationError, ConnectionFailure
-
     summary = error_summary(error).rstrip(".")
-    if isinstance(error, ConnectionFailure):
+    if isinstance(error, libraries.pymongo.errors.ConnectionFailure):
         return (
             f"cannot reach the server ({summary}); start it with 'psdb up', or check the address "
             "and the TLS options"
         )
-    if isinstance(error, ConfigurationError):
+    if isinstance(error, libraries.pymongo.errors.ConfigurationError):
         return f"invalid connection settings: {summary}"
     return _with_remedy(summary, getattr(error, "code", None), command)
 

@@ -6,6 +6,8 @@ import re
 from typing import Final
 from urllib.parse import unquote
 
+from psdb_base import libraries
+
 REDACTED: Final = "<password>"
 KEY_PASSWORDS: Final = ("tlsCertificateKeyFilePassword", "tlsClusterPassword")
 _PASSWORD_FLAGS: Final = frozenset({"-p", "--password", *(f"--{flag}" for flag in KEY_PASSWORDS)})
@@ -41,6 +43,4 @@ def hide_passwords(argv: list[str]) -> None:
     """Rewrite the process title if it contains a password, which `ps` would show to every user."""
     redacted = without_passwords(argv)
     if redacted != argv:
-        from setproctitle import setproctitle
-
-        setproctitle(" ".join(["psdb", *redacted]))
+        libraries.setproctitle.setproctitle(" ".join(["psdb", *redacted]))

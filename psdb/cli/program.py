@@ -10,9 +10,13 @@ import contextvars
 import io
 import sys
 from pathlib import Path
+from typing import TYPE_CHECKING
 
+from psdb import recovery, tools
 from psdb.cli.exit_codes import EXIT_BAD_OPTIONS, EXIT_CANNOT_OPEN
-from psdb_base.documents.values import Document
+
+if TYPE_CHECKING:
+    from psdb_base.documents.values import Document
 
 
 def main(argv: list[str] | None = None) -> int:
@@ -22,22 +26,19 @@ def main(argv: list[str] | None = None) -> int:
         return EXIT_BAD_OPTIONS
     if sys.platform == "win32":
         _use_utf_8()
-    from psdb.cli.options import as_document, build_parser, parse
-    from psdb.cli.passwords import hide_passwords
-    from psdb.cli.server_options import DEFAULT_PORTS
+    from psdb.cli import failures, passwords, server_options
+    from psdb.cli import options as parsing
 
     arguments = sys.argv[1:] if argv is None else argv
     if not arguments:
-        build_parser().print_help(sys.stderr)
+        parsing.build_parser().print_help(sys.stderr)
         return EXIT_BAD_OPTIONS
-    hide_passwords(arguments)
-    options = parse(arguments)
-    if options.command in DEFAULT_PORTS:
-        return run_server(options, as_document(options, arguments))
-    from psdb.cli.failures import run_tool
-
+    passwords.hide_passwords(arguments)
+    options = parsing.parse(arguments)
+    if options.command in server_options.DEFAULT_PORTS:
+        return run_server(options, parsing.as_document(options, arguments))
     # The tool's credentials are a context variable, and must not outlive this call.
-    return contextvars.copy_context().run(run_tool, _dispatch_tool, options)
+    return contextvars.copy_context().run(failures.run_tool, _dispatch_tool, options)
 
 
 def _use_utf_8() -> None:
@@ -48,9 +49,7 @@ def _use_utf_8() -> None:
 
 
 def _dispatch_tool(options: argparse.Namespace) -> int:
-    from psdb.tools.connecting import set_client_options
-
-    set_client_options(options)
+    tools.connecting.set_client_options(options)
     if options.command in ("backup", "journal", "repair", "restore"):
         return _run_recovery_tool(options)
     if options.command in ("export", "import", "sync"):
@@ -60,19 +59,21 @@ def _dispatch_tool(options: argparse.Namespace) -> int:
 
 def run_server(options: argparse.Namespace, document: Document) -> int:
     """Run a server subcommand. `document` is the reply of `getCmdLineOpts`."""
-    from psdb.cli.options import shape_of
-    from psdb.launch import daemon, first_user
+    from psdb.cli import failures
+    from psdb.cli import options as parsing
     from psdb.launch.imports import importing_server
+
+    with importing_server():
+        from psdb.launch import daemon, data_directory, first_user
 
     if options.shutdown:
         return daemon.shut_down(Path(options.dbpath))
     if options.repair:
-        from psdb.cli.failures import run_tool
-
-        return EXIT_CANNOT_OPEN if run_tool(_repair_dbpath, options) else 0
-    if options.command == "up" and options.auth and options.first_user is None:
-        options.first_user = first_user.prompt(Path(options.dbpath))
-    shape = shape_of(options) if options.command == "up" else None
+        return EXIT_CANNOT_OPEN if failures.run_tool(_repair_dbpath, options) else 0
+    needs_user = options.command == "up" and options.auth and options.first_user is None
+    if needs_user and not data_directory.has_data(Path(options.dbpath)):
+        options.first_user = first_user.prompt()
+    shape = parsing.shape_of(options) if options.command == "up" else None
     has_children = shape is not None and not shape.is_one_process
     if sys.platform == "win32" and (has_children or options.fork or options.syslog):
         sys.stderr.write(
@@ -94,23 +95,20 @@ def run_server(options: argparse.Namespace, document: Document) -> int:
 
 def _repair_dbpath(options: argparse.Namespace) -> int:
     from psdb.launch import data_directory
-    from psdb.recovery.repair import repair
 
     dbpath = Path(options.dbpath)
     data_directory.check_readable(dbpath)
     # A start script may run `mongod --repair` before every start, including the first.
-    return repair(dbpath, dry_run=False) if data_directory.has_data(dbpath) else 0
+    return recovery.repair.repair(dbpath, dry_run=False) if data_directory.has_data(dbpath) else 0
 
 
 def _run_admin_tool(options: argparse.Namespace) -> int:
     if options.command == "ping":
-        from psdb.tools.ping import ping
-
-        return ping(options.addresses, options.timeout, ready=options.ready)
+        return tools.ping.ping(options.addresses, options.timeout, ready=options.ready)
     if options.command == "status":
-        from psdb.tools.status import show
-
-        return show(options.addresses, as_json=options.json, watch_seconds=options.watch)
+        return tools.status.show(
+            options.addresses, as_json=options.json, watch_seconds=options.watch
+        )
     if options.command == "shell":
         from psdb.shell.repl import run as run_shell
 
@@ -124,9 +122,9 @@ def _run_admin_tool(options: argparse.Namespace) -> int:
 
         return run_compat(options)
     if options.command == "initiate":
-        from psdb.tools.initiate import initiate
-
-        return initiate(options.configdb, options.shards, options.router, options.timeout)
+        return tools.initiate.initiate(
+            options.configdb, options.shards, options.router, options.timeout
+        )
     if options.command == "link":
         from psdb.mongod.link import link
 
@@ -138,20 +136,16 @@ def _run_admin_tool(options: argparse.Namespace) -> int:
 
 def _run_recovery_tool(options: argparse.Namespace) -> int:
     if options.command == "backup":
-        from psdb.recovery.backup import backup
-
-        return backup(options.directory, options.uri, options.dbpath)
+        return recovery.backup.backup(options.directory, options.uri, options.dbpath)
     if options.command == "restore":
-        from psdb.recovery.restore import restore
-
-        return restore(options.directory, options.dbpath, options.replayFrom, options.until)
+        return recovery.restore.restore(
+            options.directory, options.dbpath, options.replayFrom, options.until
+        )
     if options.command == "journal":
-        from psdb.recovery.journal_listing import list_operations
-
-        return list_operations(options.dbpath or options.directory)
-    from psdb.recovery.repair import repair
-
-    return repair(Path(options.dbpath or options.directory), dry_run=options.dry_run)
+        return recovery.journal_listing.list_operations(options.dbpath or options.directory)
+    return recovery.repair.repair(
+        Path(options.dbpath or options.directory), dry_run=options.dry_run
+    )
 
 
 def _run_data_tool(options: argparse.Namespace) -> int:

@@ -7,6 +7,8 @@ import time
 from collections.abc import Iterable, Iterator
 from typing import Final, Self, TextIO, TypeVar
 
+from psdb_base import libraries
+
 T = TypeVar("T")
 
 REDRAW_SECONDS: Final = 0.2
@@ -72,14 +74,12 @@ class Progress:
             self.add(1)
 
     def _report(self, seconds: float) -> None:
-        from tqdm import tqdm
-
         layout = "{n_fmt}{unit}"
         if self._done <= self._total != 0:
             bar = "|{bar:30}| " if self._is_terminal else ""
             layout = bar + "{percentage:.0f}%  {n_fmt}{unit} of {total_fmt}{unit}, {remaining} left"
         in_bytes = self._unit == "bytes"
-        text = tqdm.format_meter(
+        text = libraries.tqdm.tqdm.format_meter(
             self._done,
             self._total,
             seconds,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import getpass
 from typing import Any, Final
 
 from psdb.cli.mongodb_options import BY_FLAG
@@ -190,7 +191,5 @@ def client_arguments(options: argparse.Namespace) -> dict[str, Any]:
     if "username" in arguments:
         arguments.setdefault("authSource", "admin")  # not the connection string's database
     if "username" in arguments and "password" not in arguments and "authMechanism" not in arguments:
-        import getpass
-
         arguments["password"] = getpass.getpass(f"Password for {arguments['username']}: ")
     return arguments

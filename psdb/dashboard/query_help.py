@@ -17,6 +17,11 @@ from psdb.dashboard.sessions import Session
 from psdb.tools.constructors import CONSTRUCTORS
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
+from psdb_query.accumulators.table import ACCUMULATORS
+from psdb_query.expressions.table import OPERATORS
+from psdb_query.filters.parse import FIELD, PATHLESS
+from psdb_query.stages.table import STAGES
+from psdb_query.updates.table import MODIFIERS
 
 _SAMPLE_DOCUMENTS: Final = 200
 _SAMPLE_BYTES: Final = 4_000_000
@@ -27,12 +32,6 @@ _STAGE_DOCUMENTS: Final = 5
 
 def completions(session: Session, request: Document) -> Document:
     """Return the field paths of the first documents, and the names of the query language."""
-    from psdb_query.accumulators.table import ACCUMULATORS
-    from psdb_query.expressions.table import OPERATORS
-    from psdb_query.filters.parse import FIELD, PATHLESS
-    from psdb_query.stages.table import STAGES
-    from psdb_query.updates.table import MODIFIERS
-
     fields: dict[str, None] = {}
     size = 0
     for raw in Query(collection_of(session, request), {}, {}, {}, None).results(

@@ -16,7 +16,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_configsvr.server import ConfigServer
 from psdb_router.commands.table import ROUTER_COMMANDS
 from psdb_router.server import Router
-from psdb_router.servers.shards import CONFIG_IN_PROCESS, LocalShard, Shard
+from psdb_router.servers.shards import CONFIG_IN_PROCESS, LocalShard, Shard, connect_over_network
 from psdb_server.optimizations import DISABLED
 from psdb_server.parameters import PARAMETERS
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
@@ -87,8 +87,6 @@ class LocalCluster:
         for name, member in self.shards.items():
             if host == host_of(name):
                 return LocalShard(member.handle, self._connection_id, member)
-        from psdb_router.servers.shards import connect_over_network
-
         return connect_over_network(self.config.world, host)
 
     async def start(self) -> None:

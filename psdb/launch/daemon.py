@@ -16,6 +16,8 @@ from typing import Final
 from psdb.cli.exit_codes import EXIT_FAILED
 from psdb.cli.messages import print_error, print_line
 from psdb.launch.activity import INTERVAL_SECONDS, Patience
+from psdb.launch.data_directory import member_names
+from psdb_store.files.inventory import LOCK_NAME
 from psdb_world import ownership
 from psdb_world.file_lock import is_locked
 
@@ -93,9 +95,6 @@ def _fork(log: Path) -> Callable[[], None]:
 
 def shut_down(dbpath: Path) -> int:
     """Stop the server of a data directory, wait until it has released the data, and return 0."""
-    from psdb.launch.data_directory import member_names
-    from psdb_store.files.inventory import LOCK_NAME
-
     names = ("", *member_names(dbpath, "one process"))
     try:
         locks = [lock for name in names if is_locked(lock := str(dbpath / name / LOCK_NAME))]

@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Awaitable, Callable, Mapping
+from getpass import getpass
 from pathlib import Path
 from typing import Final, TypeAlias
 
@@ -55,15 +56,9 @@ def _value(environment: Mapping[str, str], name: str) -> str | None:
         raise ValueError(f"cannot read {name}_FILE: {error}") from None
 
 
-def prompt(dbpath: Path) -> tuple[str, str] | None:
-    """Prompt for the credentials if the cluster is new and runs in a terminal's foreground."""
-    from getpass import getpass
-
+def prompt() -> tuple[str, str] | None:
+    """Prompt for the credentials for a new cluster, if it runs in a terminal's foreground."""
     try:
-        from psdb.launch import data_directory  # every command line imports this module
-
-        if data_directory.has_data(dbpath):
-            return None
         if not sys.stdout.isatty() or os.tcgetpgrp(0) != os.getpgrp():
             return None
         name = input("Name of the first administrator (leave empty to create none): ").strip()

@@ -27,13 +27,16 @@ import shutil
 import signal
 import socket
 import sys
+import traceback
 from collections.abc import Callable
 from pathlib import Path
 from types import ModuleType
 from typing import Any, Final, NoReturn, Protocol, TypeAlias
 
 from psdb.cli.options import build_parser
+from psdb.cli.passwords import without_passwords
 from psdb.launch.imports import importing_server
+from psdb_base import libraries
 from psdb_world import collector
 
 Main: TypeAlias = Callable[[list[str]], int]
@@ -235,8 +238,6 @@ class ForkLoop:
         except SystemExit as stop:
             code = stop.code if isinstance(stop.code, int) else 1
         except BaseException:  # noqa: BLE001 -- a child must not return to the main loop
-            import traceback
-
             traceback.print_exc()
         finally:
             with contextlib.suppress(OSError, ValueError):
@@ -262,11 +263,9 @@ class ForkLoop:
         os.close(log)
         if EXECS:
             return
-        from setproctitle import setproctitle
-
-        from psdb.cli.passwords import without_passwords
-
-        setproctitle(" ".join(["psdb", *without_passwords(request["arguments"])]))
+        libraries.setproctitle.setproctitle(
+            " ".join(["psdb", *without_passwords(request["arguments"])])
+        )
 
 
 def _preload(roles: list[str]) -> None:

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from psdb_base import libraries
 from psdb_store.files.durable import replace_file
 from psdb_world.platforms import system
 from psdb_world.real import real_world
@@ -44,12 +45,10 @@ def read_keys(path: str) -> tuple[bytes, ...]:
 
 
 def _parse_yaml(path: str, text: str) -> object:
-    import yaml
-
     text = text.replace("\t", " ")  # YAML forbids tabs
     try:
-        return yaml.load(text, yaml.BaseLoader)  # noqa: S506 -- builds only strings and containers
-    except yaml.YAMLError:
+        return libraries.yaml.load(text, libraries.yaml.BaseLoader)
+    except libraries.yaml.YAMLError:
         raise _invalid(path, "it is neither a key nor a list of keys") from None
 
 

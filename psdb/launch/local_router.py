@@ -12,6 +12,7 @@ from typing import Any, Final
 from psdb_base.documents.values import Document
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import RoutingTable, Target
+from psdb_router.commands import routed
 from psdb_router.commands.table import ROUTER_COMMANDS
 from psdb_router.server import Router
 from psdb_server.dispatch.command import Command, Request
@@ -77,14 +78,13 @@ async def _profile(request: Request[Any]) -> Any:
 
 def _mongod_commands() -> Iterable[Command]:
     from psdb_router.commands.forwarding import Route
-    from psdb_router.commands.routed import catalog
 
     routing: dict[str, dict[str, Any]] = {
         "cloneCollectionAsCapped": {},
-        "compact": {"sharded": catalog.on_all},
+        "compact": {"sharded": routed.catalog.on_all},
         "dbHash": {"database_level": True},
         "profile": {"custom": _profile, "database_level": True},
-        "reIndex": {"sharded": catalog.on_all},
+        "reIndex": {"sharded": routed.catalog.on_all},
         "top": {"custom": _on_own_shard, "database_level": True},
     }
     shared = ("fields", "target", "strict", "admin_only", "read_concern", "write_concern", "help")

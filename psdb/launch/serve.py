@@ -19,7 +19,7 @@ from psdb.cli.exit_codes import EXIT_BAD_OPTIONS, EXIT_CANNOT_LISTEN, EXIT_CANNO
 from psdb.cli.failures import describe_listen_error
 from psdb.cli.messages import print_error
 from psdb.dashboard import child as dashboard
-from psdb.launch import access_warning, activity, data_directory, first_user, roster
+from psdb.launch import access_warning, activity, data_directory, first_user, metrics, roster
 from psdb.launch.build_info import build_info
 from psdb.launch.key_file import KeyFileError, read_keys
 from psdb_base.documents.values import Document
@@ -34,7 +34,9 @@ from psdb_store.options import StoreOptions
 from psdb_wire.channel import LocalChannel
 from psdb_wire.rate_limit import RateLimiter
 from psdb_wire.server import Server
-from psdb_world import collector, descriptors, lifeline, ownership
+from psdb_world import collector, descriptors, heaps, lifeline, ownership
+from psdb_world.application_clock import ApplicationClock
+from psdb_world.faults import with_faults
 from psdb_world.liveness import RealLiveness
 from psdb_world.log import Logger
 from psdb_world.log_writer import Output, RealLog
@@ -82,8 +84,6 @@ def serve(
         options.dbpath = str(Path(options.dbpath).absolute())
         ownership.preserve(options.dbpath)
     if has_glibc():
-        from psdb_world import heaps
-
         heaps.configure()
     stdout = Output(sys.stdout.fileno()) if sys.stdout is not None else None
     try:
@@ -173,8 +173,6 @@ def _for_tests(world: World, options: argparse.Namespace) -> World:
     """Add the test facilities that the options request."""
     try:
         if options.testClock:
-            from psdb_world.application_clock import ApplicationClock
-
             world = replace(
                 world, application_clock=ApplicationClock(options.testClock, world.clock)
             )
@@ -183,8 +181,6 @@ def _for_tests(world: World, options: argparse.Namespace) -> World:
     except (OSError, ValueError) as error:
         raise _TestFileError(error) from None
     if options.faults:
-        from psdb_world.faults import with_faults
-
         world = with_faults(world)
     return world
 
@@ -427,8 +423,6 @@ async def _listen(server: Server, options: argparse.Namespace, front: Node) -> i
             with _listening("--sharedPort", options.sharedPort):
                 await server.listen(address.strip(), options.sharedPort, shared=True)
     if options.metricsPort is not None:
-        from psdb.launch import metrics
-
         with _listening("--metricsPort", options.metricsPort):
             await metrics.listen(front, [name.strip() for name in addresses], options.metricsPort)
     return int(port)

@@ -13,6 +13,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from pymongo import MongoClient
+
 from psdb.cli.progress import Progress
 from psdb.launch import data_directory
 from psdb.launch.data_directory import DirectoryError
@@ -61,8 +63,6 @@ def _from_files(target: Path, dbpath: Path) -> dict[str, int]:
 
 def _from_server(target: Path, uri: str) -> dict[str, int]:
     """Copy a running member, or every member behind a router. Return the end of each log."""
-    from pymongo import MongoClient
-
     with MongoClient[dict[str, Any]](uri, serverSelectionTimeoutMS=10_000, **arguments()) as client:
         command = client.admin.command
         is_router = command("hello").get("msg") == "isdbgrid"

@@ -16,6 +16,7 @@ from pymongo.errors import PyMongoError
 from psdb.cli.failures import describe
 from psdb.shell.commands import COMMANDS, Session
 from psdb.tools.connecting import arguments
+from psdb_base import libraries
 
 HISTORY: Final = ".psdb_history"
 _HISTORY_LINES: Final = 1000
@@ -90,27 +91,23 @@ def _confirm(question: str) -> bool:
 @contextlib.contextmanager
 def _history(session: Session) -> Iterator[None]:
     """Load and save the history, and enable completion of commands and collection names."""
-    import readline
-
     file = Path.home() / HISTORY
     with contextlib.suppress(OSError):
-        readline.read_history_file(file)
-    readline.set_history_length(_HISTORY_LINES)
-    readline.set_completer_delims(" ")
-    readline.set_completer(lambda text, state: _complete(session, text, state))
-    readline.parse_and_bind("tab: complete")
+        libraries.readline.read_history_file(file)
+    libraries.readline.set_history_length(_HISTORY_LINES)
+    libraries.readline.set_completer_delims(" ")
+    libraries.readline.set_completer(lambda text, state: _complete(session, text, state))
+    libraries.readline.parse_and_bind("tab: complete")
     try:
         yield
     finally:
         with contextlib.suppress(OSError):
-            readline.write_history_file(file)
+            libraries.readline.write_history_file(file)
 
 
 def _complete(session: Session, text: str, state: int) -> str | None:
-    import readline
-
     names = [*COMMANDS, *_EXIT_COMMANDS]
-    if readline.get_begidx() > 0:
+    if libraries.readline.get_begidx() > 0:
         with contextlib.suppress(PyMongoError):
             names = session.client[session.db].list_collection_names()
     matches = sorted(name for name in names if name.startswith(text))

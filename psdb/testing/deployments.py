@@ -15,6 +15,7 @@ from psdb.testing.clock import Clock
 from psdb.testing.control import DeploymentError, GoneError, order, path
 from psdb.testing.faults import Fault
 from psdb.testing.scans import ScanReport
+from psdb_base import libraries
 
 if TYPE_CHECKING:
     from pymongo import AsyncMongoClient, MongoClient
@@ -206,10 +207,8 @@ class Deployment:
         Keyword arguments are passed to PyMongo. `heartbeatFrequencyMS` defaults to 500 instead of
         PyMongo's 10,000, so that the client notices a fault quickly.
         """
-        from pymongo import MongoClient
-
         options = {"heartbeatFrequencyMS": HEARTBEAT_MS, **options}
-        client: MongoClient[dict[str, Any]] = MongoClient(self.uri, **options)
+        client: MongoClient[dict[str, Any]] = libraries.pymongo.MongoClient(self.uri, **options)
         self._clients.append(client)
         return client
 
@@ -219,12 +218,12 @@ class Deployment:
         The client is closed at the end of the deployment's `async with` block. Requires PyMongo 4.9
         or newer.
         """
-        try:
-            from pymongo import AsyncMongoClient
-        except ImportError:
-            raise DeploymentError("async_client() needs pymongo 4.9 or newer") from None
+        if not hasattr(libraries.pymongo, "AsyncMongoClient"):
+            raise DeploymentError("async_client() needs pymongo 4.9 or newer")
         options = {"heartbeatFrequencyMS": HEARTBEAT_MS, **options}
-        client: AsyncMongoClient[dict[str, Any]] = AsyncMongoClient(self.uri, **options)
+        client: AsyncMongoClient[dict[str, Any]] = libraries.pymongo.AsyncMongoClient(
+            self.uri, **options
+        )
         self._async_clients.append(client)
         return client
 
@@ -493,9 +492,9 @@ class ShardedCluster(_MultiServerDeployment):
             find: The document's shard key.
             to: The name of the destination shard.
         """
-        import bson
-
-        return self._fault("move_chunk", ns=ns, to=to, find=b64encode(bson.encode(find)).decode())
+        return self._fault(
+            "move_chunk", ns=ns, to=to, find=b64encode(libraries.bson.encode(find)).decode()
+        )
 
 
 def _address(member: Member) -> str:

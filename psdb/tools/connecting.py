@@ -8,6 +8,7 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any
 
 from psdb.cli.tls_options import client_arguments
+from psdb_base import libraries
 from psdb_base.documents.values import Document
 
 if TYPE_CHECKING:
@@ -29,9 +30,7 @@ def arguments() -> Document:
 
 def direct_client(address: str, select_ms: int, **extra: Any) -> MongoClient[Document]:
     """Return a client that connects directly to one server, without topology discovery."""
-    from pymongo import MongoClient
-
-    return MongoClient(
+    return libraries.pymongo.MongoClient(
         f"mongodb://{address}/",
         directConnection=True,
         serverSelectionTimeoutMS=select_ms,

@@ -10,7 +10,9 @@ from bson.timestamp import Timestamp
 
 from psdb_base.documents.values import Document
 from psdb_base.scheduling.pausing import pausable
+from psdb_query.collation.spec import Collation
 from psdb_query.context import CompileContext, Env, make_env
+from psdb_query.expressions.variables import evaluate_let
 from psdb_server.auth.grants import user_roles
 from psdb_server.dispatch.operations import Operation
 from psdb_world.ports import Random
@@ -47,8 +49,6 @@ class QueryContexts:
         self, body: Document, op: Operation | None = None
     ) -> tuple[CompileContext, Env]:
         """Return the compile context and the variables for a command's collation and `let`."""
-        from psdb_query.collation.spec import Collation
-
         collation, let = body.get("collation"), body.get("let")
         context = CompileContext(
             collation=Collation.parse(collation) if collation else None,
@@ -62,7 +62,5 @@ class QueryContexts:
         )
         env = make_env(*self._moment(op), user_roles=user_roles(op))
         if let:
-            from psdb_query.expressions.variables import evaluate_let
-
             env.update(evaluate_let(let, context, env))
         return context, env

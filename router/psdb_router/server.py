@@ -14,12 +14,14 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.sharding.shard_versions import RoutingMetadata
+from psdb_router import pipelines
 from psdb_router.accounts import RoutedAccounts
 from psdb_router.catalog.routing_table import RoutingTable
 from psdb_router.cursors import CursorDirectory, CursorOwners
 from psdb_router.fast_path.relay import Relay
 from psdb_router.fast_path.selection import FastPathSelector
 from psdb_router.fast_path.transactions import TransactionFastPath
+from psdb_router.foreign.database import ForeignDatabase
 from psdb_router.forwarder import Forwarder
 from psdb_router.heartbeat import Heartbeat
 from psdb_router.middleware import (
@@ -123,16 +125,12 @@ class Router(Node):
 
     def pipeline_ports(self, passthrough: Passthrough) -> RouterPorts:
         """Build the ports of a pipeline that runs on the router."""
-        from psdb_router.pipelines.execution import RouterPorts
-
         memory_bytes = self.parameters["internalQueryMaxBlockingSortMemoryUsageBytes"]
-        return RouterPorts(
+        return pipelines.execution.RouterPorts(
             passthrough, self.routing, self.contexts, self.writer, self.world, memory_bytes
         )
 
     def _foreign_database(self, row: Document, engine: Document, channel: Shard) -> Shard:
-        from psdb_router.foreign.database import ForeignDatabase
-
         return ForeignDatabase(
             row,
             engine,

@@ -282,3 +282,18 @@ def test_long_work_yields_only_through_the_pausing_module() -> None:
         if call in text and name not in names
     ]
     assert not wrong, "use yield_point, pace or in_background: " + ", ".join(wrong)
+
+
+def test_few_imports_are_inside_functions() -> None:
+    """Ruff allows them only in the files that pyproject.toml lists."""
+    indented = re.compile(r"^ +(?:from \S+ )?import ", re.MULTILINE)
+    inside = {
+        (path, node.lineno)
+        for path in modules().values()
+        if indented.search(text := path.read_text(encoding="utf-8"))
+        for function in ast.walk(ast.parse(text))
+        if isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef)
+        for node in ast.walk(function)
+        if isinstance(node, ast.Import | ast.ImportFrom)
+    }
+    assert 0 < len(inside) < 80

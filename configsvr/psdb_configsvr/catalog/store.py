@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
+from bson.datetime_ms import DatetimeMS
+
 from psdb_base.documents import order
 from psdb_base.documents.values import Document
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
@@ -156,8 +158,6 @@ class CatalogStore:
         self, what: str, ns: str, details: Document, *, collection: str = "changelog"
     ) -> None:
         """Record a past event in `config.changelog` or `config.actionlog`."""
-        from bson.datetime_ms import DatetimeMS
-
         now = self.world.clock.now_ms()
         await self.ready(collection)
         self.write(

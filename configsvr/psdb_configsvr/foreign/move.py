@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from bson.timestamp import Timestamp
 
@@ -22,12 +22,10 @@ from psdb_configsvr.catalog import engines, routing
 from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.store import COORDINATORS
 from psdb_configsvr.foreign import leases
+from psdb_configsvr.foreign.copying import DatabaseCopy, RemoteDatabase
 from psdb_configsvr.shards import participants
 from psdb_shardsvr.coordination.coordinator import AttemptAbortedError, Coordinator, Kind, Phase
 from psdb_world.hybrid_clock import timestamp_to_int
-
-if TYPE_CHECKING:
-    from psdb_configsvr.foreign.copying import DatabaseCopy, RemoteDatabase
 
 _CURSOR_LOST: Final = (Code.CURSOR_NOT_FOUND, Code.QUERY_PLAN_KILLED)
 
@@ -38,8 +36,6 @@ class ForeignMove(Coordinator[ClusterContext]):
     _copy: DatabaseCopy | None = None
 
     def _database(self, end: str) -> RemoteDatabase:
-        from psdb_configsvr.foreign.copying import RemoteDatabase
-
         row = participants.shard_row(self.context.store, self.document[end], any_engine=True)
         return RemoteDatabase(engines.shard_peer(self.context, row), self.ns)
 
@@ -60,8 +56,6 @@ class ForeignMove(Coordinator[ClusterContext]):
         return True
 
     async def clone(self) -> None:
-        from psdb_configsvr.foreign.copying import DatabaseCopy
-
         self._copy = copy = DatabaseCopy(self._database("from"), self._database("to"))
         try:
             await copy.copy_online()

@@ -10,6 +10,8 @@ import warnings
 from datetime import datetime
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
+from psdb_base import libraries
+
 if TYPE_CHECKING:
     from cryptography import x509
 
@@ -62,24 +64,20 @@ class Certificate(NamedTuple):
 
 def read_certificate(der: bytes) -> Certificate:
     """Parse a certificate in DER form. Raises ValueError if it is malformed."""
-    from cryptography import x509  # Only servers with TLS pay for this import.
-
     # The library warns of certificates that OpenSSL has accepted, such as one with serial number 0.
     with warnings.catch_warnings(action="ignore"):
         try:
-            parsed = x509.load_der_x509_certificate(der)
+            parsed = libraries.x509.load_der_x509_certificate(der)
             subject, issuer = _subject(parsed.subject), _subject(parsed.issuer)
-        except (x509.InvalidVersion, KeyError, TypeError) as error:
+        except (libraries.x509.InvalidVersion, KeyError, TypeError) as error:
             raise ValueError(f"invalid certificate: {error}") from error
     return Certificate(subject, issuer, parsed.not_valid_after_utc)
 
 
 def read_name(text: str) -> Subject:
     """Parse the result of `name_of`. Raises ValueError if it is not a distinguished name."""
-    from cryptography import x509
-
-    known = {name: x509.ObjectIdentifier(oid) for oid, name in _SHORT_NAMES.items()}
-    return _subject(x509.Name.from_rfc4514_string(text, known))
+    known = {name: libraries.x509.ObjectIdentifier(oid) for oid, name in _SHORT_NAMES.items()}
+    return _subject(libraries.x509.Name.from_rfc4514_string(text, known))
 
 
 def _subject(name: x509.Name) -> Subject:

@@ -28,6 +28,7 @@ from psdb_base.documents.values import UNDEFINED, DBPointer, RawRegex
 from psdb_base.scheduling.large_requests import retain
 from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_base.scheduling.pausing import CHUNK, pace, paced
+from psdb_query import regex
 from psdb_query.context import Collation
 from psdb_query.filters import tree
 
@@ -317,10 +318,8 @@ def _any_of(parts: list[FieldBounds]) -> FieldBounds:
 
 
 def _regex(node: tree.Regex, scope: Scope) -> FieldBounds:
-    from psdb_query.regex.engine import compile_regex
-
     itself = point(RawRegex(node.pattern, "".join(sorted(node.options))))
-    compiled = compile_regex(node.pattern, node.options)
+    compiled = regex.engine.compile_regex(node.pattern, node.options)
     text = compiled.prefix
     if not text or scope.collation is not None:
         strings = of_rank(order.RANK_STRING)

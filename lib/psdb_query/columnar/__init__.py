@@ -6,3 +6,12 @@ same batch. See docs/internals/vectorized-execution.md.
 
 Every module of this package imports NumPy, so other packages import them on first use.
 """
+
+from typing import TYPE_CHECKING
+
+from psdb_base.gateways import submodule_loader
+
+if TYPE_CHECKING:
+    from psdb_query.columnar import bson_projection, distinct, fallback, filters, pipeline, sorting  # noqa: F401
+else:
+    __getattr__ = submodule_loader(__name__)

@@ -42,6 +42,7 @@ from psdb_query.filters.build import compile_test, is_leaf, looks_at_elements, s
 from psdb_query.filters.filter import Filter, conjuncts, is_costly, walk
 from psdb_query.filters.predicates import PLAIN_NUMBERS, RELATIONS
 from psdb_query.filters.traverse import Test
+from psdb_query.regex.engine import compile_regex, quick_search
 
 Match: TypeAlias = Callable[[Column, Env], Mask]
 """A predicate on a batch of documents."""
@@ -350,8 +351,6 @@ def _exists(_node: tree.Exists) -> Kernel:
 
 
 def _pattern(node: tree.Regex) -> Kernel:
-    from psdb_query.regex.engine import compile_regex, quick_search
-
     compiled = compile_regex(node.pattern, node.options)
     search, longest = quick_search(node.pattern, node.options)
 

@@ -12,7 +12,9 @@ import re
 from collections.abc import Callable, Mapping
 from datetime import datetime, timedelta, tzinfo
 from functools import cache, lru_cache
+from importlib.resources import files
 from typing import Any, Final
+from zoneinfo import ZoneInfo
 
 from psdb_base.errors import MongoError
 from psdb_query.context import Env
@@ -84,8 +86,6 @@ def _within_zoneinfo(seconds: int) -> int:
 
 @cache
 def _zone_names() -> frozenset[str]:
-    from importlib.resources import files
-
     return frozenset(files("tzdata").joinpath("zones").read_text("ascii").split())
 
 
@@ -108,9 +108,6 @@ def find_zone(name: str) -> Zone:
 
 
 def _load(name: str) -> tzinfo:
-    from importlib.resources import files
-    from zoneinfo import ZoneInfo
-
     entry = files("tzdata").joinpath("zoneinfo")
     for part in name.split("/"):
         entry = entry.joinpath(part)

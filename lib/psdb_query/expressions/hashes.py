@@ -7,6 +7,7 @@ import hashlib
 from collections.abc import Callable
 from typing import Any, Final
 
+import xxhash
 from bson.binary import Binary
 from bson.decimal128 import Decimal128
 from bson.int64 import Int64
@@ -21,8 +22,6 @@ from psdb_query.sizes import check_expanded
 
 
 def _xxh64(data: bytes) -> bytes:
-    import xxhash
-
     return xxhash.xxh64_digest(data)
 
 

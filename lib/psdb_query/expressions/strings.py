@@ -22,6 +22,7 @@ from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import CHUNK, pace
 from psdb_query import numeric
 from psdb_query.context import CompileContext, Env
+from psdb_query.dates.calendar import split
 from psdb_query.describe import type_name, value_text
 from psdb_query.expressions.core import (
     Expr,
@@ -36,6 +37,7 @@ from psdb_query.expressions.core import (
     null_or_raise,
     unary,
 )
+from psdb_query.expressions.date_strings import iso_text
 from psdb_query.sizes import check_text_length, checked_text
 
 _WHITESPACE: Final = (
@@ -66,8 +68,6 @@ def coerce_to_string(value: Any) -> str:
     if kind is Decimal128:
         return "NaN" if numeric.decimal_of(value).is_nan() else str(value)
     if kind is DatetimeMS:
-        from psdb_query.expressions.date_strings import iso_text
-
         try:
             return iso_text(int(value))
         except MongoError as error:
@@ -83,8 +83,6 @@ def coerce_to_string(value: Any) -> str:
 
 
 def _timestamp_text(value: Timestamp) -> str:
-    from psdb_query.dates.calendar import split
-
     time = split(value.time * 1000)
     month = _MONTHS[time.month - 1]
     return f"{month} {time.day:2d} {time.hour:02d}:{time.minute:02d}:{time.second:02d}:{value.inc}"

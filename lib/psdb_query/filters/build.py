@@ -14,7 +14,9 @@ from psdb_base.documents.values import MISSING, Symbol
 from psdb_base.encoding.exact_codec import regex_options
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import CHUNK, counting, paced, with_pause_points
+from psdb_query import geo, regex
 from psdb_query.context import CompileContext, Env
+from psdb_query.expressions.core import truthy
 from psdb_query.filters import predicates, tree
 from psdb_query.filters.operands import is_regex
 from psdb_query.filters.traverse import Test, match_path
@@ -111,9 +113,7 @@ def _test_in(node: tree.In, ctx: CompileContext) -> Test:
 
 
 def _test_regex(node: tree.Regex, _ctx: CompileContext) -> Test:
-    from psdb_query.regex.engine import compile_regex
-
-    found = compile_regex(node.pattern, node.options).test
+    found = regex.engine.compile_regex(node.pattern, node.options).test
     literal = (node.pattern, "".join(sorted(node.options)))
 
     def test(value: Any) -> bool:
@@ -206,21 +206,15 @@ def _test_always(node: tree.Always, _ctx: CompileContext) -> Test:
 
 
 def _test_within(node: tree.GeoWithin, _ctx: CompileContext) -> Test:
-    from psdb_query.geo.match import within
-
-    return within(node.region)
+    return geo.match.within(node.region)
 
 
 def _test_intersects(node: tree.GeoIntersects, _ctx: CompileContext) -> Test:
-    from psdb_query.geo.match import intersects
-
-    return intersects(node.region)
+    return geo.match.intersects(node.region)
 
 
 def _test_near(node: tree.Near, _ctx: CompileContext) -> Test:
-    from psdb_query.geo.match import distance_of_value
-
-    distance = distance_of_value(node.near)
+    distance = geo.match.distance_of_value(node.near)
     return lambda value: distance(value) is not None
 
 
@@ -374,8 +368,6 @@ def _match_always(node: tree.Always, _ctx: CompileContext) -> Match:
 
 
 def _match_expr(node: tree.ExprNode, _ctx: CompileContext) -> Match:
-    from psdb_query.expressions.core import truthy
-
     evaluate = node.expression.evaluate
     return lambda document, env: truthy(evaluate(document, env))
 

@@ -11,6 +11,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.large_requests import retain
 from psdb_base.scheduling.pausing import paced
+from psdb_query import geo, regex
 from psdb_query.context import SCRIPT, CompileContext, Env
 from psdb_query.filters import tree
 from psdb_query.filters.build import Match, compile_match, is_leaf
@@ -18,6 +19,7 @@ from psdb_query.filters.normalization import normalize_filter
 from psdb_query.filters.operands import bad_value
 from psdb_query.filters.parse import parse_filter
 from psdb_query.filters.positions import NO_INDEX, Position, compile_position
+from psdb_query.filters.validation_errors import explain_failure
 
 _REORDERED_NODES_MAX: Final = 32
 _REORDERED_BATCH_MIN: Final = 32
@@ -169,8 +171,6 @@ class Filter:
 
     def explain_failure(self, document: Document, env: Env) -> Document:
         """Return the `errInfo` of a document that fails this filter as a validator."""
-        from psdb_query.filters.validation_errors import explain_failure
-
         literal = parse_filter(self.spec, self._ctx, literal=True)
         return explain_failure(literal, document, env, self._ctx)
 
@@ -181,15 +181,13 @@ class Near:
     __slots__ = ("condition", "max_distance", "min_distance", "nearest", "path", "spherical")
 
     def __init__(self, node: tree.Near) -> None:
-        from psdb_query.geo.match import nearest_in_document
-
         self.path = node.path
         self.min_distance = node.near.min_distance
         self.max_distance = node.near.max_distance
         self.spherical = node.near.spherical
         self.condition = node.near
-        self.nearest: Callable[[Document], tuple[float, Any] | None] = nearest_in_document(
-            node.path, node.near
+        self.nearest: Callable[[Document], tuple[float, Any] | None] = (
+            geo.match.nearest_in_document(node.path, node.near)
         )
         """Returns the distance and the nearest geometry, or None if it is outside the limits.
 
@@ -267,9 +265,7 @@ def is_costly(node: tree.Node) -> bool:
     if isinstance(node, (tree.JsonSchema, tree.Where)):
         return True
     if isinstance(node, tree.Regex):
-        from psdb_query.regex.engine import compile_regex
-
-        return not compile_regex(node.pattern, node.options).is_bounded
+        return not regex.engine.compile_regex(node.pattern, node.options).is_bounded
     return isinstance(node, tree.In) and any(map(is_costly, node.regexes))
 
 

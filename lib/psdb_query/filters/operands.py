@@ -12,6 +12,7 @@ from bson.regex import Regex as BsonRegex
 from psdb_base.documents.values import UNDEFINED, RawRegex
 from psdb_base.encoding.exact_codec import regex_options
 from psdb_base.errors import Code, MongoError
+from psdb_query import regex
 from psdb_query.describe import text_of, type_name
 from psdb_query.filters import tree
 from psdb_query.filters.predicates import NUMBERS, is_nan, to_int64
@@ -51,11 +52,9 @@ def parse_regex_value(path: str, value: Any) -> tree.Regex:
 
 def make_regex(path: str, pattern: str, options: str, *, implicit: bool = False) -> tree.Regex:
     """Build a regex node, rejecting an invalid pattern or option at parse time."""
-    from psdb_query.regex.engine import compile_regex
-
     if "\0" in pattern:
         raise bad_value("Regular expression cannot contain an embedded null byte")
-    compile_regex(pattern, options)
+    regex.engine.compile_regex(pattern, options)
     return tree.Regex(path, pattern, options, implicit)
 
 

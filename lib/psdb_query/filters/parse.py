@@ -10,13 +10,16 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
+from bson.code import Code as JavaScript
 from msgspec import Struct
 from msgspec.structs import replace
 
 from psdb_base.documents.values import UNDEFINED, Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import paced
+from psdb_query import geo, jsonschema
 from psdb_query.context import CompileContext
+from psdb_query.expressions.core import compile_expression
 from psdb_query.filters import operands, tree
 from psdb_query.filters.operands import bad_value, is_regex
 from psdb_query.filters.types import parse_types
@@ -189,17 +192,13 @@ def _parse_dbref_field(name: str, value: Any, _scope: Scope) -> tree.Node:
 def _parse_expr(_name: str, value: Any, scope: Scope) -> tree.Node:
     if not scope.whole:
         raise bad_value("$expr can only be applied to the top-level document")
-    from psdb_query.expressions.core import compile_expression
-
     return tree.ExprNode(value, compile_expression(value, scope.ctx))
 
 
 def _parse_json_schema(_name: str, value: Any, _scope: Scope) -> tree.Node:
     if value.__class__ is not dict:
         raise MongoError(Code.TYPE_MISMATCH, "$jsonSchema must be an object")
-    from psdb_query.jsonschema.schema import parse_schema
-
-    return tree.JsonSchema(value, parse_schema(value))
+    return tree.JsonSchema(value, jsonschema.schema.parse_schema(value))
 
 
 def _parse_sample_rate(_name: str, value: Any, scope: Scope) -> tree.Node:
@@ -217,8 +216,6 @@ def _parse_text(_name: str, value: Any, scope: Scope) -> tree.Node:
 def _parse_where(_name: str, value: Any, scope: Scope) -> tree.Node:
     if not scope.whole:
         raise bad_value("$where can only be applied to the top-level document")
-    from bson.code import Code as JavaScript
-
     if value.__class__ is JavaScript:
         if value.scope is not None:
             raise MongoError(4649201, "$where no longer supports deprecated BSON type CodeWScope")
@@ -393,9 +390,7 @@ _NEAR_NAMES: Final = frozenset({"$geoNear", "$near", "$nearSphere"})
 def _parse_near(path: str, spec: Document, scope: Scope) -> tree.Node:
     if not scope.near:
         raise bad_value("$geoNear, $near, and $nearSphere are not allowed in this context")
-    from psdb_query.geo.parse import parse_near
-
-    return tree.Near(path, parse_near(spec), spec)
+    return tree.Near(path, geo.parse.parse_near(spec), spec)
 
 
 def _field_near(_path: str, spec: Document, _value: Any, _scope: Scope) -> tree.Node:
@@ -403,15 +398,11 @@ def _field_near(_path: str, spec: Document, _value: Any, _scope: Scope) -> tree.
 
 
 def _field_geo_within(path: str, spec: Document, _value: Any, _scope: Scope) -> tree.Node:
-    from psdb_query.geo.parse import parse_within
-
-    return tree.GeoWithin(path, parse_within(spec), spec)
+    return tree.GeoWithin(path, geo.parse.parse_within(spec), spec)
 
 
 def _field_geo_intersects(path: str, spec: Document, _value: Any, _scope: Scope) -> tree.Node:
-    from psdb_query.geo.parse import parse_intersects
-
-    return tree.GeoIntersects(path, parse_intersects(spec), spec)
+    return tree.GeoIntersects(path, geo.parse.parse_intersects(spec), spec)
 
 
 FIELD: Final[dict[str, FieldParser]] = {

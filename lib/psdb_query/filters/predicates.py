@@ -26,6 +26,7 @@ from psdb_base.documents.values import MISSING, UNDEFINED, Symbol, raw_bytes
 from psdb_base.scheduling.pausing import paced
 from psdb_query.filters.traverse import Test
 from psdb_query.filters.tree import BitsOp, CompareOp
+from psdb_query.filters.types import type_code
 
 NUMBERS: Final = frozenset({Decimal128, Int64, float, int})
 PLAIN_NUMBERS: Final = frozenset({Int64, float, int})
@@ -241,8 +242,6 @@ def has_size(count: int) -> Test:
 
 def has_type(codes: tuple[int, ...], *, number: bool) -> Test:
     wanted = frozenset(codes) | (frozenset({1, 16, 18, 19}) if number else frozenset())
-    from psdb_query.filters.types import type_code
-
     return lambda value: value is not MISSING and type_code(value) in wanted
 
 

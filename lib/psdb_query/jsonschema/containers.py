@@ -15,6 +15,7 @@ from psdb_base.scheduling.pausing import CHUNK, paced
 from psdb_query.describe import type_name
 from psdb_query.jsonschema import operands
 from psdb_query.jsonschema.rules import Rule, Schema
+from psdb_query.regex.engine import compile_regex
 
 Parse: TypeAlias = Callable[[Document], Schema]
 
@@ -117,8 +118,6 @@ def property_count_rule(spec: Document, keyword: str) -> Rule:
 
 
 def _finder(pattern: str) -> Callable[[str], bool]:
-    from psdb_query.regex.engine import compile_regex
-
     try:
         return compile_regex(pattern).test
     except MongoError as error:

@@ -17,6 +17,7 @@ from psdb_query.filters.tree import CompareOp
 from psdb_query.filters.types import NUMBER_CODES, TYPE_CODES, type_code
 from psdb_query.jsonschema import operands
 from psdb_query.jsonschema.rules import Rule, simple_rule
+from psdb_query.regex.engine import compile_regex
 
 _JSON_TYPES: Final[dict[str, tuple[int, ...]]] = {
     "array": (4,),
@@ -159,8 +160,6 @@ def length_rule(spec: Document, keyword: str) -> Rule:
 
 
 def pattern_rule(spec: Document, keyword: str) -> Rule:
-    from psdb_query.regex.engine import compile_regex
-
     found = compile_regex(operands.string(spec, keyword)).test
 
     def check(value: Any) -> bool:

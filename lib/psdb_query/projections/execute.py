@@ -19,6 +19,7 @@ from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import paced, with_pause_points
 from psdb_query.context import CompileContext, Env
+from psdb_query.filters.build import elem_match_position
 from psdb_query.projections import tree
 
 Reshape: TypeAlias = Callable[[Document], Document]
@@ -106,8 +107,6 @@ class _Compiler(Struct, frozen=True):
         return set_all
 
     def elem_match(self, name: str, leaf: tree.ElemMatch) -> Setter:
-        from psdb_query.filters.build import elem_match_position
-
         position = elem_match_position(leaf.node, self.ctx)
 
         def set_match(root: Document, out: Document, _env: Env) -> None:

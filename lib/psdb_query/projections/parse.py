@@ -21,6 +21,9 @@ from psdb_query.context import CompileContext
 from psdb_query.describe import text_of, type_name
 from psdb_query.expressions import table
 from psdb_query.expressions.core import Expr, compile_expression, find_operator, split_path
+from psdb_query.filters.parse import Scope, parse_elem_match
+from psdb_query.filters.restricted import has_operator, reject_near
+from psdb_query.filters.tree import ElemMatchObject, ElemMatchValue
 from psdb_query.projections import tree
 
 _FLAGS: Final = frozenset({Decimal128, Int64, bool, float, int})
@@ -234,10 +237,6 @@ class _Parser(Struct):
             raise MongoError(31255, "Cannot specify positional operator and $elemMatch.")
         if len(parts) > 1 or parent is not self.root:
             raise MongoError(31275, "Cannot use $elemMatch projection on a nested field.")
-        from psdb_query.filters.parse import Scope, parse_elem_match
-        from psdb_query.filters.restricted import has_operator, reject_near
-        from psdb_query.filters.tree import ElemMatchObject, ElemMatchValue
-
         reject_near(condition)
         if has_operator(condition, "$jsonSchema"):
             raise MongoError(

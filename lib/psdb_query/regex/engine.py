@@ -13,6 +13,7 @@ from collections.abc import Callable
 from functools import lru_cache
 from typing import Any, Final, Protocol, TypeAlias, cast
 
+from psdb_base import libraries
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import off_loop, pace
 from psdb_query.regex.syntax import expansion, literal_text, prefix_text, repetitions, translate
@@ -221,21 +222,21 @@ def _searcher(compiled: re.Pattern[str]) -> Callable[[str, int], Match | None]:
 
 
 def _compile_limited(pattern: str, options: str) -> Callable[[str, int], Match | None]:
-    import regex
-
-    flags = regex.V1
+    flags = libraries.regex.V1
     for letter, flag in (
-        ("i", regex.IGNORECASE),
-        ("m", regex.MULTILINE),
-        ("s", regex.DOTALL),
-        ("x", regex.VERBOSE),
+        ("i", libraries.regex.IGNORECASE),
+        ("m", libraries.regex.MULTILINE),
+        ("s", libraries.regex.DOTALL),
+        ("x", libraries.regex.VERBOSE),
     ):
         if letter in options:
             flags |= flag
     try:
         # PCRE uses simple case folding, so `ß` does not match `SS`.
-        compiled = regex.compile("(?-f)" + translate(pattern, options), flags, cache_pattern=False)
-    except regex.error as error:
+        compiled = libraries.regex.compile(
+            "(?-f)" + translate(pattern, options), flags, cache_pattern=False
+        )
+    except libraries.regex.error as error:
         raise _invalid(_pcre_message(error.msg)) from None
     except (RecursionError, OverflowError, ValueError):
         raise _invalid("regular expression is too complicated") from None

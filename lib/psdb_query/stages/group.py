@@ -42,6 +42,8 @@ from psdb_query.stages.model import (
     StageContext,
 )
 from psdb_query.stages.ports import Batch
+from psdb_query.stages.projection import PARSERS as PROJECTIONS
+from psdb_query.stages.sort import parse_sort
 from psdb_query.stages.spilling import Record, SortedRuns
 
 T = TypeVar("T")
@@ -448,8 +450,6 @@ def _parse_count(spec: Any, context: StageContext) -> list[Stage]:
         raise MongoError(40160, "the count field cannot contain '.'")
     if spec == "_id":
         raise MongoError(9039800, "the count field cannot be '_id'")
-    from psdb_query.stages.projection import PARSERS as PROJECTIONS
-
     group = make_group({"_id": None, spec: {"$sum": 1}}, context)
     return [group, *PROJECTIONS["$project"]({spec: True, "_id": False}, context)]
 
@@ -468,8 +468,6 @@ def _parse_sort_by_count(spec: Any, context: StageContext) -> list[Stage]:
         )
     elif not spec.startswith("$"):
         raise MongoError(40148, message)
-    from psdb_query.stages.sort import parse_sort
-
     group = make_group({"_id": spec, "count": {"$sum": 1}}, context)
     return [group, *parse_sort({"count": -1}, context)]
 

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator
 from functools import cache, lru_cache
 from typing import Final
 
+from psdb_base import libraries
 from psdb_base.scheduling.pausing import pace, paced
 from psdb_query.text.languages import Language
 
@@ -36,9 +37,7 @@ _ASCII_LOWER: Final = {ord(letter): letter.lower() for letter in string.ascii_up
 @cache
 def _finder(pattern: str) -> Callable[[str], list[str]]:
     """Compile a pattern on first use, which keeps `regex` out of a server's startup."""
-    import regex
-
-    find: Callable[[str], list[str]] = regex.compile(pattern).findall
+    find: Callable[[str], list[str]] = libraries.regex.compile(pattern).findall
     return find
 
 

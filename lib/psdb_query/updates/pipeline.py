@@ -12,7 +12,10 @@ from psdb_base.errors import Code, MongoError
 from psdb_query.context import CompileContext, Env
 from psdb_query.describe import type_name, value_text
 from psdb_query.expressions.core import compile_expression
+from psdb_query.projection import compile_add_fields, compile_project, compile_unset
+from psdb_query.projections import placeholders
 from psdb_query.sizes import GUARDED_STAGES
+from psdb_query.stages.table import STAGES as KNOWN
 
 if TYPE_CHECKING:
     from psdb_query.projection import Projection
@@ -55,8 +58,6 @@ def _function_of(stages: list[Stage | Projection], at: int) -> Stage:
     # The size checks of a long pipeline would find the placeholders.
     if following is None or callable(following) or len(stages) > GUARDED_STAGES:
         return stage.apply
-    from psdb_query.projections import placeholders
-
     after_changes = any(callable(each) or each.kind != "exclusion" for each in stages[:at])
     names = placeholders.removable_names(stage, after_changes=after_changes)
     names &= placeholders.overwritten_names(following)
@@ -66,8 +67,6 @@ def _function_of(stages: list[Stage | Projection], at: int) -> Stage:
 
 
 def _stage_error(name: str) -> MongoError:
-    from psdb_query.stages.table import STAGES as KNOWN
-
     if name in KNOWN or name.startswith("$_"):
         return MongoError(
             Code.INVALID_OPTIONS, f"{name} is not allowed to be used within an update"
@@ -76,20 +75,14 @@ def _stage_error(name: str) -> MongoError:
 
 
 def _add_fields(spec: Any, ctx: CompileContext) -> Projection:
-    from psdb_query.projection import compile_add_fields
-
     return compile_add_fields(spec, ctx)
 
 
 def _project(spec: Any, ctx: CompileContext) -> Projection:
-    from psdb_query.projection import compile_project
-
     return compile_project(spec, ctx)
 
 
 def _unset(spec: Any, ctx: CompileContext) -> Projection:
-    from psdb_query.projection import compile_unset
-
     return compile_unset(spec, ctx)
 
 

@@ -13,6 +13,7 @@ from psdb_server.auth.pipeline_rules import require_output, require_pipeline
 from psdb_server.auth.resources import ANY_RESOURCE, CLUSTER, patterns_in_database
 from psdb_server.auth.rules import Check, Rule, collection_of, namespace_of
 from psdb_server.dispatch.nested import explained_request
+from psdb_server.execution.map_reduce import parse_output
 
 if TYPE_CHECKING:
     from psdb_server.dispatch.command import Request
@@ -58,8 +59,6 @@ def _aggregate(request: Request, check: Check) -> None:
 
 
 def _map_reduce(request: Request, check: Check) -> None:
-    from psdb_server.execution.map_reduce import parse_output
-
     check.require(collection_of(request), "find")
     output = parse_output(request.args["out"], request.db)
     if output.kind != "inline":

@@ -22,6 +22,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from psdb_base import libraries
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 
@@ -71,10 +72,8 @@ def prepared(mechanism: Mechanism, user: str, password: str, *, digested: bool =
             return password.encode()
         text = f"{user}:mongo:{password}".encode()
         return hashlib.md5(text, usedforsecurity=False).hexdigest().encode()  # as clients do
-    from pymongo.saslprep import saslprep
-
     try:
-        normal: str = saslprep(password)
+        normal: str = libraries.saslprep.saslprep(password)
     except ValueError:
         raise _not_normalized("U_STRINGPREP_PROHIBITED_ERROR") from None
     except IndexError:  # raised by pymongo if every character maps to nothing

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import platform
 import sys
 
 from bson.int64 import Int64
@@ -18,8 +19,6 @@ def process_id() -> int:
 
 def build_environment() -> Document:
     """Return the `buildEnvironment` of `buildInfo`."""
-    import platform
-
     return {
         "distmod": "",
         "distarch": platform.machine(),

@@ -4,12 +4,18 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from importlib import import_module
 from typing import TypeAlias
 
 from psdb_server.dispatch.command import Command
 
 Part: TypeAlias = Callable[[], Iterable[Command]]
 """Imports some command modules and returns their commands."""
+
+
+def modules(package: str, *names: str) -> Part:
+    """Return the part that consists of the `COMMANDS` of some modules of a package."""
+    return lambda: [row for name in names for row in import_module(f"{package}.{name}").COMMANDS]
 
 
 class CommandTable(Mapping[str, Command]):

@@ -8,6 +8,7 @@ and an exhaust command gets a stream. `Node` binds the public functions as its m
 from __future__ import annotations
 
 import asyncio
+import traceback
 from collections.abc import AsyncIterator, Coroutine
 from typing import TYPE_CHECKING, Any
 
@@ -138,8 +139,6 @@ def error_message(
     an injected shutdown error omits `topologyVersion`, since the topology has not changed.
     """
     if not isinstance(error, MongoError | RecursionError):
-        import traceback
-
         node.log.error(
             23000,
             "Unexpected exception in a command",

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeVar
 
 from bson.datetime_ms import DatetimeMS
@@ -367,8 +368,6 @@ _OP_KINDS = {
 
 
 def _iso(now_ms: int) -> str:
-    from datetime import UTC, datetime
-
     moment = datetime.fromtimestamp(now_ms / 1000, UTC)
     return moment.isoformat(timespec="milliseconds")
 

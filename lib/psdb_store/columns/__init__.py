@@ -2,3 +2,12 @@
 
 Only `budget` may be imported without loading NumPy.
 """
+
+from typing import TYPE_CHECKING
+
+from psdb_base.gateways import submodule_loader
+
+if TYPE_CHECKING:
+    from psdb_store.columns import reader  # noqa: F401
+else:
+    __getattr__ = submodule_loader(__name__)

@@ -1,9 +1,10 @@
-"""Collations for indexes and collections. The collation library is imported on first use."""
+"""Collations for indexes and collections."""
 
 from __future__ import annotations
 
 from psdb_base.documents.order import Collation
 from psdb_base.documents.values import Document
+from psdb_query.collation.spec import Collation as Compiled
 
 
 def compile_collation(spec: Document | None) -> Collation | None:
@@ -13,8 +14,6 @@ def compile_collation(spec: Document | None) -> Collation | None:
     """
     if not spec or spec.get("locale") == "simple":
         return None
-    from psdb_query.collation.spec import Collation as Compiled
-
     return Compiled.parse(spec)
 
 
@@ -22,7 +21,5 @@ def full_collation(spec: Document) -> Document | None:
     """Return a collation document with its defaults filled in; None for the simple collation."""
     if not spec or spec.get("locale") == "simple":
         return None
-    from psdb_query.collation.spec import Collation as Compiled
-
     compiled = Compiled.parse(spec)
     return None if compiled is None else compiled.document()

@@ -10,9 +10,12 @@ from msgspec import Struct
 
 from psdb_base.documents.order import Collation
 from psdb_base.documents.values import Document
+from psdb_query.context import CompileContext
+from psdb_query.filters import compile_filter
 from psdb_store.indexes.collations import compile_collation
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.indexes.keys import KeyMaker, make_plain, sign_of
+from psdb_store.indexes.partial import check_partial
 from psdb_store.indexes.specifications import index_kind, is_id_pattern
 from psdb_store.indexes.wildcard import make_wildcard
 from psdb_store.records.collection import Collection
@@ -81,10 +84,6 @@ def make_index(c: Collection, spec: Document, since_ms: int) -> Index:
 
 def compile_partial(spec: Document, collation: Collation | None = None) -> Any:
     """Compile a partial index's filter. Raises CannotCreateIndex (67) if it is not allowed."""
-    from psdb_query.context import CompileContext
-    from psdb_query.filters import compile_filter
-    from psdb_store.indexes.partial import check_partial
-
     expression = spec["partialFilterExpression"]
     compiled = compile_filter(expression, CompileContext(collation=collation))
     check_partial(compiled.tree)

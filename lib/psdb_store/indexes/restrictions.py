@@ -12,6 +12,7 @@ from psdb_base.documents import paths
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import declare_pure, paced
+from psdb_query import geo
 from psdb_query.describe import text_of, type_name
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import MultikeyPaths
@@ -64,15 +65,12 @@ def _check_wildcard(_doc: Document, name: str, _direction: Any, mask: int) -> Mo
 def _check_2dsphere(doc: Document, name: str, direction: Any, mask: int) -> MongoError | None:
     if direction != "2dsphere":
         return None
-    # Imported lazily: only servers with a geospatial index need it.
-    from psdb_query.geo import geojson
-
     parts = paths.split(name)
     values = list(paths.values_along(doc, parts, expand_leaf=False))
     if not mask >> (len(parts) - 1) & 1:
         try:
             for value in paced(values):
-                geojson.check_holes(value)
+                geo.geojson.check_holes(value)
         except MongoError as error:
             message = f"Can't extract geo keys: {text_of(doc)}  {error.message}"
             return MongoError(_NO_GEO_KEYS, message)

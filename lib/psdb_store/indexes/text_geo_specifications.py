@@ -11,6 +11,7 @@ from bson.int64 import Int64
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_query.describe import text_of
+from psdb_query.text.languages import find_language
 
 _NUMBERS: Final = (int, float, Int64, Decimal128)
 _TWO_GEO_FIELDS: Final = 16800
@@ -110,8 +111,6 @@ def _default_language(spec: Document) -> str:
     oldest = _float(spec.get("textIndexVersion", TEXT_VERSION)) == 1
     if oldest and not name:
         return "english"
-    from psdb_query.text.languages import find_language  # it imports the stop words
-
     if find_language(name, 1 if oldest else TEXT_VERSION) is None:
         raise _error("default_language is not valid")
     return str(name)

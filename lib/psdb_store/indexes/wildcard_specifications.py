@@ -16,6 +16,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import paced
 from psdb_query.context import DEFAULT_CONTEXT
+from psdb_query.projection import compile_projection
 
 _FIELD_UNDER_WILDCARD: Final = 7246204
 _FIELD_INCLUDED: Final = 7246208
@@ -89,8 +90,6 @@ def _check_regular(regular: list[str], wild: str) -> None:
 
 
 def _check_projection(projection: Document) -> None:
-    from psdb_query.projection import compile_projection
-
     try:
         _check_values(projection)
         compile_projection(projection, DEFAULT_CONTEXT)

@@ -24,6 +24,7 @@ assert sys.platform == "win32"
 
 import msvcrt  # noqa: E402 -- the assertion makes type checkers on other platforms skip the rest
 
+from psdb_base import libraries  # noqa: E402
 from psdb_world.platforms import loopback  # noqa: E402
 from psdb_world.platforms import win32_api as api  # noqa: E402
 
@@ -257,22 +258,16 @@ def page_bytes() -> int:
 
 
 def physical_memory_bytes() -> int:
-    import psutil
-
-    return int(psutil.virtual_memory().total)
+    return int(libraries.psutil.virtual_memory().total)
 
 
 def process_memory_bytes() -> tuple[int, int]:
-    import psutil
-
-    memory = psutil.Process().memory_info()
+    memory = libraries.psutil.Process().memory_info()
     return memory.rss, memory.vms
 
 
 def resource_usage() -> dict[str, int]:
-    import psutil
-
-    times, memory = os.times(), psutil.Process().memory_info()
+    times, memory = os.times(), libraries.psutil.Process().memory_info()
     return {
         "user_time_us": int(times.user * 1_000_000),
         "system_time_us": int(times.system * 1_000_000),

@@ -17,6 +17,9 @@ from psdb.tools.transfer.raw_documents import encode_document
 from psdb_base.documents import order
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
+from psdb_query.context import CompileContext, make_env
+from psdb_query.filters import compile_filter
+from psdb_query.updates import compile_update
 
 _PREVIEW_DOCUMENTS: Final = 3
 _UPDATE_STAGES: Final = frozenset(
@@ -76,10 +79,6 @@ def _apply_operators(
     query: Query, update: Document, array_filters: list[Document] | None, document: Document
 ) -> Document:
     """Use the server's own code, because a standalone server has no transaction to roll back."""
-    from psdb_query.context import CompileContext, make_env
-    from psdb_query.filters import compile_filter
-    from psdb_query.updates import compile_update
-
     now = exact(query.collection.database.command("hello")["localTime"])
     context, env = CompileContext(clock=lambda: now), make_env(now, Timestamp(int(now) // 1000, 1))
     compiled = compile_update(exact(update), context, exact(array_filters))

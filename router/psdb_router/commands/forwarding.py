@@ -20,6 +20,7 @@ from psdb_router import snapshot_reads
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import REROUTE_CODES, Target
 from psdb_router.catalog.stale_retry import retry_on_stale
+from psdb_router.commands.routed import views
 from psdb_router.commands.routed.writes import retry_rejected_statements
 from psdb_router.server import Router
 from psdb_router.servers.messages import NOT_OK, STATEMENT_FIELDS, observe_cluster_time
@@ -108,8 +109,6 @@ async def _answer(request: Request[Router], route: Route) -> Any:
             return await _answer(request, route)
         if error.code != Code.COMMAND_ON_SHARDED_VIEW_NOT_SUPPORTED_ON_MONGOD:
             raise
-        from psdb_router.commands.routed import views
-
         inner = views.pipeline_for(request, error)
         return views.answer_of(request, await _answer(inner, inner.command))  # type: ignore[arg-type]
     return reply

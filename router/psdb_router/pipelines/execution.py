@@ -16,6 +16,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.numpy_support import has_numpy
 from psdb_base.sharding.shard_versions import RoutingMetadata
+from psdb_query import columnar
 from psdb_query.collation.spec import Collation as Compiled
 from psdb_query.context import Collation, Env
 from psdb_query.pipeline_compiler import compile_pipeline
@@ -43,6 +44,7 @@ from psdb_router.writes.sharded_writes import ShardedWriter
 from psdb_server.auth.grants import Access
 from psdb_server.dispatch.operations import Operation
 from psdb_server.execution.scripting import Scripts
+from psdb_server.execution.spill import Spill
 from psdb_server.sessions.cursors import BatchSource
 from psdb_world.ports import World
 
@@ -94,8 +96,6 @@ class RouterPorts(RowPorts):
         return await self.scripts.run(self.op, work)
 
     def spill(self) -> SpillFile:
-        from psdb_server.execution.spill import Spill
-
         return Spill(self._disk, self._disk.open_temporary())
 
     def foreign(self, database: str, collection: str) -> ForeignSource:
@@ -360,10 +360,11 @@ async def open_pipeline(
     )
     merged = merge_streams([documents_of(stream, ports) for stream in streams], split.sort, env)
     if split.merges_columns and any(stream.cursor_id for stream in streams) and has_numpy():
-        from psdb_query.columnar.pipeline import ColumnPipeline
         from psdb_query.columnar.stages.model import as_columns
 
-        return ColumnPipeline(split.merger).run(as_columns(_closing(merged, streams)), run)
+        return columnar.pipeline.ColumnPipeline(split.merger).run(
+            as_columns(_closing(merged, streams)), run
+        )
     return split.merger.run(_closing(merged, streams), run)
 
 

@@ -8,7 +8,10 @@ from typing import TYPE_CHECKING, Any
 from psdb_base.documents.values import Document
 from psdb_base.limits import FIRST_BATCH_COUNT
 from psdb_query.context import CompileContext, Env
+from psdb_query.filters import compile_filter
+from psdb_query.projection import compile_projection
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH, hash_of, shape_of_command
+from psdb_query.sorting import compile_sort
 from psdb_query.stages.meta import META, SCORE_FIELD, asks_for_score
 from psdb_router.passthrough import Passthrough
 from psdb_router.query_context import QueryContexts
@@ -37,16 +40,11 @@ def split_find(
     key, shape, near = None, None, None
     sort = body.get("sort")
     if sort and "$natural" not in sort:
-        from psdb_query.sorting import compile_sort
-
         sorter = compile_sort(sort, context)
         key = lambda document: sorter.key(document, _scored(document, env))  # noqa: E731
     elif not sort:
         key = _near_key(body.get("filter", {}), context)
     if key is not None and body.get("projection"):
-        from psdb_query.filters import compile_filter
-        from psdb_query.projection import compile_projection
-
         del command["projection"]  # it may remove fields that the merge sorts by
         matcher = compile_filter(body.get("filter", {}), context)
         projection = compile_projection(body["projection"], context, matcher)
@@ -93,8 +91,6 @@ def _near_key(spec: Document, context: CompileContext) -> Key | None:
     """Return the merge key of a `$near` query, which is the distance, or None."""
     if not any("near" in str(value) for value in spec.values()):
         return None
-    from psdb_query.filters import compile_filter
-
     near = compile_filter(spec, context).near
     if near is None:
         return None

@@ -13,6 +13,7 @@ from psdb_base.identifiers.addresses import split_address
 from psdb_router.servers.messages import as_forwarded
 from psdb_router.servers.pools import IDLE_SECONDS_MAX
 from psdb_router.servers.priorities import RequestPriorities
+from psdb_router.servers.replica_set import ReplicaSetShard
 from psdb_server.auth import client_login
 from psdb_server.node import Node
 from psdb_wire.channel import LocalChannel, run_command
@@ -190,8 +191,6 @@ def connect_over_network(world: World, host: str) -> Shard:
         host, greeting = client_login.parse(host, world.secrets)
     set_name, _, addresses = host.rpartition("/")
     if set_name:
-        from psdb_router.servers.replica_set import ReplicaSetShard
-
         return ReplicaSetShard(world, set_name, addresses.split(","), greeting=greeting)
     return RemoteShard(
         lambda: ConnectionPool(

@@ -32,6 +32,9 @@ from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.context import CompileContext
 from psdb_query.filters import compile_filter, tree
 from psdb_query.filters.restricted import reject_special
+from psdb_query.projection import compile_projection
+from psdb_query.sorting import compile_sort
+from psdb_query.stages.meta import META
 from psdb_query.updates import Update, compile_update
 from psdb_router.catalog import targeting
 from psdb_router.catalog.chunk_map import ChunkMap
@@ -170,9 +173,6 @@ class WriteAttempt:
         sort = self._statement.get("sort")
         if not sort or "$natural" in sort:
             return b""
-        from psdb_query.sorting import compile_sort
-        from psdb_query.stages.meta import META
-
         context, env = self._writer.contexts.for_command(
             {"collation": self._statement.get("collation")}
         )
@@ -187,8 +187,6 @@ class WriteAttempt:
         fields, old = command.get("fields"), self.target
         if old is None or type(fields) is not dict or _FLAGS.issuperset(map(type, fields.values())):
             return
-        from psdb_query.projection import compile_projection
-
         context, env = self._writer.contexts.for_command(self._statement, self._passthrough.op)
         matcher = compile_filter(self._statement["filter"], context)
 

@@ -13,6 +13,7 @@ from typing import Any, Protocol
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_query.stages.transactions import check_in_transaction
 from psdb_server.auth.grants import Access
 from psdb_server.dispatch.operations import Operation
 from psdb_server.parameters import Parameters
@@ -87,8 +88,6 @@ class CollectionAccess:
         self.check_granted(op, view.db, view.name, Access.METADATA)
         source, pipeline, collation = self._catalog.resolve_view(view.db, view)
         if isinstance(op.snapshot, Transaction):
-            from psdb_query.stages.transactions import check_in_transaction
-
             check_in_transaction(pipeline)
         if op.grants is not None:
             op.grants.imply_view_sources(view.db, view.name, source, pipeline)

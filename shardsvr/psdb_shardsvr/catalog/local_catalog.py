@@ -14,9 +14,11 @@ from psdb_query.stored_definitions import upgraded
 from psdb_server.arguments.namespaces import check_new_collection_name
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog.collections import VIEW_DEPTH_MAX, not_on_view
+from psdb_shardsvr.catalog.timeseries import first_index
 from psdb_shardsvr.concurrency.write_timeout import waiting
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.core.tasks import BackgroundTasks
+from psdb_store.indexes import specifications
 from psdb_store.records.collection import Collection
 from psdb_world.futures import retrieve_error, shield
 
@@ -91,9 +93,6 @@ class LocalCatalog:
         """
         made = await self.change(self._storage.engine.create_collection(db, name, options))
         if made.is_timeseries:
-            from psdb_shardsvr.catalog.timeseries import first_index
-            from psdb_store.indexes import specifications
-
             spec = first_index(options)
             if spec is not None:
                 spec = specifications.check(spec, options.get("collation"))

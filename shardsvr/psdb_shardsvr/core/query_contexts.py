@@ -13,7 +13,9 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import encode
 from psdb_base.encoding.extjson import document_line
 from psdb_base.scheduling.pausing import pausable
+from psdb_query.collation import spec as collations
 from psdb_query.context import Collation, CompileContext, Env, make_env
+from psdb_query.expressions.variables import evaluate_let
 from psdb_server.auth.grants import user_roles
 from psdb_server.dispatch.operations import Operation
 from psdb_server.optimizations import Optimizations
@@ -29,8 +31,6 @@ def _append_line(file: DiskFile, document: Document) -> None:
 
 
 def _parse_collation(spec: Document) -> Collation | None:
-    from psdb_query.collation import spec as collations
-
     return collations.Collation.parse(spec)
 
 
@@ -94,7 +94,5 @@ class QueryContexts:
         """
         env = make_env(*self._moment(op), user_roles=user_roles(op))
         if let:
-            from psdb_query.expressions.variables import evaluate_let
-
             env.update(evaluate_let(let, self.context(), env))
         return env

@@ -242,33 +242,31 @@ def examined_counts(op: Operation) -> Document:
 
 def summary_field(op: Operation) -> Document:
     """Return the `planSummary` of the operation's last plan. Large filters do not slow it."""
-    from psdb_shardsvr.planning.express import express_index
-    from psdb_shardsvr.planning.summary import plan_summary
+    from psdb_shardsvr.planning import express, summary
 
     execution = op.execution
     if execution is None:
         if op.counted:
             return {"planSummary": "RECORD_STORE_FAST_COUNT"}
         return {"planSummary": "EXPRESS_IXSCAN { _id: 1 }"} if op.by_id else {}
-    summary = plan_summary(execution.node)
-    if op.name == "find" and express_index(execution.query, execution.node) is not None:
-        summary = f"EXPRESS_{summary}"
-    return {"planSummary": summary}
+    text = summary.plan_summary(execution.node)
+    if op.name == "find" and express.express_index(execution.query, execution.node) is not None:
+        text = f"EXPRESS_{text}"
+    return {"planSummary": text}
 
 
 def execution_fields(op: Operation) -> Document:
     """Return the summary and the stage statistics of the operation's last plan."""
-    from psdb_shardsvr.planning.explain import shape_hashes, stage_statistics
-    from psdb_shardsvr.planning.summary import has_stage
+    from psdb_shardsvr.planning import explain, summary
 
     execution = op.execution
     if execution is None:
         return summary_field(op)
     return {
-        **({"hasSortStage": True} if has_stage(execution.node, "SORT") else {}),
-        **shape_hashes(execution.query),
+        **({"hasSortStage": True} if summary.has_stage(execution.node, "SORT") else {}),
+        **explain.shape_hashes(execution.query),
         **summary_field(op),
-        "execStats": stage_statistics(execution.node, execution.root),
+        "execStats": explain.stage_statistics(execution.node, execution.root),
     }
 
 

@@ -17,6 +17,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog.collections import dropped
 from psdb_shardsvr.migration.context import Migrations
+from psdb_shardsvr.migration.donor import session_parts
 from psdb_shardsvr.sharding import documents as names
 from psdb_store.records.collection import Collection
 
@@ -28,8 +29,6 @@ _BATCH_BYTES: Final = 4 * 1024 * 1024
 
 async def clone_database(migrations: Migrations, op: Operation, args: Document) -> None:
     """Copy the unsharded collections to the recipient while writes to them are blocked."""
-    from psdb_shardsvr.migration.donor import session_parts
-
     identifier, db = args["id"], args["database"]
     section = migrations.sharding.sections.closed.get(db)
     if section is None:

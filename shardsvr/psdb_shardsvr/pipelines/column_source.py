@@ -15,6 +15,7 @@ from psdb_shardsvr.planning import Query, next_records
 from psdb_shardsvr.planning.execution import Execution
 from psdb_shardsvr.planning.javascript import AnyExecution
 from psdb_shardsvr.planning.stages.column_scan import ColumnScan, may_vectorize
+from psdb_store import columns
 from psdb_store.records.record import Record
 
 if TYPE_CHECKING:
@@ -75,8 +76,6 @@ class ColumnSource:
     @pausable
     async def batches(self, current_op: Callable[[], Operation]) -> AsyncIterator[Column]:
         """Yield the results. Each `getMore` has its own operation, to which the work is charged."""
-        from psdb_store.columns.reader import ColumnReader
-
         execution = self._execution
         if self.is_cached:
             assert isinstance(execution, Execution)
@@ -86,7 +85,7 @@ class ColumnSource:
                 await current_op().yield_point()
             return
         self._query.filter.context.note_vectorized()
-        reader = ColumnReader(self._query.state)
+        reader = columns.reader.ColumnReader(self._query.state)
         while not execution.done:
             await self._gather(current_op(), _BATCH_ROWS)
             records, self.read_ahead = self.read_ahead, []

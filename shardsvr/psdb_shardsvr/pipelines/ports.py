@@ -13,6 +13,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.limits import YIELD_BYTES, YIELD_DOCUMENTS
 from psdb_base.scheduling.pausing import pausable
+from psdb_query import columnar
 from psdb_query.context import Collation, CompileContext, Env
 from psdb_query.filters import compile_filter
 from psdb_query.pipeline_compiler import compile_pipeline
@@ -427,10 +428,10 @@ async def _run_adaptively(
     """Run a pipeline on columns, or on rows if its plan turns out to return few documents."""
     source = ColumnSource(found.plan.query, execution)
     if await source.is_large(ports.op):
-        from psdb_query.columnar.pipeline import ColumnPipeline
-
         batches = source.batches(lambda: ports.op)
-        results = ColumnPipeline(pipeline, found.done).run(batches, run, encodes=encodes)
+        results = columnar.pipeline.ColumnPipeline(pipeline, found.done).run(
+            batches, run, encodes=encodes
+        )
     else:
         rows = scan(ports, execution, needs_fields=needs_fields, read_ahead=source.read_ahead)
         results = pipeline.run(rows, run, skip_stages=found.done)

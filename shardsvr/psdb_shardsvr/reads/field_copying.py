@@ -6,6 +6,7 @@ from typing import Final
 
 from psdb_base.limits import YIELD_BYTES, YIELD_DOCUMENTS
 from psdb_base.numpy_support import has_numpy
+from psdb_query import columnar
 from psdb_query.projection import Projection
 from psdb_shardsvr.planning import Query
 from psdb_shardsvr.planning.stages.column_scan import may_vectorize
@@ -38,10 +39,7 @@ class FieldCopier:
         """Return the projected documents, or None if the records must be decoded."""
         if len(records) < _RECORDS_MIN or not has_numpy():
             return None
-        from psdb_query.columnar.bson_projection import project, selection_of
-        from psdb_query.columnar.fallback import attempt
-
-        selection, copied = selection_of(self._projection), None
+        selection, copied = columnar.bson_projection.selection_of(self._projection), None
         raws = [record.raw for record in records if record.doc is not NOT_PLAIN]
         if (
             selection is not None
@@ -49,7 +47,9 @@ class FieldCopier:
             and sum(map(len, raws)) <= _BYTES_MAX
         ):
             including = self._projection.kind == "inclusion"
-            copied = attempt(project, raws, selection, including=including)
+            copied = columnar.fallback.attempt(
+                columnar.bson_projection.project, raws, selection, including=including
+            )
         if copied is None:
             self.step = YIELD_DOCUMENTS
         return copied

@@ -17,6 +17,7 @@ from psdb_query.sorting import Sorter
 from psdb_query.stages.meta import META
 from psdb_shardsvr.planning import Plan
 from psdb_shardsvr.planning.execution import Execution
+from psdb_shardsvr.reads.return_key import key_reader
 
 _NOT_AVAILABLE: Final = 40218
 
@@ -67,8 +68,6 @@ def record_meta(
     near = plan.query.filter.near if {"geoNearDistance", "geoNearPoint"} & wanted else None
     key_of: Callable[[Document], Document] | None = None
     if "indexKey" in wanted:
-        from psdb_shardsvr.reads.return_key import key_reader
-
         key_of = key_reader(plan)
 
     def meta_of(record: Any) -> dict[str, Any]:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from typing import Any, Final
 
+from bson.int64 import Int64
+
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
@@ -135,8 +137,6 @@ class TailSource:
         if self._projection is not None:
             document = self._projection.apply(document, self._env)
         if self._show_record_id:
-            from bson.int64 import Int64
-
             document = {**document, "$recordId": Int64(record.rid)}
         return bson_codec.encode(document)
 

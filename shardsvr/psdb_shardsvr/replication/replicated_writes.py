@@ -23,6 +23,7 @@ from psdb_server.dispatch.command import Reply, Request
 from psdb_server.dispatch.middleware import Run
 from psdb_server.sessions.transactions import ENDING
 from psdb_shardsvr.concurrency.write_timeout import WriteTimeout, WriteTimeoutError
+from psdb_shardsvr.replication import write_concern as concerns
 from psdb_shardsvr.replication.states import not_primary
 from psdb_shardsvr.replication.write_replies import answer, with_failure
 
@@ -66,8 +67,6 @@ def _is_final(name: str) -> bool:
 async def _confirm_leadership(
     replica_set: ReplicaSet, concern: Document, limit: WriteTimeout | None
 ) -> Document | None:
-    from psdb_shardsvr.replication import write_concern as concerns
-
     try:
         async with asyncio.timeout(None if limit is None else limit.left):
             await replica_set.waiters.linearize()
@@ -86,8 +85,6 @@ def _unfinished(replica_set: ReplicaSet, request: Request, concern: Document, te
 
     The counts report only confirmed work, so they are zero.
     """
-    from psdb_shardsvr.replication import write_concern as concerns
-
     replica_set.waiters.check_term(term)
     replica_set.waiters.check_running()
     # The client has its reply, so neither a disconnect nor `maxTimeMS` may stop the remainder.
@@ -173,8 +170,6 @@ async def _wait(
     if limit is None:
         await replica_set.storage.engine.committed(index, lone=lone)
         return await replica_set.waiters.wait_for(index, concern) if concern else None
-    from psdb_shardsvr.replication import write_concern as concerns
-
     try:
         async with asyncio.timeout(limit.left):
             await replica_set.storage.engine.committed(index)

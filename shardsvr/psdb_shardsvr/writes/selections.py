@@ -17,6 +17,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import Filter, compile_filter
+from psdb_query.sorting import compile_sort
 from psdb_server.arguments.natural_order import split_natural
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
@@ -209,8 +210,6 @@ class DocumentSelector:
         sort, hint = split_natural(sort, hint)
         sorter = None
         if sort:
-            from psdb_query.sorting import compile_sort
-
             sorter = compile_sort(sort, context)
         scope = self._versions.scope(request, name)
         scope.check()

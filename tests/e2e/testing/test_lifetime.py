@@ -129,7 +129,14 @@ import psdb.pytest_plugin
 print(*sorted(set(sys.modules) - before))
 """
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
-    assert done.stdout.split() == ["psdb", "psdb.pytest_plugin", "psdb_base", "psdb_base.version"]
+    assert done.stdout.split() == [
+        "psdb",
+        "psdb.pytest_plugin",
+        "psdb_base",
+        "psdb_base.gateways",
+        "psdb_base.libraries",
+        "psdb_base.version",
+    ]
 
 
 @pytest.mark.slow

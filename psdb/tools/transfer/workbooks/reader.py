@@ -19,6 +19,7 @@ from psdb.tools.transfer.tables.table import Row, Table, is_blank
 from psdb.tools.transfer.workbooks.inspection import SheetNotes, inspect
 from psdb.tools.transfer.workbooks.limits import check_size
 from psdb.tools.transfer.workbooks.xls_inspection import inspect_xls
+from psdb_base import libraries
 
 if TYPE_CHECKING:
     from python_calamine import CalamineSheet, CalamineWorkbook
@@ -42,17 +43,17 @@ def is_workbook(file: BinaryIO) -> bool:
 
 def open_workbook(file: BinaryIO, options: ReadOptions) -> Table:
     """Load the sheet that the options name, or else the only one that holds a table."""
-    from python_calamine import CalamineError, CalamineWorkbook, PasswordError
-
     try:
         kind, sheets = _check(file)
         file.seek(0)
-        sheet = _choose_sheet(CalamineWorkbook.from_filelike(file), options.sheet)
-    except PasswordError as error:
+        sheet = _choose_sheet(
+            libraries.python_calamine.CalamineWorkbook.from_filelike(file), options.sheet
+        )
+    except libraries.python_calamine.PasswordError as error:
         raise TransferError("the workbook is encrypted; save it without a password") from error
     except TransferError:
         raise
-    except (CalamineError, *_DAMAGE_ERRORS) as error:
+    except (libraries.python_calamine.CalamineError, *_DAMAGE_ERRORS) as error:
         raise TransferError(
             f"the workbook cannot be read ({error}); save it again as .xlsx or CSV"
         ) from error
@@ -96,8 +97,6 @@ def _warnings(notes: SheetNotes) -> Iterator[Problem]:
 
 
 def _choose_sheet(workbook: CalamineWorkbook, name: str | None) -> CalamineSheet:
-    from python_calamine import SheetTypeEnum, SheetVisibleEnum
-
     if name is not None:
         if name not in workbook.sheet_names:
             names = ", ".join(map(repr, workbook.sheet_names))
@@ -105,7 +104,10 @@ def _choose_sheet(workbook: CalamineWorkbook, name: str | None) -> CalamineSheet
         return workbook.get_sheet_by_name(name)
     tables, others = [], []
     for entry in workbook.sheets_metadata:
-        if entry.visible == SheetVisibleEnum.Visible and entry.typ == SheetTypeEnum.WorkSheet:
+        if (
+            entry.visible == libraries.python_calamine.SheetVisibleEnum.Visible
+            and entry.typ == libraries.python_calamine.SheetTypeEnum.WorkSheet
+        ):
             sheet = workbook.get_sheet_by_name(entry.name)
             if sheet.height > 1 and sheet.width > 1:
                 tables.append(entry.name)

@@ -9,6 +9,7 @@ from typing import Any, BinaryIO, Final
 
 from psdb.tools.transfer.cells.forms import worksheet_cell
 from psdb.tools.transfer.errors import TransferError
+from psdb_base import libraries
 from psdb_base.documents.values import MISSING
 
 ROWS_MAX: Final = 1_048_576
@@ -18,12 +19,11 @@ _CELL_CHARACTERS_MAX: Final = 32_767
 
 def write_workbook(rows: Iterable[Sequence[Any]], out: BinaryIO, *, has_header: bool) -> None:
     """Write one sheet. Raises TransferError rather than truncate what the format cannot hold."""
-    from xlsxwriter import Workbook
-    from xlsxwriter.exceptions import FileCreateError
-
     with tempfile.TemporaryDirectory() as directory:
         settings = {"constant_memory": True, "tmpdir": directory, "use_zip64": True}
-        workbook = Workbook(out, settings | {"default_date_format": "yyyy-mm-dd hh:mm:ss"})
+        workbook = libraries.xlsxwriter.Workbook(
+            out, settings | {"default_date_format": "yyyy-mm-dd hh:mm:ss"}
+        )
         sheet = workbook.add_worksheet()
         if has_header:
             sheet.freeze_panes(1, 0)
@@ -41,7 +41,7 @@ def write_workbook(rows: Iterable[Sequence[Any]], out: BinaryIO, *, has_header: 
                     _write_cell(sheet, row, column, value)
         try:
             workbook.close()
-        except FileCreateError as error:
+        except libraries.xlsxwriter.exceptions.FileCreateError as error:
             raise error.args[0] from None  # the OSError that XlsxWriter wrapped
 
 

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from typing import BinaryIO, Final
 
 from psdb.tools.transfer.workbooks.limits import Extent
+from psdb_base import libraries
 
 _BOUND_SHEET: Final = 0x85
 _CONTINUE: Final = 0x3C
@@ -24,9 +25,7 @@ def inspect_xls(file: BinaryIO) -> None:
 
     Raises OSError, LookupError or struct.error for a damaged file.
     """
-    from olefile import OleFileIO
-
-    with OleFileIO(file) as container:
+    with libraries.olefile.OleFileIO(file) as container:
         names = [name for name in ("Workbook", "Book") if container.exists(name)]
         stream = container.openstream(names[0]).read() if names else b""
     offsets: list[int] = []

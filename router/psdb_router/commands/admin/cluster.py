@@ -13,7 +13,11 @@ from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_query.context import CompileContext, make_env
 from psdb_query.filters.restricted import compile_restricted
+from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.stages.diagnostics import check_read_concern
+from psdb_router.catalog.listing import cluster_catalog
+from psdb_router.commands.admin.sharding import data_distribution
+from psdb_router.pipelines.row_ports import run_over_rows
 from psdb_router.server import Router
 from psdb_server.arguments.fields import Field
 from psdb_server.auth.listings import may_list_database, own_rows
@@ -188,9 +192,6 @@ async def kill_op(request: Request[Router]) -> Reply:
 
 async def aggregate_on_shards(request: Request[Router]) -> Reply:
     """Run a pipeline whose first stage reports on the cluster rather than on a collection."""
-    from psdb_query.pipeline_compiler import compile_pipeline
-    from psdb_router.pipelines.row_ports import run_over_rows
-
     router, db, pipeline = request.node, request.db, request.body["pipeline"]
     name = next(iter(pipeline[0]))
     target = request.body["aggregate"]
@@ -207,12 +208,8 @@ async def aggregate_on_shards(request: Request[Router]) -> Reply:
     options = source.spec
     check_read_concern(pipeline, request.generic.read_concern.get("level"))
     if name == "$shardedDataDistribution":
-        from psdb_router.commands.admin.sharding import data_distribution
-
         rows = await data_distribution(router)
     elif name == "$listClusterCatalog":
-        from psdb_router.catalog.listing import cluster_catalog
-
         rows = await cluster_catalog(router.routing, db, options)
     elif name == "$querySettings":
         command = {"aggregate": 1, "pipeline": [pipeline[0]], "cursor": {"batchSize": 10_000}}

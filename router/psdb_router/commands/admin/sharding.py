@@ -12,6 +12,7 @@ from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import list_indexes
+from psdb_router.commands.admin.settings import copy_settings_to
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
 from psdb_router.servers.messages import without_times
@@ -43,8 +44,6 @@ async def on_config(request: Request[Router]) -> Document:
             router.routing.forget(target)
     await router.routing.refresh_shards()
     if request.command.name == "addShard" and reply["shardAdded"] not in router.routing.engines:
-        from psdb_router.commands.admin.settings import copy_settings_to
-
         await copy_settings_to(router, await router.routing.shard(reply["shardAdded"]))
     return without_times(reply)
 

@@ -11,8 +11,11 @@ from psdb_base.scheduling.pausing import pausable
 from psdb_query.search.synonyms import uses_synonyms
 from psdb_query.stages.change_stream import is_change_stream
 from psdb_query.stages.namespaces import foreign_names
+from psdb_query.stages.transactions import check_in_transaction
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import RoutingTable, Target, on_primary_shard
+from psdb_router.commands import routed
+from psdb_router.commands.admin.cluster import aggregate_on_shards
 from psdb_router.server import Router
 from psdb_server.dispatch.command import Request
 
@@ -24,19 +27,13 @@ async def aggregate(request: Request[Router]) -> Any:
     if type(pipeline) is not list or not pipeline or type(pipeline[-1]) is not dict:
         return NotImplemented
     if request.generic.autocommit is not None:
-        from psdb_query.stages.transactions import check_in_transaction
-
         check_in_transaction(pipeline)
     if is_change_stream(pipeline):
-        from psdb_router.commands.routed.change_streams import open_stream
-
-        return await open_stream(request)
+        return await routed.change_streams.open_stream(request)
     first = next(iter(pipeline[0]), "") if type(pipeline[0]) is dict else ""
     # These stages are not in the Stable API, so for a strict client a shard reports the error.
     local = first in _CLUSTER_STAGES or (first in _SERVER_STAGES and db in ("admin", "config"))
     if local and not body.get("apiStrict"):
-        from psdb_router.commands.admin.cluster import aggregate_on_shards
-
         return await aggregate_on_shards(request)
     last = next(iter(pipeline[-1]), "")
     if last in ("$out", "$merge"):
@@ -49,9 +46,7 @@ async def aggregate(request: Request[Router]) -> Any:
     if isinstance(placement, Target) and await _needs_router(
         router.routing, db, pipeline, placement
     ):
-        from psdb_router.commands.routed import split_pipelines
-
-        return await split_pipelines.aggregate(request, placement)
+        return await routed.split_pipelines.aggregate(request, placement)
     return NotImplemented
 
 
@@ -92,18 +87,14 @@ async def map_reduce(request: Request[Router]) -> Any:
         on_router = not on_primary_shard(output) or output.channel is not placement.channel
     if not on_router:
         return NotImplemented
-    from psdb_router.commands.routed import map_reduce as gathered
-
-    return await gathered.map_reduce(request, placement)
+    return await routed.map_reduce.map_reduce(request, placement)
 
 
 async def aggregate_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Run a pipeline over a sharded collection."""
     if type(request.body.get("pipeline")) is not list:  # a shard reports the error
         return await request.node.forwarder.forward_to(request, chunk_map.owners[0], chunk_map)
-    from psdb_router.commands.routed import split_pipelines
-
-    return await split_pipelines.aggregate(request, chunk_map)
+    return await routed.split_pipelines.aggregate(request, chunk_map)
 
 
 _CLUSTER_STAGES: Final = frozenset({"$listClusterCatalog", "$querySettings"})

@@ -19,7 +19,9 @@ from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import rename_tracked
 from psdb_router.catalog.routing_table import CONFIG_DATABASES, STALE_CODES, on_primary_shard
 from psdb_router.catalog.targeting import shards_for
+from psdb_router.commands import routed
 from psdb_router.passthrough import Passthrough
+from psdb_router.reads.explain import for_shards, merged, single_shard_explain
 from psdb_router.server import Router
 from psdb_router.servers.messages import STATEMENT_FIELDS, without_times
 from psdb_server.arguments.namespaces import split_namespace
@@ -470,8 +472,6 @@ async def data_size(request: Request[Router]) -> Any:
 
 async def explain(request: Request[Router]) -> Any:
     """Explain a command in the format of mongos; a single-shard pipeline's is not rewritten."""
-    from psdb_router.reads.explain import for_shards, merged, single_shard_explain
-
     router, body, db, inner = request.node, request.body, request.db, request.target
     name = next(iter(inner.values()), None) if type(inner) is dict else None
     placement = await router.routing.find(db, name if type(name) is str else "")
@@ -482,9 +482,7 @@ async def explain(request: Request[Router]) -> Any:
             inner = {**inner, "collation": placement.collation}
         passthrough = Passthrough(request.connection, {**body, **inner, "$db": db}, request.op)
         if kind == "aggregate" and type(inner.get("pipeline")) is list:
-            from psdb_router.commands.routed import split_pipelines
-
-            return await split_pipelines.explain(router, passthrough, placement, verbosity)
+            return await routed.split_pipelines.explain(router, passthrough, placement, verbosity)
         shards = shards_for(router.contexts, placement, _filter_of(inner), passthrough.body)
         command = Passthrough.of(request).command_fields()
         command["explain"] = for_shards(inner) if len(shards) > 1 else inner

@@ -9,6 +9,7 @@ from bson.int64 import Int64
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
+from psdb_router.commands import routed
 from psdb_router.reads.batches import next_batch
 from psdb_router.server import Router
 from psdb_router.servers.shards import Shard
@@ -44,9 +45,7 @@ async def get_more(request: Request[Router]) -> Any:
     if owner is None:
         if cursor_id in router.cursors.open:
             if router.cursors.open[cursor_id].await_data:
-                from psdb_router.commands.routed import change_streams
-
-                return await change_streams.get_more(request)
+                return await routed.change_streams.get_more(request)
             return await next_batch(router.cursors, request)
         raise MongoError(Code.CURSOR_NOT_FOUND, f"cursor id {cursor_id} not found")
     if router.fail_points.active:
@@ -61,9 +60,7 @@ async def get_more(request: Request[Router]) -> Any:
             raise
     reply = await router.forwarder.forward(request, owner)
     if reply is not None and router.owners.is_change_stream(cursor_id):
-        from psdb_router.commands.routed import change_streams
-
-        reply = await change_streams.check_single_shard(router, cursor_id, body, reply)
+        reply = await routed.change_streams.check_single_shard(router, cursor_id, body, reply)
     if reply is not None:
         cursor = replies.read_cursor(reply[BODY_AT:])
         if cursor is None or not cursor[0]:

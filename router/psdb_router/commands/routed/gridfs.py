@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
+from psdb_router import pipelines
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import on_primary_shard
 from psdb_router.passthrough import Passthrough
@@ -28,10 +29,10 @@ async def file_md5(request: Request[Router]) -> Any:
             "The GridFS fs.chunks collection must be sharded on either {files_id:1} or "
             "{files_id:1, n:1}",
         )
-    from psdb_router.pipelines.execution import run_pipeline
-
     pipeline = [{"$match": {"files_id": request.target}}, {"$sort": CHUNK_ORDER}]
     ports = router.pipeline_ports(Passthrough.of(request))
     return await digest_of(
-        run_pipeline(ports, {"aggregate": name, "pipeline": pipeline, "$db": db})
+        pipelines.execution.run_pipeline(
+            ports, {"aggregate": name, "pipeline": pipeline, "$db": db}
+        )
     )

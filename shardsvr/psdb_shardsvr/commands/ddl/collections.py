@@ -13,6 +13,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.namespaces import check_database_name, check_new_namespace
 from psdb_base.limits import NAMESPACE_BYTES_MAX, YIELD_BYTES
 from psdb_query.filters.restricted import compile_restricted
+from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.stages.namespaces import foreign_names
 from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import OUT_PREFIX, check_new_collection_name
@@ -36,6 +37,7 @@ from psdb_shardsvr.commands.ddl.collection_options import (
 from psdb_shardsvr.commands.ddl.index_options import modify_index
 from psdb_shardsvr.commands.targets import find_collection, name_of
 from psdb_shardsvr.member import Member
+from psdb_shardsvr.pipelines.out import still_defined_as
 from psdb_store.records.collection import Collection
 
 
@@ -68,8 +70,6 @@ async def create(request: Request[Member]) -> Reply:
 
 def _check_view(request: Request[Member], options: Document) -> None:
     """Validate a view by compiling its pipeline, and reject cycles and conflicting collations."""
-    from psdb_query.pipeline_compiler import compile_pipeline
-
     if not options["viewOn"]:
         raise MongoError(Code.BAD_VALUE, "'viewOn' cannot be empty")
     check_new_namespace(request.db, options["viewOn"])
@@ -242,8 +242,6 @@ async def rename_collection(request: Request[Member]) -> Reply:
     member.catalog.check_database_case(to_db)
     check = None
     if "targetDefinition" in request.args:
-        from psdb_shardsvr.pipelines.out import still_defined_as
-
         check = still_defined_as(request.args["targetDefinition"], request.args["to"])
     change = member.engine.rename_collection(collection, to_db, to_name, drop_target, check=check)
     await member.catalog.change(change, request.op)

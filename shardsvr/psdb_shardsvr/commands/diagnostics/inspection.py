@@ -12,6 +12,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.namespaces import check_database_name
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_query.filters import compile_filter
+from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.sorting import compile_sort
 from psdb_server.arguments.fields import Field, FieldSet, is_number, type_name
 from psdb_server.arguments.namespaces import check_collection_name
@@ -128,8 +129,6 @@ async def validate_db_metadata(request: Request[Member]) -> Reply:
 
 
 def _metadata_errors(request: Request[Member], c: Collection, *, strict: bool) -> list[Document]:
-    from psdb_query.pipeline_compiler import compile_pipeline
-
     found: list[Document] = []
     context = request.node.contexts.context(api_strict=strict)
     try:

@@ -6,6 +6,7 @@ from typing import Any
 
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import Code, MongoError
+from psdb_query.filters import compile_filter
 from psdb_server.arguments.fields import CHECKS, Field, sample_rate
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.catalog.collections import PROFILE
@@ -50,8 +51,6 @@ def _filter(request: Request[Member], spec: Any, was: Level) -> Level:
         return Level(was.level)
     if type(spec) is not dict:
         raise MongoError(Code.BAD_VALUE, "Expected an object, or the string 'unset'.")
-    from psdb_query.filters import compile_filter
-
     compiled = compile_filter(spec, request.node.contexts.context())
     return Level(was.level, filter_document(compiled.tree), compiled)
 

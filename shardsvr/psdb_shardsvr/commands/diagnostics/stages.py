@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
@@ -11,6 +12,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_query.stages.ports import Batch
 from psdb_server.arguments.numbers import at_least
 from psdb_server.auth.listings import own_rows
+from psdb_server.commands.operation_commands import operation_rows
 from psdb_server.commands.session_commands import session_rows
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog.collections import not_on_view
@@ -43,8 +45,6 @@ def _coll_stats(member: Member, op: Operation, spec: Any, db: str, name: str | N
                 f"Unable to retrieve {name} in $collStats stage :: caused by :: Collection [{ns}] "
                 "not found.",
             )
-    from bson.datetime_ms import DatetimeMS
-
     row: Document = {
         "ns": ns,
         "host": member.host,
@@ -80,8 +80,6 @@ def _index_stats(member: Member, op: Operation, _spec: Any, db: str, name: str |
     collection = member.collections.latest(op, db, name)
     if collection is None or collection.is_view:
         return []
-    from bson.datetime_ms import DatetimeMS
-
     return [
         {
             "name": index.name,
@@ -103,8 +101,6 @@ def _search_indexes(member: Member, op: Operation, spec: Any, db: str, name: str
 
 
 def _current_op(member: Member, op: Operation, spec: Any, db: str, name: str | None) -> Batch:
-    from psdb_server.commands.operation_commands import operation_rows
-
     if db != "admin" or name is not None:
         raise MongoError(
             Code.INVALID_NAMESPACE,

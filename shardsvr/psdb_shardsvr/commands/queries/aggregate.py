@@ -9,11 +9,14 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.stages.change_stream import is_change_stream
 from psdb_query.stages.output import check_output_read_concern
+from psdb_query.stages.transactions import check_in_transaction
 from psdb_server.arguments.fields import is_number
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
 from psdb_server.sessions.cursors import Cursor, batch_size_of
 from psdb_shardsvr.catalog.query_settings import apply_query_settings
 from psdb_shardsvr.commands.queries.aggregation import Aggregation, PipelineSource
+from psdb_shardsvr.commands.queries.change_stream import open_stream
+from psdb_shardsvr.commands.queries.explain import explain_aggregate
 from psdb_shardsvr.commands.targets import name_of
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.replication import replicated_writes
@@ -31,8 +34,6 @@ async def aggregate(request: Request[Member]) -> Reply:
                 Code.FAILED_TO_PARSE,
                 "Aggregation explain does not support the 'writeConcern' option",
             )
-        from psdb_shardsvr.commands.queries.explain import explain_aggregate
-
         apply_query_settings(request.node.settings, request, explain=True)
         return await explain_aggregate(request, args, "queryPlanner")
     if "cursor" not in args:
@@ -44,11 +45,7 @@ async def aggregate(request: Request[Member]) -> Reply:
     request.op.ns = ns = f"{request.db}.{name if name is not None else '$cmd.aggregate'}"
     if is_change_stream(args["pipeline"]):
         if request.generic.autocommit is not None:
-            from psdb_query.stages.transactions import check_in_transaction
-
             check_in_transaction(args["pipeline"])
-        from psdb_shardsvr.commands.queries.change_stream import open_stream
-
         return await open_stream(request, name, size)
     apply_query_settings(request.node.settings, request)
     _check_local(request)

@@ -12,6 +12,7 @@ from psdb_base.errors import MongoError
 from psdb_base.limits import DOCUMENT_BYTES_MAX, YIELD_DOCUMENTS
 from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_base.scheduling.pausing import BYTES_PER_STEP, pace, paced, pausable
+from psdb_query import columnar
 from psdb_query.filters import compile_filter
 from psdb_query.filters.restricted import reject_near
 from psdb_server.arguments.natural_order import natural_direction
@@ -21,6 +22,7 @@ from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.replies import document_elements
 from psdb_shardsvr.catalog.collections import check_no_text
 from psdb_shardsvr.catalog.query_settings import apply_query_settings
+from psdb_shardsvr.commands.queries import views
 from psdb_shardsvr.commands.targets import find_collection
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.pipelines.column_source import ColumnSource
@@ -157,12 +159,9 @@ def _in_order(found: dict[bytes, Any]) -> list[Any]:
 async def _collect_columns(
     found: dict[bytes, Any], source: ColumnSource, key: str, op: Operation
 ) -> None:
-    from psdb_query.columnar.distinct import values_in
-    from psdb_query.columnar.fallback import attempt
-
     parts = paths.split(key)
     async for batch in source.batches(lambda: op):
-        values = attempt(values_in, batch, parts)
+        values = columnar.fallback.attempt(columnar.distinct.values_in, batch, parts)
         if values is None:
             _collect(found, batch.values(frozenset(parts[:1])), key, None)
         for value in values or ():
@@ -171,8 +170,6 @@ async def _collect_columns(
 
 async def _on_view(request: Request[Member], view: Collection) -> Reply:
     """Run the command as a pipeline. For a view, `ok` is an integer, as in MongoDB."""
-    from psdb_shardsvr.commands.queries import views
-
     reply = await views.answer(request, view)
     return RawReply(document_elements({**reply, "ok": 1}), has_ok=True) if view.is_view else reply
 

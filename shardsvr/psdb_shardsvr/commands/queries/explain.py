@@ -10,8 +10,12 @@ from msgspec.structs import replace
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import MONGODB_VERSION, YIELD_DOCUMENTS
+from psdb_query import columnar
 from psdb_query.filters import compile_filter
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH, hash_of, shape_of_command
+from psdb_query.stages.model import Run
+from psdb_query.stages.output import MergeStage
+from psdb_query.stages.search import SearchStage
 from psdb_server.arguments.numbers import count_limit
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.nested import explained_request
@@ -202,10 +206,6 @@ def _plan_count(request: Request[Member], collection: Collection) -> _CountPlan:
 
 async def explain_aggregate(request: Request[Member], args: Document, verbosity: str) -> Document:
     """Explain a pipeline: the query plan, followed by the remaining stages."""
-    from psdb_query.stages.model import Run
-    from psdb_query.stages.output import MergeStage
-    from psdb_query.stages.search import SearchStage
-
     name = name_of(request) if type(request.target) is str else None
     aggregation = Aggregation(request, name, args["pipeline"], args)
     pipeline, collection = aggregation.pipeline, aggregation.collection
@@ -252,9 +252,7 @@ async def _run_stages(
     pipeline, ports, read_ahead = aggregation.pipeline, aggregation.ports, None
     run = ports.start(pipeline, aggregation.env, allow_disk_use=True)
     if may_use_columns(pipeline, found, encodes=True):
-        from psdb_query.columnar.pipeline import ColumnPipeline
-
-        columns = ColumnPipeline(pipeline, found.done)
+        columns = columnar.pipeline.ColumnPipeline(pipeline, found.done)
         if execution is None:
             return columns.explain(with_statistics=False), []
         source = ColumnSource(found.plan.query, execution)

@@ -6,6 +6,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
+from bson.int64 import Int64
+
 from psdb_base.documents import order
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.encoding import bson_codec
@@ -16,20 +18,25 @@ from psdb_query.context import CompileContext, Env
 from psdb_query.filters import compile_filter
 from psdb_query.filters.restricted import reject_near
 from psdb_query.projection import Projection, compile_projection
+from psdb_query.sorting import compile_sort
 from psdb_server.arguments.natural_order import split_natural
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
 from psdb_server.dispatch.operations import Operation
 from psdb_server.sessions.cursors import Cursor
 from psdb_shardsvr.catalog.collections import check_no_text
 from psdb_shardsvr.catalog.query_settings import apply_query_settings
+from psdb_shardsvr.commands.queries import views
 from psdb_shardsvr.commands.queries.pipeline_ports import ports_for
 from psdb_shardsvr.commands.targets import find_collection
 from psdb_shardsvr.member import Member
+from psdb_shardsvr.pipelines.spilled_sort import SpilledSort
 from psdb_shardsvr.planning import Query, SortOverflowError, next_records, plan_query
 from psdb_shardsvr.reads import buckets
 from psdb_shardsvr.reads.field_copying import FieldCopier
+from psdb_shardsvr.reads.metadata import check_available, meta_projection
 from psdb_shardsvr.reads.oplog import LogScan, OplogSource, direction_of
 from psdb_shardsvr.reads.projector import Projector
+from psdb_shardsvr.reads.return_key import key_reader
 from psdb_shardsvr.reads.tailing import TailSource, check_tailable
 from psdb_shardsvr.replication.oplog.local_collections import is_log
 from psdb_shardsvr.transactions.snapshot_reads import first_reply, pinned
@@ -123,8 +130,6 @@ class FindSource:
         if self._shape is not None:
             document = self._shape(document) if self._meta is None else self._meta(record)
         if self._show_record_id:
-            from bson.int64 import Int64
-
             document = {**document, "$recordId": Int64(record.rid)}
         return bson_codec.encode(document)
 
@@ -154,8 +159,6 @@ async def find(request: Request[Member]) -> Reply:
         return await first_batch(request, packed)
     collection = find_collection(request)
     if collection is not None and collection.is_view:
-        from psdb_shardsvr.commands.queries import views
-
         apply_query_settings(request.node.settings, request)
         check_options(args)
         return await first_batch(request, views.open_find(request, collection))
@@ -226,15 +229,11 @@ def compile_find(request: Request[Member], collection: Collection | None) -> tup
     sorter = None
     sort, _hint = split_natural(args.get("sort"), args.get("hint"))
     if sort:
-        from psdb_query.sorting import compile_sort
-
         sorter = compile_sort(sort, context)
     projection = None
     if args.get("projection"):
         projection = compile_projection(args["projection"], context, chosen)
     if (sorter is not None and sorter.needs_meta) or (projection and projection.needs_meta):
-        from psdb_shardsvr.reads.metadata import check_available
-
         check_available(chosen, sorter, projection)
     return context, env, chosen, sorter, projection
 
@@ -281,8 +280,6 @@ def open_find(request: Request[Member], collection: Collection) -> FindSource:
     plan, projection, env = make_plan(request, collection)
     show_record_id = request.args.get("showRecordId", False)
     if request.args.get("returnKey"):
-        from psdb_shardsvr.reads.return_key import key_reader
-
         # As in MongoDB, `returnKey` also overrides `showRecordId`.
         return FindSource(_opened(request, plan), key_reader(plan), show_record_id=False)
     shape = None if projection is None else partial(_projected, projection, env)
@@ -291,8 +288,6 @@ def open_find(request: Request[Member], collection: Collection) -> FindSource:
     if projection is not None and not (projection.added or projection.needs_meta or show_record_id):
         projector = Projector(projection, env)
     if projection is not None and projection.needs_meta:
-        from psdb_shardsvr.reads.metadata import meta_projection
-
         meta = meta_projection(plan, execution, projection, env)
     spilled = None
     chosen = plan.query.filter
@@ -302,8 +297,6 @@ def open_find(request: Request[Member], collection: Collection) -> FindSource:
         and not chosen.is_scripted
         and _may_spill(request)
     ):
-        from psdb_shardsvr.pipelines.spilled_sort import SpilledSort
-
         spilled = SpilledSort(ports_for(request, plan.query.collection.name), plan.query)
     scripts = chosen.scripts
     return FindSource(
@@ -357,8 +350,6 @@ def _open_log(request: Request[Member], collection: Collection) -> Any:
     args, engine = request.args, request.node.engine
     direction = direction_of(args)
     if not direction:
-        from psdb_shardsvr.commands.queries import views
-
         return views.open_find(request, collection)
     _context, env, chosen, _sorter, projection = compile_find(request, collection)
     scan = LogScan(

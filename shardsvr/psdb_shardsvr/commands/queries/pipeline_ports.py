@@ -9,6 +9,7 @@ from psdb_server.dispatch.command import Request
 from psdb_shardsvr.commands.diagnostics.stages import source_rows
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.pipelines.ports import Ports
+from psdb_shardsvr.search.source import LocalSource
 from psdb_shardsvr.sharding.scope import Scope
 from psdb_store.records.collection import Collection
 
@@ -37,6 +38,4 @@ def ports_for(
 
 
 def _open_search(member: Member, ports: Ports, collection: Collection) -> SearchSource:
-    from psdb_shardsvr.search.source import LocalSource
-
     return LocalSource(member.search_indexes, ports, collection, member.identity.shard_name or "")

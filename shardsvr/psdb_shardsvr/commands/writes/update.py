@@ -9,6 +9,7 @@ from psdb_base.encoding.wide_documents import WideDocument
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.large_requests import retain
 from psdb_base.scheduling.pausing import pausable
+from psdb_query.stages.table import find_stage
 from psdb_server.arguments.empty_timestamps import update_with_current_time
 from psdb_server.arguments.replacements import PLACEHOLDER
 from psdb_server.arguments.writes import check_batch_size, update_statements
@@ -98,8 +99,6 @@ def check_stages(update: Any) -> None:
     """
     if type(update) is not list:
         return
-    from psdb_query.stages.table import find_stage
-
     for stage in update:
         if type(stage) is dict and len(stage) == 1:
             find_stage(next(iter(stage)))

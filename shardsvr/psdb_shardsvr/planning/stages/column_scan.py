@@ -8,8 +8,10 @@ from typing import TYPE_CHECKING, Final
 from psdb_base.documents.values import Document
 from psdb_base.numpy_support import has_numpy
 from psdb_base.scheduling.pausing import pausable
+from psdb_query import columnar
 from psdb_shardsvr.planning.query import Query
 from psdb_shardsvr.planning.stages.scanning import CollectionScan, Selector, check_collection
+from psdb_store import columns
 from psdb_store.records.record import Record
 
 if TYPE_CHECKING:
@@ -61,18 +63,14 @@ class ColumnScan(CollectionScan):
 
     @cached_property
     def reader(self) -> ColumnReader:
-        from psdb_store.columns.reader import ColumnReader
-
         self._query.filter.context.note_vectorized()
-        return ColumnReader(self._collection)
+        return columns.reader.ColumnReader(self._collection)
 
     @property
     @pausable
     def _column_filter(self) -> ColumnFilter:
         if self._compiled is None:  # `cached_property` would prevent pauses
-            from psdb_query.columnar.filters import ColumnFilter
-
-            self._compiled = ColumnFilter(self._query.filter)
+            self._compiled = columnar.filters.ColumnFilter(self._query.filter)
         return self._compiled
 
     @property
@@ -87,8 +85,6 @@ class ColumnScan(CollectionScan):
             return super().pull(want)
         if not self._column_filter.is_selective:
             return super().pull(want)
-        from psdb_store.columns.reader import records_of
-
         rest = self._column_filter.rest
         # Read ahead as much as was read so far, unless row code follows or a limit is near.
         has_limit = self._query.limit is not None and self._query.sort is None
@@ -99,7 +95,7 @@ class ColumnScan(CollectionScan):
         batch = self._pull_columns(limit)
         if batch is None:
             return super().pull(want)
-        records: list[Record] = records_of(batch).tolist()
+        records: list[Record] = columns.reader.records_of(batch).tolist()
         self._collection.warm(records)
         if rest is not None:
             records = Selector(rest, self._query.env).select(records)
@@ -126,8 +122,6 @@ class ColumnScan(CollectionScan):
     @pausable
     def _pull_columns(self, limit: int | None) -> Column | None:
         """Filter the next documents. None means that row code must read them."""
-        from psdb_query.columnar.fallback import attempt
-
         check_collection(self._collection)
         after = self._after or 0
         if after < self._rows_until:
@@ -136,7 +130,9 @@ class ColumnScan(CollectionScan):
         if found is None:
             self.done = True
             return self.reader.batch_of([])
-        matches = attempt(self._column_filter.select, found.documents, self._query.env)
+        matches = columnar.fallback.attempt(
+            self._column_filter.select, found.documents, self._query.env
+        )
         if matches is None:
             self._rows_until = found.last
             return None

@@ -8,9 +8,11 @@ from typing import Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.numpy_support import has_numpy
+from psdb_query import columnar
 from psdb_shardsvr.planning.stages.column_scan import ColumnScan
 from psdb_shardsvr.planning.stages.combining import Sort
 from psdb_shardsvr.planning.stages.scanning import Stage
+from psdb_store import columns
 from psdb_store.records.record import Record
 
 _ROWS_MIN: Final = 512
@@ -41,21 +43,21 @@ class ColumnSort(Sort):
     def _sort(self, scan: ColumnScan) -> Iterator[bool]:
         """Read and sort everything, or else make row code start again from the first record."""
         from psdb_base.numpy_import import np
-        from psdb_query.columnar.fallback import attempt
-        from psdb_query.columnar.sorting import SortKeys
-        from psdb_store.columns.reader import records_of
 
         collection = self._collection.collection
         record_bytes = collection.data_size_bytes // max(collection.count, 1)
-        keys, parts, fits = SortKeys(self._sorter, self._limit), [], True
+        keys, parts, fits = columnar.sorting.SortKeys(self._sorter, self._limit), [], True
         while fits and not scan.done:
             batch = scan.pull_batch()
-            rows = attempt(keys.add, batch, self._env)
-            parts.append(records_of(batch if rows is None else batch.take(rows)))
+            rows = columnar.fallback.attempt(keys.add, batch, self._env)
+            parts.append(columns.reader.records_of(batch if rows is None else batch.take(rows)))
             held = min(keys.size, self._limit or keys.size)
             fits = rows is not None and held * record_bytes <= self._memory_bytes
             yield True
-        records, order = np.concatenate(parts), attempt(keys.order) if fits else None
+        records, order = (
+            np.concatenate(parts),
+            columnar.fallback.attempt(keys.order) if fits else None,
+        )
         if order is None:
             self._child = _Replay(records.tolist(), scan)
             return
@@ -69,12 +71,10 @@ class ColumnSort(Sort):
 
     def _ordered(self, rows: list[Record]) -> list[Record]:
         if len(rows) >= _ROWS_MIN and has_numpy():
-            from psdb_query.columnar.fallback import attempt
-            from psdb_query.columnar.sorting import order_of
-            from psdb_store.columns.reader import ColumnReader
-
-            batch = ColumnReader(self._collection).batch_of(rows)
-            order = attempt(order_of, self._sorter, batch, self._env)
+            batch = columns.reader.ColumnReader(self._collection).batch_of(rows)
+            order = columnar.fallback.attempt(
+                columnar.sorting.order_of, self._sorter, batch, self._env
+            )
             if order is not None:
                 self._vectorized += len(rows)
                 return list(map(rows.__getitem__, order.tolist()))
