@@ -291,20 +291,33 @@ class Raft(State):
         """Return the reason why a configuration cannot be appended now, or None if it can."""
         return leader.check_config(self, config)
 
-    def bootstrap(self, config: Config) -> Position:
+    def bootstrap(self, config: Config, after_term: int = 0) -> Position:
         """Create a new group; return the position for its first configuration entry.
 
-        Exactly one member does this, and it must not belong to a group yet. The driver appends the
+        Exactly one member does this, and its group must not have voters yet. The driver appends the
         entry at that position, reports it as durable, and may then campaign.
         """
-        assert not self.configs, "the group is already bootstrapped"
+        assert not self.config.voters, "the group is already bootstrapped"
         assert self.role is Role.FOLLOWER
         assert config.find(self.id) is not None
-        term = max(self.term, self.log.last_term) + 1
+        term = max(self.term, self.log.last_term, after_term) + 1
         self.begin_term(term)
         self.log.append(term)
         self.add_config(self.log.last_index, config)
         return self.log.last
+
+    def regroup(self, group: str) -> None:
+        """Keep the log, but belong to `group`, in which the logged configurations have no voters.
+
+        The group's leader must have every entry that this member knows to be committed, and its
+        first term must be higher than any in this log.
+        """
+        self.step_down(cause=Cause.SUPERSEDED)
+        self.become_follower(self.term, None)
+        self.group, self.votes = group, None
+        self.matched = self.acked = 0
+        self.configs = [(index, config.without_voters()) for index, config in self.configs]
+        self.outbox.clear()
 
     def read_index(self, context: Any) -> None:
         """Request a linearizable read. The result arrives in `Ready.reads` with `context`.

@@ -75,6 +75,10 @@ class Config(Struct, frozen=True, dict=True):
         """Return the member with this id, if any."""
         return next((member for member in self.members if member.id == id_), None)
 
+    def without_voters(self) -> Config:
+        """Return the configuration with every member as a learner, so that none can campaign."""
+        return Config(tuple(Member(m.id, False, m.priority) for m in self.members), self.data)
+
     def to_fields(self) -> dict[str, Any]:
         """Serialize to plain values for a message, manifest or log entry."""
         rows = [[member.id, member.voter, member.priority] for member in self.members]
@@ -158,6 +162,7 @@ class Cause:
     HIGHER_TERM: Final = "a higher term was seen"
     NO_QUORUM: Final = "no majority was heard from"
     NO_VOTER: Final = "removed from the voters"
+    SUPERSEDED: Final = "a reconfiguration was forced"
 
 
 class StepDown(Struct, frozen=True):

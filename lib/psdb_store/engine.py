@@ -36,6 +36,7 @@ from psdb_store.files.loading import warm_up
 from psdb_store.indexes.builds import Progress
 from psdb_store.indexes.index import Index
 from psdb_store.log.entry import LogEntry
+from psdb_store.log.hard_state import has_standalone_writes
 from psdb_store.log.log_reader import LogReader
 from psdb_store.log.log_writer import LogWriter
 from psdb_store.log.raft_log import RaftLog
@@ -142,17 +143,19 @@ class Engine:
                 COLUMN_BUDGET.bytes_max = options.cache_bytes // 4
                 recovered = await recover(world, dbpath, clock, options)
                 engine = cls(world, dbpath, clock, options, recovered, release)
-                await engine._begin()
+                await engine._begin(recovered.commit)
         except BaseException:
             release()
             raise
         return engine
 
-    async def _begin(self) -> None:
+    async def _begin(self, commit: int) -> None:
         options = self.options
         if options.gc_freeze:
             collector.gc_freeze()
-        if options.alone:
+        if options.alone and self._is_one_of_several and not self.has_standalone_writes:
+            self._keep_membership(commit)
+        elif options.alone:
             await self._elect_itself()
         if options.background:
             self.schedule.begin(
@@ -160,6 +163,35 @@ class Engine:
             )
             warming = warm_up(self.world, self.record_cache, self.catalog, options.slice_documents)
             self._warm_up_task = asyncio.get_running_loop().create_task(warming)
+
+    @property
+    def _is_one_of_several(self) -> bool:
+        return any(len(config["members"]) > 1 for _, config in self.state.memberships)
+
+    @property
+    def has_standalone_writes(self) -> bool:
+        """Whether this member wrote as a standalone, and so left the history of its set."""
+        memberships = self.state.memberships
+        return bool(memberships) and has_standalone_writes(self.member.marks, memberships[-1][0])
+
+    def _keep_membership(self, commit: int) -> None:
+        """Serve a member's data as a standalone, and change no file before the first write.
+
+        The end of the log counts as committed only in memory, because the set may yet discard it.
+        """
+        writer, journal = self.writer, self.journal
+        writer.term, writer.entry_format = self.member.term + 1, self.raft_log.log_format()
+        writer.advance_to_next_second()
+
+        def leave_set() -> None:
+            try:
+                self.member.leave_set(writer.term, (journal.end.term, journal.end.index))
+            except OSError as error:
+                self.fail_disk(error, "the member's file")
+                writer.check_writable()
+            writer.before_append, journal.commit = None, lambda: self.versions.commit_index
+
+        writer.before_append, journal.commit = leave_set, lambda: commit
 
     async def _elect_itself(self) -> None:
         """Begin a term as the only voter. On a full disk, serve reads and reject writes."""
@@ -423,6 +455,8 @@ class Engine:
 
     async def checkpoint(self) -> None:
         """Save the state as of the end of the log to the data files."""
+        if self.writer.before_append is not None:
+            return  # see `_keep_membership`
         try:
             await self.checkpointer.run()
             self.log.debug(1, 7100011, "Checkpoint completed", index=self.commit_index)

@@ -6,7 +6,6 @@ from typing import Any
 
 from msgspec import Struct
 
-from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_store.files import relocation
 from psdb_store.files.file_writer import remove_leftovers
@@ -36,6 +35,7 @@ class Recovered(Struct):
         saved_format: Format of the last checkpointed entry.
         next_file: Number of the next data file.
         unproven: Data files that the first checkpoint will make obsolete.
+        commit: The highest commit index that the log records.
         log_bytes: Size of the log after the checkpoint.
         terms: The (index, term) before the log, and the (first index, term) of each term in it,
             oldest first.
@@ -50,6 +50,7 @@ class Recovered(Struct):
     next_file: int
     unproven: list[str]
     session_file: SessionFile
+    commit: int
     log_bytes: int
     terms: tuple[tuple[int, int], list[tuple[int, int]]]
 
@@ -74,13 +75,6 @@ async def recover(
         state.enqueue(line)
     if options.leaves_set:
         state.memberships.clear()
-    if options.alone and state.memberships:
-        # A standalone member would commit entries that the replica set may never commit.
-        raise MongoError(
-            Code.INVALID_REPLICA_SET_CONFIG,
-            "this dbpath belongs to the replica set "
-            f"{state.memberships[-1][1]['_id']}: start it with --replSet",
-        )
     await state.replay(log.end.index if options.alone else log.commit)
 
     if inventory.member is None:
@@ -104,6 +98,7 @@ async def recover(
         max([manifest["nextFile"], *(file_number(path) + 1 for path in unproven)]),
         unproven,
         session_file,
+        log.commit,
         sum(map(len, log.lines)),
         recovered_terms(log, [(first, term) for first, term in manifest.get("terms", ())]),
     )

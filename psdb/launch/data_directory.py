@@ -118,7 +118,11 @@ class Classification(Struct):
         config = next((one.membership for one in sound.values()), None)
         if config is None:
             return bool(sound)
-        present = {one.member["id"] for one in sound.values() if one.member}
+        present = {
+            one.member["id"]
+            for one in sound.values()
+            if one.member and not one.has_standalone_writes
+        }
         voters = [row for row in config["members"] if row["votes"] and not row.get("newlyAdded")]
         lost = [row for row in voters if config["memberIds"].get(str(row["_id"])) not in present]
         elsewhere = max(0, len(config["members"]) - len(names))  # not started by `psdb up`

@@ -54,6 +54,7 @@ from psdb_shardsvr.migration import recovery
 from psdb_shardsvr.migration.context import Migrations
 from psdb_shardsvr.migration.range_deletion import RangeDeleter
 from psdb_shardsvr.pipelines import spill
+from psdb_shardsvr.replication.oplog.local_collections import HIDDEN_FIELDS, LocalCollections
 from psdb_shardsvr.search.registry import SearchIndexes
 from psdb_shardsvr.sharding import config_servers
 from psdb_shardsvr.sharding.documents import Records
@@ -459,6 +460,9 @@ class Member(Node):
         if service is not None:
             await self.local_database.start()
             await service.start()
+        elif self.engine.state.memberships:
+            await self._start_outside_set()
+            return
         else:
             await self.on_step_up()
         await super().start()
@@ -471,6 +475,22 @@ class Member(Node):
                 self.storage, self.replication, self.identity, self.peers, self.sharding.log
             )
         )
+
+    async def _start_outside_set(self) -> None:
+        """Serve a member's data as a standalone. Background work would change it unasked."""
+        self.world.log.bind(component="CONTROL").warning(
+            20547,
+            "Document(s) exist in 'system.replset', but started without --replSet. Restart with "
+            "--replSet unless you are doing maintenance. The TTL monitor does not run. After a "
+            "write, a member of a larger set can rejoin only by a resynchronization, or by a "
+            "forced reconfiguration",
+        )
+        self._reaper.expires_sessions = False
+        local, config = LocalCollections(self.storage), self.engine.state.memberships[-1][1]
+        local.show()
+        local.take_config({name: config[name] for name in config if name not in HIDDEN_FIELDS})
+        await self.local_database.start()
+        await super().start()
 
     async def on_step_up(self) -> None:
         """Recover the primary's work before serving. A standalone does this at startup."""

@@ -50,11 +50,21 @@ class Inventory(Struct, frozen=True):
     @property
     def membership(self) -> dict[str, Any] | None:
         """The latest replica set configuration; None for a standalone."""
+        found = self._membership
+        return None if found is None else found[1]
+
+    @property
+    def _membership(self) -> tuple[int, dict[str, Any]] | None:
         for line in reversed(self.journal.lines):
             if is_membership(line):
-                return membership_in(line)[1]
-        stored = manifests.membership_of(self.manifest)
-        return None if stored is None else stored[1]
+                return membership_in(line)
+        return manifests.membership_of(self.manifest)
+
+    @property
+    def has_standalone_writes(self) -> bool:
+        """Whether the member has left the history of its replica set."""
+        found = self._membership
+        return found is not None and hard_state.has_standalone_writes(self.member or {}, found[0])
 
     @property
     def entry_format(self) -> int:

@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import posixpath
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
 from msgspec import Struct
@@ -216,24 +217,25 @@ class IncomingSnapshot:
         The old engine is closed, and its collections are marked as dropped so that their cursors
         fail.
         """
-        return await _reopen(self._engine, self._switch)
-
-    def _switch(self) -> None:
-        directory = f"{self._engine.dbpath}/journal"
-        self._engine.member.lower_log_end(self.position.index)
-        wall_ms = self._engine.world.clock.now_ms()
-        segment = first_segment(self.position, wall_ms, entry_format_of(self.manifest))
-        path = f"{directory}/{segment.name}{NEW_SUFFIX}"
-        file = self._disk.open(path)
-        file.truncate(0)
-        file.write(header_line(segment))
-        file.fdatasync()
-        file.close()
-        self._disk.fsync_dir(directory)
-        replace_file(self._disk, f"{self._engine.dbpath}/{NAME}", line_of(self.manifest))
+        return await reopen(self._engine, partial(switch_manifest, self._engine, self.manifest))
 
 
-async def _reopen(old: Engine, replace_files: Callable[[], None]) -> Engine:
+def switch_manifest(engine: Engine, manifest: dict[str, Any]) -> None:
+    """Replace the manifest of a closed engine, and start an empty log at its position."""
+    disk, position = engine.world.disk, position_of(manifest)
+    directory = f"{engine.dbpath}/journal"
+    engine.member.lower_log_end(position.index)
+    segment = first_segment(position, engine.world.clock.now_ms(), entry_format_of(manifest))
+    file = disk.open(f"{directory}/{segment.name}{NEW_SUFFIX}")
+    file.truncate(0)
+    file.write(header_line(segment))
+    file.fdatasync()
+    file.close()
+    disk.fsync_dir(directory)
+    replace_file(disk, f"{engine.dbpath}/{NAME}", line_of(manifest))
+
+
+async def reopen(old: Engine, replace_files: Callable[[], None]) -> Engine:
     """Close an engine without saving, replace its files, and return a newly opened engine."""
     disk = old.world.disk
     await old.close(save=False, keep_lock=True)

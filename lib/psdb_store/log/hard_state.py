@@ -7,6 +7,14 @@ take a new id.
 A log cannot show that its own end is missing. `logEnd` is therefore raised with each new segment
 and checkpoint, and lowered before entries are removed. Invariant: the durable log, or the manifest,
 reaches `logEnd`. `localLogEnd` does the same for the subdirectory `local`.
+
+Three optional fields record the member's standing in its replica set:
+
+| field | meaning |
+|---|---|
+| `incarnation` | the incarnation that it has joined, if a reconfiguration was ever forced |
+| `supersededBy` | the latest incarnation that it has heard of |
+| `leftAt` | the `[term, index]` of the last entry before its first write as a standalone |
 """
 
 from __future__ import annotations
@@ -22,7 +30,11 @@ NAME: Final = "member.json"
 THREAD: Final = "journal"
 LOG_END: Final = "logEnd"
 LOCAL_LOG_END: Final = "localLogEnd"
-_FIELDS: Final = ("id", "term", "vote", LOG_END, LOCAL_LOG_END)
+INCARNATION: Final = "incarnation"
+SUPERSEDED_BY: Final = "supersededBy"
+LEFT_AT: Final = "leftAt"
+_MARKS: Final = (INCARNATION, SUPERSEDED_BY, LEFT_AT)
+_FIELDS: Final = ("id", "term", "vote", LOG_END, LOCAL_LOG_END, *_MARKS)
 
 
 def read_member(disk: Disk, dbpath: str) -> dict[str, Any] | None:
@@ -35,12 +47,19 @@ def member_line(fields: dict[str, Any]) -> bytes:
     return metadata_line("member", FORMAT, fields)
 
 
+def has_standalone_writes(fields: dict[str, Any], membership_index: int) -> bool:
+    """Return whether a member wrote as a standalone after the given configuration entry."""
+    return LEFT_AT in fields and fields[LEFT_AT][1] >= membership_index
+
+
 class HardState:
     """A member's persistent identity, term and vote.
 
     Attributes:
         id: 16 random bytes in hex.
         vote: Id of the member voted for in the current term, if any.
+        marks: The optional fields about the replica set. A new member's `incarnation` is stored
+            with its first term.
     """
 
     def __init__(self, disk: Disk, dbpath: str, fields: dict[str, Any]) -> None:
@@ -50,6 +69,7 @@ class HardState:
         self.id: str = fields["id"]
         self.term: int = fields["term"]
         self.vote: str | None = fields["vote"]
+        self.marks = {name: fields[name] for name in _MARKS if name in fields}
 
     @classmethod
     async def create(cls, world: World, dbpath: str) -> HardState:
@@ -68,8 +88,30 @@ class HardState:
         self.id, self.vote = id_, None
         await self._save()
 
+    async def mark(self, field: str, value: int) -> None:
+        """Durably store one of the `marks`. It is visible only afterward."""
+        await self._disk.submit(THREAD, partial(self._store, {field: value}))
+        self.marks[field] = value
+
+    async def clear_marks(self) -> None:
+        """Durably remove all `marks`."""
+        self.marks = {}
+        await self._disk.submit(THREAD, partial(self.remove, *_MARKS))
+
+    def leave_set(self, term: int, last: tuple[int, int]) -> None:
+        """Record the first write of a standalone. Blocks; the journal thread must be idle."""
+        self._store({"term": term, "vote": None, LEFT_AT: list(last)})
+        self.term, self.vote, self.marks[LEFT_AT] = term, None, list(last)
+
+    def remove(self, *fields: str) -> None:
+        """Remove optional fields. Runs on the journal thread."""
+        self._stored = {name: value for name, value in self._stored.items() if name not in fields}
+        self._store({})
+
     async def _save(self) -> None:
         fields = {"id": self.id, "term": self.term, "vote": self.vote}
+        if INCARNATION in self.marks and INCARNATION not in self._stored:
+            fields[INCARNATION] = self.marks[INCARNATION]
         await self._disk.submit(THREAD, partial(self._store, fields))
 
     async def record(self, index: int, field: str = LOG_END) -> None:

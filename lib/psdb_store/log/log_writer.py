@@ -43,6 +43,7 @@ class LogWriter:
         on_append: Called with an entry's index and size in bytes once it has its line. It should
             only schedule work for the next event loop iteration.
         on_failed: Called once, when the disk fails.
+        before_append: If set, called before an entry is appended. It may raise.
     """
 
     def __init__(
@@ -63,6 +64,7 @@ class LogWriter:
         self.shard_key: Callable[[Collection], KeyPattern | None] = lambda _: None
         self.on_append: Callable[[int, int], None] | None = None
         self.on_failed: Callable[[], None] = lambda: None
+        self.before_append: Callable[[], None] | None = None
         self._log = world.log.bind(component="STORAGE")
         self._wall: Clock = world.clock
         self._clock = clock
@@ -229,6 +231,8 @@ class LogWriter:
     ) -> TailEntry:
         """Append an entry. `at` is its timestamp, if the effects already have one."""
         assert not self.is_closed, "append to a closed engine"
+        if self.before_append is not None:
+            self.before_append()
         journal, state = self._journal, self._state
         before = journal.end
         index = before.index + 1

@@ -22,6 +22,7 @@ class Reaper:
         history: History,
         backups: Backups,
     ) -> None:
+        self.expires_sessions = True
         self._clock = clock
         self._storage = storage
         self._catalog = catalog
@@ -40,7 +41,7 @@ class Reaper:
                 collection.column_cache = None
         self._backups.expire(self._clock.monotonic())
         horizon_ms = self._idle_timeout.horizon_ms()
-        if horizon_ms is None or not self._admission.may_start():
+        if horizon_ms is None or not self.expires_sessions or not self._admission.may_start():
             return
         idle = self._storage.engine.sessions.idle_since(horizon_ms)
         if idle:

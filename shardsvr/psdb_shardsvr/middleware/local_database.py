@@ -21,7 +21,8 @@ from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.middleware import Run
 from psdb_server.node import Node
 from psdb_shardsvr.core.storage import Storage
-from psdb_shardsvr.replication.oplog.local_collections import VIRTUAL
+from psdb_shardsvr.replication.oplog.local_collections import VIRTUAL, check_write
+from psdb_store.files import departure
 from psdb_store.log.hard_state import LOCAL_LOG_END
 from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import World
@@ -62,11 +63,13 @@ class LocalDatabase:
         self._storage = storage
         self._view_on = view_on
         self._view: Node | None = None
+        self._is_started = False
         self._opening = asyncio.Lock()
         self._path = f"{storage.dbpath}/{LOCAL}"
 
     async def start(self) -> None:
-        """Recover the engine, if anything was ever written to it."""
+        """Begin to divert commands, and recover the engine if anything was ever written to it."""
+        self._is_started = True
         if self._world.disk.exists(self._path):
             await self._open()
 
@@ -107,11 +110,18 @@ class LocalDatabase:
     def takes(self, request: Request) -> bool:
         """Return whether a command runs on the unreplicated engine.
 
-        Raises IllegalOperation (20) if it changes both replicated and unreplicated collections.
+        Raises IllegalOperation (20) if it changes a collection that replication keeps, or both
+        replicated and unreplicated collections.
         """
-        if request.db not in (LOCAL, "admin") or not uses_engine(request.command):
+        if request.db not in (LOCAL, "admin") or not self._is_started:
+            return False
+        if not uses_engine(request.command):
             return False
         namespaces = _namespaces(request)
+        if request.command.writes and self._storage.engine.state.memberships:
+            for ns in namespaces:
+                db, _, name = str(ns).partition(".")
+                check_write(db, name, request.command.name)
         unreplicated = set(map(self._is_unreplicated, namespaces))
         if len(unreplicated) < 2:
             return True in unreplicated
@@ -151,7 +161,17 @@ class LocalDatabase:
         locked = under_fsync_lock(run_here)
 
         def wrap(run: Run) -> Run:
+            async def drop_all(request: Request) -> Reply:
+                """Drop `local` on a standalone, which thereby leaves its replica set."""
+                if self._view is not None:
+                    await run_here(request)
+                self._storage.install(await departure.forget_set(self._storage.engine))
+                return await run(request)
+
             def divert(request: Request) -> Coroutine[Any, Any, Reply]:
+                if request.db == LOCAL and request.command.name == "dropDatabase":
+                    if self._storage.engine.state.memberships:
+                        return under_fsync_lock(drop_all)(request)
                 if not self.takes(request):
                     return run(request)
                 return locked(request) if request.command.writes else run_here(request)

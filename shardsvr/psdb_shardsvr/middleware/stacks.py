@@ -60,11 +60,11 @@ def _is_statement(command: Command) -> bool:
     return command.name not in ENDING
 
 
-def _local_step(local: LocalDatabase, writes: WriteLayers, *, is_replicated: bool) -> Middleware:
+def _local_step(local: LocalDatabase, writes: WriteLayers) -> Middleware:
     return DeclaredMiddleware(
         "local database",
         local.diverted(writes.under_fsync_lock),
-        lambda command: is_replicated and uses_engine(command),
+        uses_engine,
         no_op=NoOp(because="the fast path does not serve `local`"),
     )
 
@@ -119,7 +119,7 @@ def command_stack(
                 _reads_at_levels,
                 no_op=NoOp(because="a template has no level"),
             ),
-            _local_step(local, writes, is_replicated=admissions.is_replicated),
+            _local_step(local, writes),
             DeclaredMiddleware("settle", writes.settled, _writes, no_op=unset),
             DeclaredMiddleware(
                 "fsync lock",

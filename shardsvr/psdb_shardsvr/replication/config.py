@@ -1,18 +1,20 @@
 """Parsing and validation of the replica set configuration.
 
-The configuration is stored in log entries of kind `config`. The stored form has one field that
-clients do not see, `memberIds`, which maps each `_id` to the id of that member's data directory. A
-server whose directory was emptied is thus a new member, even at the same address. Field names,
-limits and messages follow MongoDB's manual ("Replica Set Configuration").
+The configuration is stored in log entries of kind `config`. The stored form has two fields
+that clients do not see. `memberIds` maps each `_id` to the id of that member's data directory. A
+server whose directory was emptied is thus a new member, even at the same address. `fork` exists
+once a reconfiguration was forced. Field names, limits and messages follow MongoDB's manual
+("Replica Set Configuration").
 """
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import Any, Final
 
 from bson.int64 import Int64
 from bson.objectid import ObjectId
-from msgspec import Struct, field
+from msgspec import Struct, field, structs
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
@@ -22,7 +24,8 @@ MEMBERS_MAX: Final = 50
 VOTERS_MAX: Final = 7
 PRIORITY_MAX: Final = 1000
 MEMBER_IDS: Final = "memberIds"
-"""The field of the stored configuration that is hidden from clients."""
+NO_LINEAGE: Final = -1
+"""The lineage of a log that does not reach the configuration of the member's incarnation."""
 
 _CONFIG_FIELDS: Final = FieldSet(
     "ReplSetConfig",
@@ -36,6 +39,7 @@ _CONFIG_FIELDS: Final = FieldSet(
         Field("members", "objects", required=True),
         Field("settings", "object"),
         Field(MEMBER_IDS, "object"),
+        Field("fork", "object"),
     ),
 )
 _MEMBER_FIELDS: Final = FieldSet(
@@ -78,6 +82,48 @@ _SETTINGS_DEFAULTS: Final[Document] = {
     "getLastErrorModes": {},
     "getLastErrorDefaults": {"w": 1, "wtimeout": 0},
 }
+_FORK_FIELDS: Final = FieldSet(
+    "Fork",
+    tuple(Field(name, "int", required=True) for name in ("incarnation", "parent", "term", "index")),
+)
+
+
+class Fork(Struct, frozen=True):
+    """Where a forced reconfiguration started an incarnation of the set.
+
+    Attributes:
+        incarnation: Its number. That of a set that was never forced is 0.
+        parent: The incarnation that it continues, or `NO_LINEAGE`.
+        term, index: The last entry of the parent that the seed had.
+    """
+
+    incarnation: int
+    parent: int
+    term: int
+    index: int
+
+    @classmethod
+    def parse(cls, document: Document | None) -> Fork | None:
+        return None if document is None else cls(**_FORK_FIELDS.parse(document))
+
+    def document(self) -> Document:
+        return {name: Int64(value) for name, value in structs.asdict(self).items()}
+
+    def continues(self, lineage: int, position: tuple[int, int]) -> bool:
+        """Return whether the seed had all committed entries of a log that ends at `position`."""
+        return lineage == self.parent != NO_LINEAGE and position <= (self.term, self.index)
+
+
+def group_name(set_id: object, incarnation: int) -> str:
+    """Return the name of an incarnation's Raft group."""
+    return f"{set_id}/{incarnation}" if incarnation else str(set_id)
+
+
+@lru_cache(maxsize=16)
+def split_group(group: str) -> tuple[str, int]:
+    """The inverse of `group_name`. Every Raft message needs it."""
+    set_id, _, incarnation = group.partition("/")
+    return set_id, int(incarnation) if incarnation.isdecimal() else 0
 
 
 class MemberConfig(Struct, frozen=True):
@@ -137,6 +183,7 @@ class ReplSetConfig(Struct, frozen=True):
         members: In the order given by the client.
         settings: The given settings merged with the defaults.
         configsvr: The set is a cluster's config server replica set.
+        fork: The start of this incarnation, if a reconfiguration was ever forced.
     """
 
     name: str
@@ -146,6 +193,7 @@ class ReplSetConfig(Struct, frozen=True):
     members: tuple[MemberConfig, ...]
     settings: Document
     configsvr: bool = False
+    fork: Fork | None = None
 
     # -- parsing ---------------------------------------------------------------------------------
 
@@ -189,6 +237,7 @@ class ReplSetConfig(Struct, frozen=True):
             members,
             settings,
             given.get("configsvr", False),
+            Fork.parse(given.get("fork")),
         )
         config._check()
         return config
@@ -268,7 +317,7 @@ class ReplSetConfig(Struct, frozen=True):
         document: Document = {
             "_id": self.name,
             "version": self.version,
-            "term": int(self.term),
+            **({} if self.term < 0 else {"term": int(self.term)}),
             "members": [member.document(internal=internal) for member in self.members],
         }
         if self.configsvr:
@@ -282,9 +331,20 @@ class ReplSetConfig(Struct, frozen=True):
             document[MEMBER_IDS] = {
                 str(member.id): member.member_id for member in self.members if member.member_id
             }
+            if self.fork is not None:
+                document["fork"] = self.fork.document()
         return document
 
     # -- lookups ---------------------------------------------------------------------------------
+
+    @property
+    def incarnation(self) -> int:
+        return 0 if self.fork is None else self.fork.incarnation
+
+    @property
+    def group(self) -> str:
+        """The name of the Raft group in which this configuration is valid."""
+        return group_name(self.set_id, self.incarnation)
 
     @property
     def voters(self) -> list[MemberConfig]:
@@ -347,7 +407,11 @@ def _parse_member(row: Document, member_id: str) -> MemberConfig:
 
 def _refuse_unsupported(given: Document) -> None:
     if given.get("arbiterOnly"):
-        raise _bad("arbiters are not supported by PSDB: every member holds the data")
+        member = f'{{_id: {given["_id"]}, host: "{given["host"]}", priority: 0, hidden: true}}'
+        raise _bad(
+            "arbiters are not supported by PSDB: every member holds the data. For a member that "
+            f"votes but serves no clients, use {member}"
+        )
     if given.get("secondaryDelaySecs") or given.get("slaveDelay"):
         raise _bad("delayed members (secondaryDelaySecs) are not supported by PSDB")
     if given.get("buildIndexes", True) is False:

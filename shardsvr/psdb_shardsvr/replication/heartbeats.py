@@ -33,7 +33,7 @@ class Heartbeats:
     def __init__(self, replica_set: ReplicaSetState, peers: Peers) -> None:
         self._set = replica_set
         self._peers = peers
-        self.on_reply: Callable[[str, PeerView], Awaitable[None]] | None = None
+        self.on_reply: Callable[[str, PeerView, Document], Awaitable[None]] | None = None
         self._log = replica_set.log.bind(component="REPL_HB")
         self.views = replica_set.peer_views
         self._task: asyncio.Task[None] | None = None
@@ -59,9 +59,9 @@ class Heartbeats:
 
     async def _run(self) -> None:
         while True:
-            config = self._set.config
+            config = self._set.current_config
             seconds = 2.0
-            if config is not None:
+            if config is not None and not self._set.is_detached:
                 seconds = config.settings["heartbeatIntervalMillis"] / 1000
                 for row in config.members:
                     if row.member_id != self._set.storage.engine.member.id:
@@ -108,7 +108,7 @@ class Heartbeats:
         if reply.get("removed"):
             self._set.was_removed()
         if self.on_reply is not None:
-            await self.on_reply(host, view)
+            await self.on_reply(host, view, reply)
         return view
 
     def take(self, view: PeerView, status: Document) -> None:
@@ -129,6 +129,12 @@ class Heartbeats:
         view.entry_format = int(status.get("entryFormat", log_format.DEFAULT_FORMAT))
         view.set_name = str(status.get("set", ""))
         view.set_id = str(status.get("setId", ""))
+        view.term = int(status.get("term", 0))
+        view.knows_incarnations = "lineage" in status
+        view.latest_incarnation = int(status.get("latestIncarnation", 0))
+        view.lineage = int(status.get("lineage", 0))
+        view.log_position = int(status.get("lastTerm", 0)), int(status.get("lastIndex", 0))
+        view.has_standalone_writes = bool(status.get("standaloneWrites", False))
         time: Any = status.get("time")
         if type(time) is Timestamp:
             self._set.clock.observe(time)
@@ -162,9 +168,11 @@ def describe(replica_set: ReplicaSetState) -> Document:
     engine, state = replica_set.storage.engine, replica_set.storage.engine.state
     leader = replica_set.leader
     driver = replica_set.driver
+    last_term, last_index = replica_set.log_position
+    fork = None if config is None or replica_set.is_detached else config.fork
     return {
         "set": replica_set.name,
-        "setId": "" if driver is None else driver.core.group,
+        "setId": replica_set.set_id,
         "host": replica_set.own_host,
         "memberId": engine.member.id,
         "life": replica_set.life,
@@ -183,4 +191,10 @@ def describe(replica_set: ReplicaSetState) -> Document:
         "frozen": driver is not None and driver.core.frozen > 0,
         "entryFormat": FORMAT,
         "time": replica_set.clock.now,
+        "latestIncarnation": Int64(replica_set.latest_incarnation),
+        "lineage": Int64(replica_set.lineage),
+        "lastTerm": Int64(last_term),
+        "lastIndex": Int64(last_index),
+        "standaloneWrites": replica_set.has_standalone_writes,
+        "fork": None if fork is None else fork.document(),
     }

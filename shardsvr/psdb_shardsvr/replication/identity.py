@@ -49,7 +49,7 @@ async def _change_identity(replica_set: ReplicaSet, heartbeat: Document) -> None
     if heartbeat.get(TAKEN) != replica_set.storage.engine.member.id:
         return
     driver = replica_set.driver
-    if driver is None or heartbeat.get("setId") != driver.core.group:
+    if driver is None or heartbeat.get("setId") != replica_set.set_id:
         return
     if driver.core.is_leader:
         driver.step_down(0, "its id is another member's")

@@ -50,6 +50,11 @@ def upgrade(replica_set: ReplicaSetState) -> None:
 
 def check(replica_set: ReplicaSetState, host: str, view: PeerView) -> None:
     """Raise IncompatibleServerVersion (188) if a new member cannot read the log."""
+    if replica_set.incarnation and not view.knows_incarnations:
+        raise MongoError(
+            Code.INCOMPATIBLE_SERVER_VERSION,
+            f"{host} is of an older version, which cannot read a configuration that was forced",
+        )
     needed = _needed(replica_set)
     if view.entry_format < needed:
         raise MongoError(

@@ -72,12 +72,12 @@ def _first_config(replica_set: ReplicaSet, document: Document) -> ReplSetConfig:
             f"Configuration used to initiate a replica set must  have version 1, but found "
             f"{config.version}"
         )
-    _check_role(replica_set, config)
+    check_role(replica_set, config)
     set_id = replica_set.world.random.object_id()
-    return msgspec.structs.replace(config, version=1, term=1, set_id=set_id)
+    return msgspec.structs.replace(config, version=1, term=1, set_id=set_id, fork=None)
 
 
-def _check_role(replica_set: ReplicaSet, config: ReplSetConfig) -> None:
+def check_role(replica_set: ReplicaSet, config: ReplSetConfig) -> None:
     is_config_server = replica_set.server.is_config_server
     if config.configsvr and not is_config_server:
         raise _invalid(
@@ -176,18 +176,16 @@ async def _one_change(replica_set: ReplicaSet, new: ReplSetConfig) -> None:
             while replica_set.is_auto_reconfig:
                 await replica_set.waiters.progress()
     if replica_set.change_in_progress:
-        raise MongoError(
-            Code.CONFIGURATION_IN_PROGRESS,
-            "Cannot run replSetReconfig because the node is currently updating its configuration",
-        )
+        raise in_progress()
     replica_set.change_in_progress = True
     try:
         old = replica_set.config
         assert old is not None
-        _check_against(old, new)
-        _check_role(replica_set, new)
+        check_compatible(old, new)
+        _check_single_change(old, new)
+        check_role(replica_set, new)
         new = await _known_ids(replica_set, old, new)
-        new = msgspec.structs.replace(new, term=replica_set.term, set_id=old.set_id)
+        new = msgspec.structs.replace(new, term=replica_set.term, set_id=old.set_id, fork=old.fork)
         _check_own(replica_set, new)
         await _check_quorum(replica_set, new)
         await replica_set.change(new)
@@ -195,8 +193,8 @@ async def _one_change(replica_set: ReplicaSet, new: ReplSetConfig) -> None:
         replica_set.change_in_progress = False
 
 
-def _check_against(old: ReplSetConfig, new: ReplSetConfig) -> None:
-    """Check a new configuration against the one in effect."""
+def check_compatible(old: ReplSetConfig, new: ReplSetConfig) -> None:
+    """Check a new configuration, forced or not, against the one in effect."""
     if new.name != old.name:
         raise _incompatible(
             "New and old configurations differ in replica set name; old was "
@@ -211,11 +209,6 @@ def _check_against(old: ReplSetConfig, new: ReplSetConfig) -> None:
         raise _incompatible(
             "New and old configurations differ in the setting of the configsvr field"
         )
-    if new.version <= old.version:
-        raise _incompatible(
-            "New replica set configuration version must be greater than old, but "
-            f"{new.version} is not greater than {old.version} for replica set {old.name}"
-        )
     for row in new.members:
         before = old.by_host(row.host)
         if before is not None and before.id != row.id:
@@ -224,6 +217,14 @@ def _check_against(old: ReplSetConfig, new: ReplSetConfig) -> None:
                 f"new configuration the _id field is {row.id} and in the old configuration it is "
                 f"{before.id} for replica set {old.name}"
             )
+
+
+def _check_single_change(old: ReplSetConfig, new: ReplSetConfig) -> None:
+    if new.version <= old.version:
+        raise _incompatible(
+            "New replica set configuration version must be greater than old, but "
+            f"{new.version} is not greater than {old.version} for replica set {old.name}"
+        )
     was = [row.id for row in old.members if row.votes]
     now = [row.id for row in new.members if row.votes]
     changed = [i for i in was if i not in now] + [i for i in now if i not in was]
@@ -262,42 +263,41 @@ async def _known_ids(
             await identity.part(replica_set, row.host)
         member_id = ""
         if view.healthy:
-            _check_joins(replica_set, new, row, view)
+            _check_joins(replica_set, row.host, view)
             member_id = view.member_id
         if any(other.member_id == member_id for other in rows if member_id):
-            raise _invalid(f"two members of the new configuration are the same server: {row.host}")
+            raise same_server(row.host)
         rows.append(msgspec.structs.replace(row, member_id=member_id, newly_added=row.votes == 1))
     return msgspec.structs.replace(new, members=tuple(rows))
 
 
-def _check_joins(
-    replica_set: ReplicaSet, config: ReplSetConfig, row: MemberConfig, view: PeerView
-) -> None:
-    driver = replica_set.driver
-    assert driver is not None
+def _check_joins(replica_set: ReplicaSet, host: str, view: PeerView) -> None:
+    check_same_set(replica_set, host, view)
+    if view.has_standalone_writes:
+        raise _invalid(f"{host} took writes as a standalone: empty its data directory first")
+
+
+def check_same_set(replica_set: ReplicaSet, host: str, view: PeerView) -> None:
+    """Raise unless a server is empty or belongs to this set."""
     if view.set_name != replica_set.name:
         raise _invalid(
-            f"Our set name of {config.name} does not match the set name {view.set_name} reported "
-            f"by {row.host}"
+            f"Our set name of {replica_set.name} does not match the set name {view.set_name} "
+            f"reported by {host}"
         )
-    log_format.check(replica_set, row.host, view)
-    if view.set_id and view.set_id != driver.core.group:
-        raise _invalid(f"Our replica set ID did not match that of our request target {row.host}")
+    log_format.check(replica_set, host, view)
+    if view.set_id and view.set_id != replica_set.set_id:
+        raise _invalid(f"Our replica set ID did not match that of our request target {host}")
     if view.has_data and not view.set_id:
         raise MongoError(
             Code.CANNOT_INITIALIZE_NODE_WITH_DATA,
-            f"'{row.host}' has data already, cannot join the set.",
+            f"'{host}' has data already, cannot join the set.",
         )
 
 
 def _check_own(replica_set: ReplicaSet, new: ReplSetConfig) -> None:
     own = new.by_member_id(replica_set.storage.engine.member.id)
     if own is None:
-        raise MongoError(
-            Code.NODE_NOT_FOUND,
-            f"No host described in new configuration with {{version: {new.version}, term: "
-            f"{new.term}}} for replica set {new.name} maps to this node",
-        )
+        raise not_a_member(new)
     if own.priority == 0:
         raise MongoError(
             Code.NODE_NOT_ELECTABLE,
@@ -346,8 +346,8 @@ async def on_heartbeat(replica_set: ReplicaSet, host: str, view: PeerView) -> No
         return
     new: MemberConfig | None = None
     if view.member_id != row.member_id:
-        foreign = view.set_id not in ("", driver.core.group)
-        if foreign or (view.has_data and not view.set_id):
+        foreign = view.set_id not in ("", replica_set.set_id)
+        if foreign or view.has_standalone_writes or (view.has_data and not view.set_id):
             return
         if config.by_member_id(view.member_id) is not None:
             if await identity.original_of(replica_set, host) is not None:
@@ -380,6 +380,25 @@ async def _replace_row(replica_set: ReplicaSet, config: ReplSetConfig, new: Memb
         )
     finally:
         replica_set.change_in_progress = replica_set.is_auto_reconfig = False
+
+
+def in_progress() -> MongoError:
+    return MongoError(
+        Code.CONFIGURATION_IN_PROGRESS,
+        "Cannot run replSetReconfig because the node is currently updating its configuration",
+    )
+
+
+def not_a_member(new: ReplSetConfig) -> MongoError:
+    return MongoError(
+        Code.NODE_NOT_FOUND,
+        f"No host described in new configuration with {{version: {new.version}, term: "
+        f"{new.term}}} for replica set {new.name} maps to this node",
+    )
+
+
+def same_server(host: str) -> MongoError:
+    return _invalid(f"two members of the new configuration are the same server: {host}")
 
 
 def _invalid(message: str) -> MongoError:

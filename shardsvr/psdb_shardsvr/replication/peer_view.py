@@ -25,6 +25,8 @@ class PeerView(Struct):
         frozen: The member currently does not stand for election.
         entry_format: The newest log entry format that it reads, or 0 before the first contact.
         is_too_old: The member cannot read the log, and a warning has been logged.
+        knows_incarnations: The member's version has forced reconfiguration.
+        latest_incarnation, lineage, log_position, has_standalone_writes: See `ReplicaSetState`.
         error: The reason why the last heartbeat failed.
     """
 
@@ -51,6 +53,12 @@ class PeerView(Struct):
     is_too_old: bool = False
     set_name: str = ""
     set_id: str = ""
+    term: int = 0
+    knows_incarnations: bool = False
+    latest_incarnation: int = 0
+    lineage: int = 0
+    log_position: tuple[int, int] = (0, 0)
+    has_standalone_writes: bool = False
     error: str = ""
 
 

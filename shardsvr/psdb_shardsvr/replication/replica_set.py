@@ -19,17 +19,21 @@ from psdb_server.failpoints.registry import FailPoints
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.core.tasks import BackgroundTasks
 from psdb_shardsvr.replication import log_format, seed_data, states
-from psdb_shardsvr.replication.config import ReplSetConfig
+from psdb_shardsvr.replication.config import ReplSetConfig, group_name, split_group
 from psdb_shardsvr.replication.consensus.driver import Driver
 from psdb_shardsvr.replication.consensus.raft_config import raft_config, settings_of
 from psdb_shardsvr.replication.heartbeats import Heartbeats
-from psdb_shardsvr.replication.oplog.local_collections import OPLOG, LocalCollections
+from psdb_shardsvr.replication.incarnations import Incarnations
+from psdb_shardsvr.replication.oplog.local_collections import OPLOG, LocalCollections, check_write
 from psdb_shardsvr.replication.set_state import LocalServer, ReplicaSetState
 from psdb_shardsvr.replication.snapshots import Snapshots
 from psdb_shardsvr.replication.states import not_primary, stepped_down
 from psdb_shardsvr.replication.transport import Transport
 from psdb_shardsvr.replication.waiters import ReplicationWaiters
 from psdb_store.engine import Engine
+from psdb_store.errors import disk_failure
+from psdb_store.files import departure
+from psdb_store.log.hard_state import INCARNATION
 from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import World
 
@@ -61,6 +65,7 @@ class ReplicaSet(ReplicaSetState):
         self.heartbeats = Heartbeats(self, self.transport.peers)
         self.local = LocalCollections(storage)
         self.snapshots = Snapshots(self, self.transport)
+        self.incarnations = Incarnations(self)
         self._promotion: asyncio.Task[None] | None = None
 
     # -- lifecycle -------------------------------------------------------------------------------
@@ -78,12 +83,19 @@ class ReplicaSet(ReplicaSetState):
                     f"match command line --replSet name of {self.name}",
                 )
             await check_identity(config)
-            self.run(str(config.set_id))
+            joined = max(config.incarnation, engine.member.marks.get(INCARNATION, 0))
+            driver = self.run(group_name(config.set_id, joined))
+            if self.is_detached:
+                driver.regroup(driver.core.group)
+            if self.has_standalone_writes:
+                self.log.warning(7200052, states.STANDALONE_WRITES)
             self._take_config(config)
         self.heartbeats.start()
 
     def run(self, group: str) -> Driver:
         """Create and start the Raft driver for the set with id `group`."""
+        if incarnation := split_group(group)[1]:
+            self.storage.engine.member.marks[INCARNATION] = incarnation
         driver = Driver(self.world, self.storage.engine, group)
         driver.on_role = self._on_role
         driver.on_config = self._take_config
@@ -139,6 +151,23 @@ class ReplicaSet(ReplicaSetState):
             self._use_engine(await seed_data.discard(self.storage.engine))
         finally:
             self.change_in_progress = False
+
+    async def start_over(self) -> str:
+        """Become an empty member of no set. Return the path under which the old files are kept."""
+        assert self.driver is not None
+        old = self.storage.engine
+        self.driver.abandon()
+        self.change_in_progress = self.installing = True
+        try:
+            engine, kept = await departure.set_aside(old)
+        except OSError as error:
+            old.fail_disk(error, "the member's files")
+            raise disk_failure(error, "the member's files") from error
+        self.driver = self.config = None
+        self.change_in_progress = self.installing = False
+        self._use_engine(engine)
+        self.server.topology_has_changed()
+        return kept
 
     def _use_engine(self, engine: Engine) -> None:
         """Switch to the engine that replaced the member's store."""
@@ -269,7 +298,7 @@ class ReplicaSet(ReplicaSetState):
         """Refresh the oplog's statistics for readers, and reject writes to it."""
         target = request.target if type(request.target) is str else None
         if request.command.writes:
-            self.local.check_write(request.db, target, request.command.name)
+            check_write(request.db, target, request.command.name)
         elif OPLOG in (target, request.args.get("collection")) or target is None:
             self.local.measure()
 
@@ -285,6 +314,21 @@ class ReplicaSet(ReplicaSetState):
         driver.bootstrap(config.document(internal=True), log_format.read_by_all(self, config))
         self._take_config(config)
         await self._durable(position.index)
+        driver.core.campaign_now()
+
+    async def reincarnate(self, config: ReplSetConfig, after_term: int) -> None:
+        """Log a forced configuration as the seed of a new incarnation."""
+        engine, driver = self.storage.engine, self.driver
+        assert driver is not None
+        engine.state.apply_to(engine.log_end)
+        driver.regroup(config.group)
+        position = driver.core.bootstrap(raft_config(config), after_term)
+        driver.bootstrap(config.document(internal=True), engine.raft_log.log_format())
+        self._take_config(config)
+        driver.schedule()
+        await self._durable(position.index)
+        # The others must follow the new group before they can vote.
+        await asyncio.gather(*(self.heartbeats.send(row.host) for row in config.voters))
         driver.core.campaign_now()
 
     async def _durable(self, index: int) -> None:

@@ -9,6 +9,7 @@ from psdb_base.documents.values import Document
 from psdb_server.node import Node
 from psdb_shardsvr.replication import identity, membership, status, stepdown, transport
 from psdb_shardsvr.replication.oplog import periodic_noops
+from psdb_shardsvr.replication.peer_view import PeerView
 from psdb_shardsvr.replication.replica_set import ReplicaSet
 from psdb_wire.connection import Handler
 
@@ -30,8 +31,12 @@ class ReplicationService:
     async def start(self) -> None:
         """Resume the role that the log gives this member, and start the heartbeats."""
         replica_set = self.replica_set
-        replica_set.heartbeats.on_reply = partial(membership.on_heartbeat, replica_set)
+        replica_set.heartbeats.on_reply = self._on_heartbeat_reply
         await replica_set.start(partial(identity.check, replica_set))
+
+    async def _on_heartbeat_reply(self, host: str, view: PeerView, reply: Document) -> None:
+        await self.replica_set.incarnations.heed(reply, is_request=False)
+        await membership.on_heartbeat(self.replica_set, host, view)
 
     async def write_noops(self) -> None:
         """Keep the log of an idle primary advancing, until canceled."""

@@ -9,9 +9,10 @@ from bson.timestamp import Timestamp
 from psdb_shardsvr.core.role import ReplicationRole
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.replication import states
-from psdb_shardsvr.replication.config import MemberConfig, ReplSetConfig
+from psdb_shardsvr.replication.config import NO_LINEAGE, MemberConfig, ReplSetConfig, split_group
 from psdb_shardsvr.replication.consensus.driver import Driver
 from psdb_shardsvr.replication.peer_view import PeerView
+from psdb_store.log.hard_state import LEFT_AT, SUPERSEDED_BY
 from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import World
 
@@ -44,6 +45,8 @@ class ReplicaSetState(ReplicationRole):
         is_removed: The primary reported that this member is no longer in the configuration.
         change_in_progress: The configuration is being changed.
         is_auto_reconfig: That change is automatic: it promotes a learner or admits a new directory.
+        is_forcing: This member is carrying out a forced reconfiguration.
+        is_fenced: The member is superseded, but has not stored that yet.
         installing: A snapshot is being installed.
         election_time: The cluster time of this member's last election win.
         election_wall: The wall time of that election, in milliseconds.
@@ -72,6 +75,60 @@ class ReplicaSetState(ReplicationRole):
         self.election_wall = 0
         self.change_in_progress = False
         self.is_auto_reconfig = False
+        self.is_forcing = False
+        self.is_fenced = False
+
+    # -- incarnations ----------------------------------------------------------------------------
+
+    @property
+    def set_id(self) -> str:
+        """The id of the set, which all its incarnations share; "" before the member has one."""
+        return "" if self.driver is None else split_group(self.driver.core.group)[0]
+
+    @property
+    def incarnation(self) -> int:
+        """The incarnation whose Raft group this member follows."""
+        return 0 if self.driver is None else split_group(self.driver.core.group)[1]
+
+    @property
+    def latest_incarnation(self) -> int:
+        """The latest incarnation that this member has heard of."""
+        return max(self.incarnation, int(self.storage.engine.member.marks.get(SUPERSEDED_BY, 0)))
+
+    @property
+    def is_superseded(self) -> bool:
+        return self.is_fenced or self.latest_incarnation > self.incarnation
+
+    @property
+    def has_standalone_writes(self) -> bool:
+        return self.storage.engine.has_standalone_writes
+
+    @property
+    def is_detached(self) -> bool:
+        """Whether the member takes no part in consensus, and contacts no other member."""
+        return self.is_superseded or self.has_standalone_writes
+
+    @property
+    def current_config(self) -> ReplSetConfig | None:
+        """The configuration, unless it predates the incarnation and so may name other servers."""
+        config = self.config
+        return config if config is not None and config.incarnation == self.incarnation else None
+
+    @property
+    def lineage(self) -> int:
+        """The incarnation whose history the log continues, or `NO_LINEAGE`."""
+        return NO_LINEAGE if self.current_config is None else self.incarnation
+
+    @property
+    def log_position(self) -> tuple[int, int]:
+        """The term and index of the last entry that came from the replica set."""
+        engine = self.storage.engine
+        if self.has_standalone_writes:
+            term, index = engine.member.marks[LEFT_AT]
+            return term, index
+        return engine.journal.end.term, engine.journal.end.index
+
+    # -- roles -----------------------------------------------------------------------------------
 
     @property
     def own(self) -> MemberConfig | None:
@@ -91,11 +148,11 @@ class ReplicaSetState(ReplicationRole):
         """MongoDB's numeric member state."""
         if self.driver is None or self.config is None:
             return states.STARTUP if self.driver is None else states.STARTUP2
-        if self.own is None or self.is_removed:
+        if self.own is None or self.is_removed or self.is_superseded or self.lineage == NO_LINEAGE:
             return states.REMOVED
         if self.is_primary:
             return states.PRIMARY
-        if self.storage.engine.writer.failure is not None:
+        if self.storage.engine.writer.failure is not None or self.has_standalone_writes:
             return states.RECOVERING
         return states.STARTUP2 if self.installing else states.SECONDARY
 

@@ -159,7 +159,7 @@ class Snapshots:
             index=position.index,
             index_term=position.term,
             config_index=membership[0],
-            config=raft_config(ReplSetConfig.parse(membership[1])).to_fields(),
+            config=raft_config(ReplSetConfig.parse(membership[1]), driver.core.group).to_fields(),
         )
 
     # -- receiving -------------------------------------------------------------------------------

@@ -22,6 +22,11 @@ NAMES: Final = {
     DOWN: "(not reachable/healthy)",
     REMOVED: "REMOVED",
 }
+STANDALONE_WRITES: Final = (
+    "This member took writes as a standalone, so it cannot rejoin its replica set. To discard "
+    "them, restart it with an empty data directory. To make its data that of the set, run "
+    "replSetReconfig with force on it"
+)
 
 
 def not_primary() -> MongoError:

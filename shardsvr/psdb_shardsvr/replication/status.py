@@ -157,7 +157,7 @@ def _own_row(replica_set: ReplicaSet, config: ReplSetConfig, row: MemberConfig) 
         "lastWrittenWallTime": wall,
         "syncSourceHost": "",
         "syncSourceId": -1,
-        "infoMessage": "",
+        "infoMessage": states.STANDALONE_WRITES if replica_set.has_standalone_writes else "",
     }
     if replica_set.is_primary:
         document["electionTime"] = replica_set.election_time

@@ -81,20 +81,22 @@ class Transport:
             if replica_set.change_in_progress or replica_set.storage.engine.log_end:
                 return  # a member with standalone data cannot join a set
             driver = self._start_driver(message.group)
-        if message.group != driver.core.group:
+        if message.group != driver.core.group or replica_set.is_detached:
             return
         if type(time) is Timestamp:
             replica_set.clock.observe(time)
         if lines and self._fail_points.fire("stopReplProducer") is not None:
             return  # drop the entries; heartbeats from the leader still arrive
-        if message.sender not in self._addresses and not self._is_configured(message.sender):
+        if self._addresses.get(message.sender) != sender and not self._is_configured(
+            message.sender
+        ):
             self._addresses[message.sender] = sender
             self.keep_links()
         driver.step(message)
 
     def _is_configured(self, member_id: str) -> bool:
         """Return whether the configuration includes a member."""
-        config = self._set.config
+        config = self._set.current_config
         return config is not None and config.by_member_id(member_id) is not None
 
     def send(self, message: Message, lines: list[bytes]) -> None:
@@ -154,14 +156,14 @@ class Transport:
 
     def address(self, member_id: str) -> str | None:
         """Return the address of a member, or None if it is unknown."""
-        config = self._set.config
+        config = self._set.current_config
         row = None if config is None else config.by_member_id(member_id)
         return self._addresses.get(member_id) if row is None else row.host
 
     def keep_links(self) -> None:
         """Keep links to the configured members and to any other member that sent a message."""
         hosts: dict[str, None] = {}
-        own_id, config = self._set.storage.engine.member.id, self._set.config
+        own_id, config = self._set.storage.engine.member.id, self._set.current_config
         if config is not None:
             for row in config.members:
                 if row.member_id != own_id:

@@ -89,6 +89,25 @@ def test_a_standalone_becomes_a_set_and_stays_one(tmp_path: Path) -> None:
         assert list(there.index_information()) == ["_id_", "x_1"]
         status = admin.command("replSetGetStatus")
         assert status["votingMembersCount"] == 1
+        config_members = admin.command("replSetGetConfig")["config"]["members"]
+        admin.client.local.command("insert", "notes", documents=[{}])
     member.arguments = alone
-    with pytest.raises(AssertionError, match="belongs to the replica set rs0"):
-        member.start()
+    with member:
+        client = replicas.direct(0)
+        assert "setName" not in client.admin.command("hello")
+        assert client.t.c.count_documents({}) == 50
+        assert "without --replSet" in str(client.admin.command("getLog", "startupWarnings"))
+        assert client.local.system.replset.find_one()["members"] == config_members
+        assert client.local.oplog.rs.find_one({"op": "n"})
+        with pytest.raises(OperationFailure, match="replSetReconfig"):
+            client.local.system.replset.delete_many({})
+        assert client.local.notes.count_documents({}) == 1
+        client.drop_database("local")
+        assert client.local.list_collection_names() == []
+        client.t.c.insert_one({"_id": 50})
+    member.arguments = arguments
+    with member:
+        client = replicas.direct(0)
+        client.admin.command("replSetInitiate")
+        wait_until(lambda: client.admin.command("hello")["isWritablePrimary"])
+        assert client.t.c.count_documents({}) == 51

@@ -9,7 +9,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_server.arguments.fields import CHECKS, Field, is_number
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.replication import identity, membership, status, stepdown
+from psdb_shardsvr.replication import forced, identity, membership, status, stepdown
 from psdb_shardsvr.replication.consensus.raft_config import TICK_SECONDS
 from psdb_shardsvr.replication.heartbeats import describe
 from psdb_shardsvr.replication.replica_set import ReplicaSet
@@ -93,10 +93,17 @@ async def snapshot_end(request: Request[Member]) -> Reply:
     return {}
 
 
+async def seed(request: Request[Member]) -> Reply:
+    """Log a forced configuration, because this member's log is the most up-to-date."""
+    await forced.become_seed(initiated(request), request.target, request.args["term"])
+    return {}
+
+
 async def heartbeat(request: Request[Member]) -> Reply:
     """Record the sender's status and reply with this member's."""
     replica_set = replica_set_of(request)
     await identity.heed(replica_set, request.body)
+    await replica_set.incarnations.heed(request.body, is_request=True)
     replica_set.heartbeats.received(request.body)
     reply: Document = describe(replica_set)
     config, sender = replica_set.config, str(request.body.get("memberId", ""))
@@ -126,15 +133,10 @@ async def get_config(request: Request[Member]) -> Reply:
 
 async def reconfigure(request: Request[Member]) -> Reply:
     replica_set = initiated(request)
-    if request.args.get("force"):
-        raise MongoError(
-            Code.NOT_IMPLEMENTED,
-            "replSetReconfig with force is not supported by PSDB: a set without a majority cannot "
-            "change safely",
-        )
     if type(request.target) is not dict:
         raise MongoError(Code.TYPE_MISMATCH, "no configuration specified")
-    await membership.reconfigure(replica_set, request.target)
+    change = forced.reconfigure if request.args.get("force") else membership.reconfigure
+    await change(replica_set, request.target)
     return {}
 
 
@@ -269,6 +271,14 @@ COMMANDS = (
         strict=False,
         quiet=True,
         help="Internal: deliver a Raft message.",
+    ),
+    Command(
+        "_replSetSeed",
+        seed,
+        (Field("term", "int", required=True),),
+        target="object",
+        admin_only=True,
+        help="Internal: start a forced configuration from this member's log.",
     ),
     Command(
         "_replSetSnapshot",

@@ -89,7 +89,7 @@ class Driver:
         """Create the Raft core from the state that the engine recovered."""
         engine = self.engine
         configs = [
-            (index, raft_config(ReplSetConfig.parse(document)))
+            (index, raft_config(ReplSetConfig.parse(document), group))
             for index, document in engine.state.memberships
         ]
         before, runs = engine.raft_log.recovered_terms
@@ -127,9 +127,13 @@ class Driver:
 
     def close(self) -> None:
         """Stop all activity, including the liveness messages."""
-        self.is_closed = True
         if self._world.liveness is not None:
             self._world.liveness.close()
+        self.abandon()
+
+    def abandon(self) -> None:
+        """Stop all activity, but leave the liveness thread to the member's next driver."""
+        self.is_closed = True
         if self._timer is not None:
             self._timer.cancel()
         self.storage.cancel()
@@ -392,6 +396,12 @@ class Driver:
         """
         self._report_appended()
         self.core.step_down(freeze_ticks, cause)
+        self._pump()
+
+    def regroup(self, group: str) -> None:
+        """Stop voting and leading, and follow `group` from now on; see `Raft.regroup`."""
+        self._report_appended()
+        self.core.regroup(group)
         self._pump()
 
     async def transfer_ended(self) -> None:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from psdb_raft.messages import Append
 from psdb_raft.values import Config, Settings
 from psdb_raft.values import Member as Voter
-from psdb_shardsvr.replication.config import ReplSetConfig
+from psdb_shardsvr.replication.config import ReplSetConfig, split_group
 from psdb_store.log.entry import membership_in
 from psdb_store.log.segments import is_membership
 
@@ -18,12 +18,17 @@ _DISK_TICKS_MIN: Final = 120
 TICK_SECONDS: Final = 0.05
 
 
-def raft_config(config: ReplSetConfig) -> Config:
-    """Return the core's view of a configuration, with the full document attached."""
+def raft_config(config: ReplSetConfig, group: str | None = None) -> Config:
+    """Return the core's view of a configuration, with the full document attached.
+
+    A configuration from before a forced reconfiguration has no voters in the new `group`.
+    """
     members = tuple(
         Voter(row.member_id, row.is_voter, row.priority) for row in config.members if row.member_id
     )
-    return Config(members, config.document(internal=True))
+    view = Config(members, config.document(internal=True))
+    is_older = group is not None and config.incarnation < split_group(group)[1]
+    return view.without_voters() if is_older else view
 
 
 def with_configs(message: Append, lines: list[bytes]) -> Append:
@@ -36,7 +41,8 @@ def with_configs(message: Append, lines: list[bytes]) -> Append:
     if not found and not message.configs:
         return message
     configs = tuple(
-        (index, raft_config(ReplSetConfig.parse(document)).to_fields()) for index, document in found
+        (index, raft_config(ReplSetConfig.parse(document), message.group).to_fields())
+        for index, document in found
     )
     return replace(message, configs=configs)
 

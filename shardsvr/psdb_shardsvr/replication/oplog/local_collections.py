@@ -17,6 +17,8 @@ from psdb_store.records.collection import Collection, Record
 OPLOG: Final = "oplog.rs"
 CONFIG: Final = "system.replset"
 VIRTUAL: Final = (OPLOG, CONFIG)
+HIDDEN_FIELDS: Final = ("memberIds", "fork")
+"""The fields of the stored configuration that clients do not see."""
 
 
 class LocalCollections:
@@ -58,18 +60,20 @@ class LocalCollections:
             oplog.count = max(0, engine.commit_index - engine.journal.first_index + 1)
             oplog.data_size_bytes = engine.journal.size_bytes
 
-    def check_write(self, db: str, target: Any, name: str) -> None:
-        """Raise IllegalOperation (20) if a command would modify a replication collection."""
-        if db != "local":
-            return
-        if name == "dropDatabase":
-            raise MongoError(
-                Code.ILLEGAL_OPERATION, "Cannot drop 'local' database while replication is active"
-            )
-        if target in VIRTUAL:
-            raise MongoError(
-                Code.ILLEGAL_OPERATION, f"cannot write to local.{target}: replication keeps it"
-            )
+
+def check_write(db: str, target: Any, name: str) -> None:
+    """Raise IllegalOperation (20) if a command would modify a replication collection."""
+    if db != "local":
+        return
+    if name == "dropDatabase":
+        raise MongoError(
+            Code.ILLEGAL_OPERATION, "Cannot drop 'local' database while replication is active"
+        )
+    if target in VIRTUAL:
+        advice = "; use replSetReconfig, with force if need be" if target == CONFIG else ""
+        raise MongoError(
+            Code.ILLEGAL_OPERATION, f"cannot write to local.{target}: replication keeps it{advice}"
+        )
 
 
 def is_log(collection: Collection) -> bool:

@@ -1,0 +1,45 @@
+"""The two ways in which a running member leaves its replica set: with its data, or without."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final
+
+from psdb_base.errors import Code, MongoError
+from psdb_store.engine import Engine
+from psdb_store.files import relocation
+from psdb_store.files.inventory import all_paths
+from psdb_store.files.manifest import read_manifest
+from psdb_store.files.snapshot import reopen, switch_manifest
+from psdb_store.log.hard_state import LOCAL_LOG_END
+
+KEPT: Final = "rollback"
+"""The subdirectory that keeps the abandoned data directories."""
+
+
+async def set_aside(engine: Engine) -> tuple[Engine, str]:
+    """Move an engine's files to a subdirectory. Return a new, empty member and that path."""
+    disk, dbpath = engine.world.disk, engine.dbpath
+    kept = relocation.unused_directory(disk, dbpath, KEPT)
+
+    def move() -> None:
+        engine.member.remove(LOCAL_LOG_END)  # the `local` database stays with the new member
+        moves = [(path, f"{kept}/{path}") for path in all_paths(disk, dbpath)]
+        relocation.move_files(disk, dbpath, moves)
+
+    return await reopen(engine, move), f"{dbpath}/{kept}"
+
+
+async def forget_set(engine: Engine) -> Engine:
+    """Return a standalone engine that has this one's data, but no configuration and no old log."""
+    writer = engine.writer
+    writer.check_writable()
+    writer.refusal = MongoError(Code.INTERRUPTED_DUE_TO_REPL_STATE_CHANGE, "local is being dropped")
+    writer.append_noop()
+    await engine.checkpoint()
+    await engine.member.change_id(engine.world.random.uuid().hex())
+    manifest = read_manifest(engine.world.disk, engine.dbpath) | {"membership": None, "terms": []}
+    del manifest["membershipIndex"]
+    engine = await reopen(engine, partial(switch_manifest, engine, manifest))
+    await engine.member.clear_marks()
+    return engine

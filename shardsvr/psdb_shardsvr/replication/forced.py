@@ -1,0 +1,157 @@
+"""`replSetReconfig` with `force`, which replaces the configuration without a majority.
+
+The member that receives the command chooses the number of the next incarnation (see
+`incarnations`), and has every reachable member of the new configuration stop taking part in the old
+one. Their logs are then final. The most up-to-date voter becomes the seed, which logs the new
+configuration. Addresses that are only in the old configuration are never contacted: they may belong
+to the set of which this member is a copy.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
+
+from psdb_base.documents.values import Document
+from psdb_base.errors import Code, MongoError
+from psdb_shardsvr.replication import membership
+from psdb_shardsvr.replication.config import NO_LINEAGE, Fork, MemberConfig, ReplSetConfig
+from psdb_shardsvr.replication.peer_view import PeerView
+from psdb_world.futures import shield
+
+if TYPE_CHECKING:
+    from psdb_shardsvr.replication.replica_set import ReplicaSet
+
+_JUMP: Final = 100_000
+"""The increase of version and term. Drivers ignore a primary unless it exceeds the old ones."""
+_VERSION_MAX: Final = 2**31 - 1
+_SEED_SECONDS: Final = 60.0
+_ELECTION_SECONDS: Final = 5.0
+"""How long the command waits for a primary, as a convenience."""
+
+
+async def reconfigure(replica_set: ReplicaSet, document: Document) -> None:
+    """Replace the configuration on any member that has one.
+
+    Raises:
+        MongoError: InvalidReplicaSetConfig (93), NewReplicaSetConfigurationIncompatible (103),
+            ConfigurationInProgress (109), NodeNotFound (74) if no address is this member's, or
+            NodeNotElectable (104) if no member that has the data could become primary.
+    """
+    old, new = replica_set.config, ReplSetConfig.parse(document)
+    assert old is not None
+    if new.name != old.name:
+        raise MongoError(
+            Code.INVALID_REPLICA_SET_CONFIG,
+            "Rejecting reconfig where new config set name differs from command line set name, "
+            f"new config set name: {new.name}, old config set name: {old.name}",
+        )
+    version = min(max(old.version, new.version) + _JUMP, _VERSION_MAX - _JUMP)
+    membership.check_compatible(old, new)
+    membership.check_role(replica_set, new)
+    new = replace(new, version=version, term=-1, set_id=old.set_id)
+    if replica_set.is_forcing:
+        raise membership.in_progress()
+    replica_set.is_forcing = True
+    # A set that is left between the two phases has no primary, so a client must not interrupt them.
+    await shield(replica_set.tasks.keep(_force(replica_set, new)))
+    with suppress(TimeoutError):
+        async with asyncio.timeout(_ELECTION_SECONDS):
+            while replica_set.leader is None or replica_set.lineage == NO_LINEAGE:
+                await replica_set.waiters.progress()
+
+
+async def _force(replica_set: ReplicaSet, new: ReplSetConfig) -> None:
+    try:
+        views = await _poll(replica_set, new.members)
+        _check_members(replica_set, new, views)
+        known = max(replica_set.latest_incarnation, *(v.latest_incarnation for v in views.values()))
+        # The time orders incarnations that were forced without knowledge of each other.
+        now = replica_set.world.clock.now_ms() * 1000 + replica_set.world.random.below(1000)
+        incarnation = max(known + 1, now)
+        async with replica_set.incarnations.lock:
+            await replica_set.incarnations.supersede(incarnation)
+        views = await _poll(replica_set, tuple(row for row in new.members if row.host in views))
+        host, config = _plan(replica_set, new, views, incarnation)
+        term = max(view.term for view in views.values()) + _JUMP
+        command = {"_replSetSeed": config.document(internal=True), "term": term}
+        await replica_set.transport.peers.request(host, command, _SEED_SECONDS)
+    finally:
+        replica_set.is_forcing = False
+
+
+async def _poll(replica_set: ReplicaSet, rows: tuple[MemberConfig, ...]) -> dict[str, PeerView]:
+    """Return the status of the members that respond, by address."""
+    views = await asyncio.gather(*(replica_set.heartbeats.send(row.host) for row in rows))
+    return {row.host: replace(view) for row, view in zip(rows, views, strict=True) if view.healthy}
+
+
+def _check_members(replica_set: ReplicaSet, new: ReplSetConfig, views: dict[str, PeerView]) -> None:
+    own = [host for host, view in views.items() if view.life == replica_set.life]
+    if not own:
+        raise membership.not_a_member(new)
+    if len(own) > 1:
+        raise membership.same_server(own[1])
+    for host, view in views.items():
+        membership.check_same_set(replica_set, host, view)
+        if not view.knows_incarnations:
+            raise MongoError(
+                Code.INCOMPATIBLE_SERVER_VERSION,
+                f"{host} is of a version without forced reconfiguration: upgrade it first",
+            )
+    _survivors(replica_set, new, views)
+
+
+def _survivors(
+    replica_set: ReplicaSet, new: ReplSetConfig, views: dict[str, PeerView]
+) -> list[MemberConfig]:
+    """Return the voters that share this member's history, the most up-to-date first."""
+    lineage = NO_LINEAGE if replica_set.has_standalone_writes else replica_set.lineage
+    found: dict[str, MemberConfig] = {}
+    for row in sorted(new.members, key=lambda row: -row.priority):
+        view = views.get(row.host)
+        if view is None or not row.votes:
+            continue
+        is_related = view.lineage == lineage != NO_LINEAGE and not view.has_standalone_writes
+        if view.life == replica_set.life or is_related:
+            found.setdefault(view.member_id, row)  # a copied directory has the same id
+    if not any(row.priority > 0 for row in found.values()):
+        raise MongoError(
+            Code.NODE_NOT_ELECTABLE,
+            "No reachable member that has this member's data is electable under the new "
+            "configuration: give one of them a vote and a priority above 0",
+        )
+    return sorted(found.values(), key=lambda row: views[row.host].log_position, reverse=True)
+
+
+def _plan(
+    replica_set: ReplicaSet, new: ReplSetConfig, views: dict[str, PeerView], incarnation: int
+) -> tuple[str, ReplSetConfig]:
+    """Return the seed's address and the configuration. Only the survivors vote at first."""
+    survivors = _survivors(replica_set, new, views)
+    seed = views[survivors[0].host]
+    rows = tuple(
+        replace(row, member_id=views[row.host].member_id, newly_added=False)
+        if row in survivors
+        else replace(row, member_id="", newly_added=row.votes == 1)
+        for row in new.members
+    )
+    fork = Fork(incarnation, seed.lineage, *seed.log_position)
+    return survivors[0].host, replace(new, members=rows, fork=fork)
+
+
+async def become_seed(replica_set: ReplicaSet, document: Document, term: int) -> None:
+    """Start a new incarnation from this member's log.
+
+    Raises ConfigurationInProgress (109) if another forced reconfiguration has intervened.
+    """
+    config = ReplSetConfig.parse(document)
+    async with replica_set.incarnations.lock:
+        fork, own = config.fork, config.by_member_id(replica_set.storage.engine.member.id)
+        is_expected = fork is not None and fork.incarnation == replica_set.latest_incarnation
+        if own is None or not is_expected or not replica_set.is_superseded:
+            raise membership.in_progress()
+        await replica_set.reincarnate(config, term)
