@@ -89,13 +89,16 @@ class SetupSteps:
             }
             if configsvr:
                 config["configsvr"] = True
-            await self.retry(f"{name} to be initiated", partial(self._initiate, hosts[0], config))
+            await self.retry(f"{name} to be initiated", partial(self._initiate, hosts, config))
         return members
 
-    async def _initiate(self, host: str, config: Document) -> bool:
+    async def _initiate(self, hosts: Sequence[str], config: Document) -> bool:
+        """Initiate on the first host, or on the one that has data, as after a repair."""
         try:
-            await self._run(host, {"replSetInitiate": config})
+            await self._run(hosts[0], {"replSetInitiate": config})
         except MongoError as error:
+            if error.code == Code.CANNOT_INITIALIZE_NODE_WITH_DATA and len(hosts) > 1:
+                return await self._initiate(hosts[1:], config)
             if error.code != Code.ALREADY_INITIALIZED:
                 raise
         return True

@@ -20,6 +20,7 @@ from typing import Final, Literal, TypeAlias
 from msgspec import Struct, field
 
 from psdb.launch import cluster_file, roster
+from psdb.launch.key_file import is_key
 from psdb_store.errors import StorageDamagedError, in_use
 from psdb_store.files import inventory
 from psdb_store.files.inventory import Inventory
@@ -29,6 +30,8 @@ from psdb_world.read_only_disk import ReadOnlyDisk
 Kind: TypeAlias = Literal["server", "one process", "processes"]
 
 BACKUP_INDEX: Final = "backup.json"
+REPAIRING: Final = "repair.incomplete"
+"""A file that exists while `psdb repair` makes the members of a cluster agree."""
 CONFIG: Final = "config"
 _ONE_PROCESS: Final = (CONFIG, "shard0")
 _MEMBER_OF_SET: Final = re.compile(r".+-\d+")
@@ -66,11 +69,13 @@ class Fault(Struct, frozen=True):
 
     Attributes:
         member: The name of the member whose files are at fault; None if it is not one member.
+        is_foreign: The member belongs to another deployment.
     """
 
     member: str | None
     message: str
     state: State = State.INCOMPLETE
+    is_foreign: bool = False
 
 
 class Classification(Struct):
@@ -285,6 +290,9 @@ def _check_deployment(found: Classification) -> None:
             expected = listed
     elif known is None and found.members:  # a release without rosters has written the directory
         expected = list(_ONE_PROCESS) if _has_shards(found.members.get(CONFIG)) else [CONFIG]
+    if (found.path / REPAIRING).exists():
+        found.faults.append(Fault(None, "a repair did not finish"))
+        return  # the members that it has rebuilt no longer match the roster
     for set_name, names in found.replica_sets.items():
         if known is not None:
             _check_origins(found, names, known, copies)
@@ -301,7 +309,9 @@ def _has_shards(config: Inventory | None) -> bool:
 
 def _check_layout(found: Classification, expected: list[str]) -> list[str]:
     """Check `cluster.json`, and return the members that it lists."""
-    path = found.path / cluster_file.FILE
+    path, key = found.path / cluster_file.FILE, found.path / cluster_file.KEY_FILE
+    if key.exists() and not is_key(key.read_bytes()):
+        found.faults.append(Fault(None, f"{key} is damaged"))
     try:
         processes = cluster_file.read(found.path)
     except StorageDamagedError as error:
@@ -329,13 +339,15 @@ def _check_origins(
         related = {held.member["id"], *(held.membership or {}).get("memberIds", {}).values()}
         is_stranger = bool(ids and held.journal.end.index) and not ids & related
         reached = max(held.member["term"], held.journal.end.term), held.journal.end.index
-        if is_stranger or copies.get(name, known).id != known.id:
+        is_foreign = is_stranger or copies.get(name, known).id != known.id
+        if is_foreign:
             problem = "belongs to another deployment"
         elif record and record.id == held.member["id"] and reached < (record.term, record.log_end):
             problem = "is a copy from an earlier time than the other members"
         else:
             continue
-        found.faults.append(Fault(name, f"{found.path / name} {problem}", State.MISMATCHED))
+        message = f"{found.path / name} {problem}"
+        found.faults.append(Fault(name, message, State.MISMATCHED, is_foreign))
 
 
 def _check_set(found: Classification, name: str, names: list[str], *, is_expected: bool) -> None:

@@ -36,12 +36,25 @@ def read_keys(path: str) -> tuple[bytes, ...]:
         text = Path(path).read_text(encoding="utf-8")
     except (OSError, UnicodeDecodeError) as error:
         raise _invalid(path, str(error)) from None
+    return _parse(path, text)
+
+
+def _parse(path: str, text: str) -> tuple[bytes, ...]:
     # A bare key is the usual content, and the YAML parser would cost each server a megabyte.
     content = text.strip() if _BARE_KEY.fullmatch(text) else _parse_yaml(path, text)
     keys = content if type(content) is list else [content]
     if len(keys) > _KEYS_MAX:
         raise _invalid(path, f"it contains more than {_KEYS_MAX} keys")
     return tuple(_key(path, key) for key in keys)
+
+
+def is_key(content: bytes) -> bool:
+    """Return whether the content of a file is usable, whatever its permissions are."""
+    try:
+        _parse("", content.decode())
+    except (KeyFileError, UnicodeDecodeError):
+        return False
+    return True
 
 
 def _parse_yaml(path: str, text: str) -> object:

@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from psdb.launch import cluster_file, data_directory, roster
 from psdb.launch.cluster_file import FILE, HOST, KEY_FILE, Process
-from psdb.launch.key_file import write_key
+from psdb.launch.key_file import is_key, write_key
 from psdb.launch.shape import Shape
 from psdb_store.files.durable import make_durable_dirs
 from psdb_world.real import RealDisk
@@ -71,6 +71,12 @@ class Layout(Struct, frozen=True):
             write_key(self.key_file, secrets)
         if list(cluster_file.read(dbpath).values()) != list(self.processes) or not self.processes:
             cluster_file.write(dbpath, self.processes)
+
+    def rewrite(self, secrets: Callable[[int], bytes]) -> None:
+        """Replace the stored layout, and a damaged key, whatever state they are in."""
+        if self.key_file.exists() and not is_key(self.key_file.read_bytes()):
+            write_key(self.key_file, secrets)
+        cluster_file.write(self.dbpath, self.processes)
 
     @property
     def member_names(self) -> list[str]:

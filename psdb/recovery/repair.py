@@ -2,22 +2,36 @@
 
 from __future__ import annotations
 
-import shlex
+from collections import deque
 from contextlib import ExitStack
 from pathlib import Path
 
 from msgspec.structs import replace
 
 from psdb.cli.messages import print_line
-from psdb.launch import data_directory, roster
-from psdb.launch.data_directory import DISK, Classification, DirectoryError, State
+from psdb.launch import cluster_file, data_directory, roster
+from psdb.launch.data_directory import (
+    CONFIG,
+    DISK,
+    REPAIRING,
+    Classification,
+    DirectoryError,
+    Fault,
+)
+from psdb.launch.layout import Layout
 from psdb.recovery import backup_files
+from psdb.recovery.catalog_repair import CatalogRepair
+from psdb.recovery.layout_repair import recover_processes
+from psdb.recovery.set_repair import SetRepair
+from psdb_configsvr.catalog.store import COORDINATORS
 from psdb_store.errors import StorageDamagedError, in_use
 from psdb_store.files import relocation
-from psdb_store.files.inventory import LOCAL, LOCK_NAME
+from psdb_store.files.durable import make_durable_dirs, replace_file
+from psdb_store.files.inventory import LOCK_NAME
+from psdb_store.log import history
 from psdb_store.repair.rebuild import KEPT, rebuild
-from psdb_store.repair.salvage import Salvage
 from psdb_world import ownership
+from psdb_world.ports import World
 from psdb_world.real import RealDisk, real_world
 
 
@@ -34,20 +48,18 @@ def repair(directory: Path, *, dry_run: bool) -> int:
         for name in [] if dry_run else data_directory.member_names(directory, kind):
             _lock(directory / name, locks)
         found = data_directory.classify(directory, kind)
+        _check_retained_logs(found)
         for fault in found.faults:
             print_line(fault.message)
         if not found.faults:
             print_line(f"{directory} is whole")
             return 0
-        to_rebuild, to_empty = _plan(found)
-        for name in to_rebuild:
-            _repair_member(directory / name, dry_run=dry_run)
+        sets = _salvage(found)
+        for one in sets.values():
+            _report(found, one, dry_run=dry_run)
         if dry_run:
             return 1
-        for name in to_empty:
-            _set_aside(directory, name)
-        if kind != "server":
-            roster.record(RealDisk(), directory, found.names, accepts_losses=True)
+        _carry_out(found, sets)
     return 0
 
 
@@ -73,57 +85,86 @@ def _lock(member: Path, locks: ExitStack) -> None:
         relocation.finish(RealDisk(), str(member))
 
 
-def _plan(found: Classification) -> tuple[list[str], list[str]]:
-    """Return the members to rebuild, and those to empty so that they copy from their set."""
-    faulty = {fault.member: fault for fault in found.faults}
-    to_rebuild, to_empty = [], []
-    for name, members in found.replica_sets.items():
-        damaged = [member for member in members if member in faulty]
-        sound, first = found.sound(members), members[0]
-        if sound and found.has_majority(members):
-            to_empty += damaged
-        elif first == next(iter(sound), first) and (first in sound or first in faulty):
-            if first in faulty and faulty[first].state is State.MISMATCHED:
-                raise _needs_backup(found, f"{name} does not belong with the other members")
-            # `psdb up` initiates a set again on its first member, if the others are empty.
-            to_rebuild.append(first)
-            to_empty += [member for member in members[1:] if (found.path / member).exists()]
-        elif sound or damaged:
-            source = shlex.quote(str(found.path / next(iter(sound or damaged))))
-            target = shlex.quote(str(found.path / first))
+def _check_retained_logs(found: Classification) -> None:
+    """Also verify the part of each journal that only oplog readers and lagging members need."""
+    for name, member in found.members.items():
+        try:
+            for segment in member.journal.segments[:1] if not member.journal.is_installing else ():
+                deque(history.entries_after(DISK, member.dbpath, segment.before), maxlen=0)
+        except StorageDamagedError as error:
+            found.faults.append(Fault(name, error.message))
+
+
+def _salvage(found: Classification) -> dict[str, SetRepair]:
+    """Decide what happens to each set, and compute the new states. Nothing is written."""
+    world = replace(real_world(), disk=DISK)
+    sets = {name: SetRepair(found, names, world) for name, names in found.replica_sets.items()}
+    is_resumed = (found.path / REPAIRING).exists()
+    if CONFIG in sets and len(sets) > 1:
+        if is_resumed or any(one.is_rebuilt for one in sets.values()):
+            _reconcile(found, sets, world)
+    return sets
+
+
+def _reconcile(found: Classification, sets: dict[str, SetRepair], world: World) -> None:
+    shards = {name: one.salvage for name, one in sets.items() if name != CONFIG}
+    config = sets[CONFIG]
+    if config.source is None:
+        config.salvage.findings.append(f"{CONFIG}: users, roles, zones and settings are lost")
+    elif config.is_outdated:
+        # The operations that were in progress then have ended since.
+        config.salvage.remove_where(f"config.{COORDINATORS}", lambda _: True)
+    catalog = CatalogRepair(config.salvage, shards, world.random)
+    if found.kind == "processes":  # a single process registers its shards at each start
+        layout = _layout(found, sets)
+        if lost := [name for name in sets if name not in layout.replica_sets()]:
             raise DirectoryError(
-                f"{name} can be rebuilt only on its first member: move {target} away, run "
-                f"`mv {source} {target}`, and repair again"
+                f"no intact file has the addresses of {', '.join(lost)}. Nothing was changed. Put "
+                f"{cluster_file.FILE} back, or run `psdb restore`"
             )
-        else:
-            raise _needs_backup(found, f"{name} has no files to repair")
-    if not to_rebuild and not to_empty:
-        raise _needs_backup(found, "a repair cannot recreate cluster.json")
-    return to_rebuild, to_empty
+        hosts = {name: layout.set_address(name) for name in shards}
+        catalog.register(hosts, layout.set_address(CONFIG))
+    catalog.run()
 
 
-def _needs_backup(found: Classification, reason: str) -> DirectoryError:
-    return DirectoryError(
-        f"{reason}. Nothing was changed. Put the right files back or run `psdb restore`; to copy "
-        f'what a member of {found.path} holds, see the guide "Disaster recovery"'
-    )
+def _layout(found: Classification, sets: dict[str, SetRepair]) -> Layout:
+    states = {name: one.salvage for name, one in sets.items()}
+    return Layout(found.path, tuple(recover_processes(found, states)))
 
 
-def _repair_member(member: Path, *, dry_run: bool) -> None:
-    world = real_world()
-    for path in (member / LOCAL, member):
-        if path == member or data_directory.contains(path, "server"):
-            salvage = Salvage(replace(world, disk=DISK), str(path))
-            for finding in salvage.findings:
-                print_line(finding)
-            count = sum(len(salvage.records[bytes(c.uuid)]) for c in salvage.catalog.all())
-            if dry_run:
-                print_line(f"{path}: a repair would keep {count} documents")
-                continue
-            kept = rebuild(world, salvage)
-            print_line(f"{path}: kept {count} documents; the old files are in {kept}")
-            if salvage.was_member:
-                print_line(f"{path} has left its replica set, and can initiate a new one")
+def _report(found: Classification, one: SetRepair, *, dry_run: bool) -> None:
+    for salvage in one.rebuilt_states:
+        for finding in salvage.findings:
+            print_line(finding)
+        count = sum(len(salvage.records[bytes(c.uuid)]) for c in salvage.catalog.all())
+        verb = "a repair would keep" if dry_run else "keeping"
+        print_line(f"{salvage.dbpath}: {verb} {count} documents")
+    for name in one.to_empty if dry_run else ():
+        print_line(f"{found.path / name}: a repair would move it aside")
+
+
+def _carry_out(found: Classification, sets: dict[str, SetRepair]) -> None:
+    """Change the directory, in an order that lets an interrupted repair be run again."""
+    disk, world, directory = RealDisk(), real_world(), found.path
+    if found.kind == "processes" and any(fault.member is None for fault in found.faults):
+        _layout(found, sets).rewrite(world.secrets)
+    for one in sets.values():
+        for name in one.to_empty:
+            _set_aside(directory, name)
+    if found.kind != "server":
+        replace_file(disk, str(directory / REPAIRING), b"")
+    for one in sets.values():
+        for salvage in one.rebuilt_states:
+            make_durable_dirs(disk, salvage.dbpath)
+            print_line(f"{salvage.dbpath}: the old files are in {rebuild(world, salvage)}")
+        if one.is_rebuilt and one.salvage.membership is not None and found.kind == "server":
+            print_line(f"{directory} has left its replica set, and can initiate a new one")
+    if found.kind != "server":
+        listed = cluster_file.read(directory) if found.kind == "processes" else found.names
+        names = [name for name in found.names if name in listed]
+        roster.record(disk, directory, names, accepts_losses=True)
+        disk.remove(str(directory / REPAIRING))
+        disk.fsync_dir(str(directory))
 
 
 def _set_aside(directory: Path, name: str) -> None:
@@ -132,4 +173,4 @@ def _set_aside(directory: Path, name: str) -> None:
     disk.make_dirs(str(directory / kept))
     disk.rename(str(directory / name), str(directory / kept / name))
     disk.fsync_dir(str(directory))
-    print_line(f"moved {name} to {directory / kept}; it will copy the data of its replica set")
+    print_line(f"moved {name} to {directory / kept}")

@@ -35,8 +35,12 @@ _INDEXES: Final[dict[str, tuple[Document, ...]]] = {
 """The last index is specific to PSDB: it yields a shard's version in one lookup."""
 
 
-def _index_name(key: Document) -> str:
-    return "_".join(f"{field}_{direction}" for field, direction in key.items())
+def index_specifications(collection: str) -> list[Document]:
+    """Return the indexes of a catalog collection, other than that of `_id`."""
+    return [
+        {"v": 2, "key": key, "name": "_".join(f"{field}_1" for field in key), "unique": True}
+        for key in _INDEXES.get(collection, ())
+    ]
 
 
 class CatalogStore:
@@ -65,16 +69,11 @@ class CatalogStore:
         """Create missing collections and indexes. Do not await between this and `write`."""
         for name in names:
             collection = await self.catalog.for_write("config", name)
-            for key in _INDEXES.get(name, ()):
-                if _index_name(key) not in collection.indexes:
-                    await self._make_index(name, key)
+            for spec in index_specifications(name):
+                if spec["name"] not in collection.indexes:
+                    await self.catalog.change(self.storage.engine.create_index(collection, spec))
                     return await self.ready(*names)
         return None
-
-    async def _make_index(self, name: str, key: Document) -> None:
-        collection = await self.catalog.for_write("config", name)
-        spec: Document = {"v": 2, "key": key, "name": _index_name(key), "unique": True}
-        await self.catalog.change(self.storage.engine.create_index(collection, spec))
 
     def ordered(
         self,

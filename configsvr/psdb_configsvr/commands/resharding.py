@@ -39,6 +39,7 @@ _ROWS: Final = {
 _ABORTS: Final = {
     "abortMoveCollection": "moveCollection",
     "abortReshardCollection": "reshardCollection",
+    "abortRewriteCollection": "rewriteCollection",
     "abortUnshardCollection": "unshardCollection",
 }
 
@@ -48,17 +49,38 @@ async def reshard(request: Request[ConfigMember]) -> Reply:
     if args.get("unique"):
         raise MongoError(Code.BAD_VALUE, "The unique field must be false")
     check_collation("reshardCollection", args.get("collation"))
+    return await start_resharding(request, _layout(request, check_pattern(args["key"]).spec))
+
+
+async def rewrite(request: Request[ConfigMember]) -> Reply:
+    """Run `rewriteCollection`, as a resharding to the same key."""
+    store, ns = request.node.cluster.store, str(request.target)
+    db, _ = split_namespace(ns)
+    if store.find("databases", db) is None:
+        raise MongoError(Code.NAMESPACE_NOT_FOUND, f"database {db} not found")
+    row = store.find("collections", ns)
+    if row is None:
+        raise MongoError(
+            Code.NAMESPACE_NOT_FOUND, f"Collection '{ns}' not found in cluster catalog"
+        )
+    options = _layout(request, row["key"]) | {"forceRedistribution": True}
+    return await start_resharding(request, options)
+
+
+def _layout(request: Request[ConfigMember], key: Document) -> Document:
+    """Return the options of a resharding that describe the new layout."""
+    args = request.args
     if args.get("numInitialChunks", 1) < 1:
         raise MongoError(_NO_CHUNKS, "numInitialChunks should be > 0")
     initial_chunks.check_count(request.node.cluster.store, args.get("numInitialChunks", 1))
-    options: Document = {"key": check_pattern(args["key"]).spec}
+    options: Document = {"key": key}
     for name in ("forceRedistribution", "numInitialChunks", "reshardingUUID"):
         if name in args:
             options[name] = args[name]
     for name, fields in _ROWS.items():
         if name in args:
             options[name] = [fields.parse(row) for row in args[name]]
-    return await start_resharding(request, options)
+    return options
 
 
 async def to_one_shard(request: Request[ConfigMember]) -> Reply:
@@ -186,6 +208,13 @@ COMMANDS = (
         Field("shardDistribution", "objects"),
         Field("forceRedistribution", "bool"),
         Field("reshardingUUID", "uuid"),
+    ),
+    _command(
+        "rewriteCollection",
+        rewrite,
+        "Copy a sharded collection, keeping its shard key.",
+        Field("numInitialChunks", "int"),
+        Field("zones", "objects"),
     ),
     _command(
         "unshardCollection",

@@ -1,4 +1,4 @@
-"""Commands that add, list and remove shards, and that list databases."""
+"""Commands that add and list shards, and that list databases."""
 
 from __future__ import annotations
 
@@ -18,9 +18,7 @@ from psdb_configsvr.catalog.sharding_catalog import (
     register,
 )
 from psdb_configsvr.commands import key_analysis
-from psdb_configsvr.ddl.remove_shard import drain
 from psdb_configsvr.member import ConfigMember
-from psdb_configsvr.shards.participants import shard_row
 from psdb_server.arguments.fields import Field
 from psdb_server.auth.client_login import client_host
 from psdb_server.dispatch.command import Command, Reply, Request
@@ -183,23 +181,6 @@ def config_host_string(node: ConfigMember, configdb: str | None = None) -> str:
     return configdb or node.identity.config_host or node.host
 
 
-async def remove_shard(request: Request[ConfigMember]) -> Reply:
-    cluster, name = request.node.cluster, str(request.target)
-    if shard_row(cluster.store, name, any_engine=True)["_id"] == CONFIG_SHARD:
-        raise MongoError(
-            Code.ILLEGAL_OPERATION,
-            "Cannot remove the config server as a shard using removeShard. To transition the "
-            "config shard to a dedicated config server use the transitionToDedicatedConfigServer "
-            "command.",
-        )
-    return await drain(cluster, name)
-
-
-async def become_dedicated(request: Request[ConfigMember]) -> Reply:
-    """`transitionToDedicatedConfigServer`: drain and remove the config shard."""
-    return await drain(request.node.cluster, CONFIG_SHARD)
-
-
 COMMANDS = (
     Command(
         "_configsvrAddShard",
@@ -267,23 +248,5 @@ COMMANDS = (
         writes=True,
         write_concern=True,
         help="Make the config servers a shard.",
-    ),
-    Command(
-        "removeShard",
-        remove_shard,
-        target="string",
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        help="Drain and remove a shard.",
-    ),
-    Command(
-        "transitionToDedicatedConfigServer",
-        become_dedicated,
-        target="any",
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        help="Drain the config servers of user data.",
     ),
 )

@@ -19,32 +19,89 @@ from psdb_world.hybrid_clock import timestamp_to_int
 async def drain(cluster: ClusterContext, name: str) -> Document:
     """Advance the removal of a shard by one step, and return the reply of `removeShard`."""
     await cluster.store.ready("shards")
-    rows = cluster.store.documents("shards")
-    identifier = shard_row(cluster.store, name, any_engine=True)["_id"]
-    row = next(other for other in rows if other["_id"] == identifier)
-    others = [
-        other for other in cluster.store.shards() if other != row and not other.get("draining")
-    ]
+    row = shard_row(cluster.store, name, any_engine=True)
     if not row.get("draining"):
-        if not others:
-            raise MongoError(
-                Code.ILLEGAL_OPERATION,
-                "Operation not allowed because it would remove the last shard",
-            )
-        _check_zones(cluster.store, row, rows)
-        cluster.store.write([("shards", {**row, "draining": True})])
-        await cluster.store.note("removeShard.start", "", {"shard": row["_id"]})
-        return _progress(cluster.store, "draining started successfully", "started", identifier)
+        await _start(cluster.store, row, "remove")
+        return _progress(cluster.store, "draining started successfully", "started", row["_id"])
+    if not await _is_drained(cluster, row) or not await _remove(cluster, row):
+        return _ongoing(cluster.store, row["_id"])
+    return {"msg": "removeshard completed successfully", "state": "completed", "shard": row["_id"]}
+
+
+async def start_draining(cluster: ClusterContext, name: str) -> Document:
+    """Have the balancer move the chunks off a shard."""
+    await cluster.store.ready("shards")
+    row = shard_row(cluster.store, name, any_engine=True)
+    if not row.get("draining"):
+        await _start(cluster.store, row, "drain")
+    return {}
+
+
+async def stop_draining(cluster: ClusterContext, name: str) -> Document:
+    """Let a shard receive chunks again."""
+    await cluster.store.ready("shards")
+    row = shard_row(cluster.store, name, any_engine=True)
+    if row.get("draining"):
+        cluster.store.write([("shards", {key: row[key] for key in row if key != "draining"})])
+        await cluster.store.note("removeShard.stopShardDraining", "", {"shard": row["_id"]})
+    return {}
+
+
+async def draining_status(cluster: ClusterContext, name: str) -> Document:
+    """Report what remains on a shard. Raises IllegalOperation (20) if it is not draining."""
+    row = shard_row(cluster.store, name, any_engine=True)
+    if not row.get("draining"):
+        raise MongoError(Code.ILLEGAL_OPERATION, f"The shard {name} isn't draining")
+    if await _is_drained(cluster, row):
+        return {"state": "drainingComplete", "msg": "draining completed successfully"}
+    return {
+        key: value for key, value in _ongoing(cluster.store, row["_id"]).items() if key != "shard"
+    }
+
+
+async def commit_removal(cluster: ClusterContext, name: str) -> Document:
+    """Unregister a drained shard. An unknown shard counts as removed, so that a retry succeeds."""
+    try:
+        row = shard_row(cluster.store, name, any_engine=True)
+    except MongoError:
+        return {}
+    if not row.get("draining"):
+        raise MongoError(
+            Code.CONFLICTING_OPERATION_IN_PROGRESS, f"Shard {name} is not currently draining"
+        )
+    if not await _is_drained(cluster, row) or not await _remove(cluster, row):
+        raise MongoError(
+            Code.ILLEGAL_OPERATION,
+            f"The shard {name} isn't completely drained. Please use the shardDrainingStatus "
+            "command to check the draining status.",
+        )
+    return {}
+
+
+async def _start(store: CatalogStore, row: Document, verb: str) -> None:
+    if all(other["_id"] == row["_id"] or other.get("draining") for other in store.shards()):
+        raise MongoError(
+            Code.ILLEGAL_OPERATION, f"Operation not allowed because it would {verb} the last shard"
+        )
+    _check_zones(store, row)
+    store.write([("shards", {**row, "draining": True})])
+    await store.note("removeShard.start", "", {"shard": row["_id"]})
+
+
+async def _is_drained(cluster: ClusterContext, row: Document) -> bool:
+    if any(_remaining(cluster.store, row["_id"]).values()):
+        return False
+    return "engine" in row or await _may_leave(cluster.peers, row["host"])
+
+
+async def _remove(cluster: ClusterContext, row: Document) -> bool:
+    """Unregister a shard, unless it has received data or stopped draining in the meantime."""
     is_native = "engine" not in row
-    if any(_remaining(cluster.store, identifier).values()) or (
-        is_native and not await _may_leave(cluster.peers, row["host"])
-    ):
-        return _ongoing(cluster.store, identifier)
     last = await _last_event(cluster, row["host"]) if is_native else ""
     await cluster.store.ready("removedShards", "shards")
-    # a move to it committed during the awaits
-    if any(_remaining(cluster.store, identifier).values()):
-        return _ongoing(cluster.store, identifier)
+    is_draining = (cluster.store.find("shards", row["_id"]) or row).get("draining")
+    if not is_draining or any(_remaining(cluster.store, row["_id"]).values()):
+        return False
     cluster.store.write(
         [("removedShards", {"_id": row["_id"], "lastEvent": last})],
         [("shards", row["_id"]), (LOGINS, row["host"])],
@@ -53,7 +110,7 @@ async def drain(cluster: ClusterContext, name: str) -> Document:
     await cluster.store.note("removeShard", "", {"shard": row["_id"]})
     if is_native:
         await _clear_identity(cluster, row["host"])
-    return {"msg": "removeshard completed successfully", "state": "completed", "shard": row["_id"]}
+    return True
 
 
 async def _clear_identity(cluster: ClusterContext, host: str) -> None:
@@ -110,11 +167,12 @@ async def _last_event(cluster: ClusterContext, host: str) -> str:
     return str(reply["token"])
 
 
-def _check_zones(store: CatalogStore, row: Document, rows: list[Document]) -> None:
+def _check_zones(store: CatalogStore, row: Document) -> None:
     used = {tag["tag"] for tag in store.unordered("tags")}
     for zone in row.get("tags", []):
         if zone in used and not any(
-            other is not row and zone in other.get("tags", []) for other in rows
+            other["_id"] != row["_id"] and zone in other.get("tags", [])
+            for other in store.documents("shards")
         ):
             raise MongoError(
                 Code.ZONE_STILL_IN_USE,

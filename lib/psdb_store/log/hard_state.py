@@ -69,7 +69,7 @@ class HardState:
         self.id: str = fields["id"]
         self.term: int = fields["term"]
         self.vote: str | None = fields["vote"]
-        self.marks = {name: fields[name] for name in _MARKS if name in fields}
+        self.marks: dict[str, Any] = {name: fields[name] for name in _MARKS if name in fields}
 
     @classmethod
     async def create(cls, world: World, dbpath: str) -> HardState:

@@ -2,15 +2,27 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Callable, Iterator
-from typing import Final
+from contextlib import suppress
+from typing import Any, Final
 
 from psdb_store.files.data_file import BLOCK_BYTES
 from psdb_store.log.lines import has_valid_checksum
 from psdb_world.ports import Disk
 
 _LINE_START: Final = re.compile(rb'\{"c":"[0-9a-f]{8}","(?:rid|gone|index|lsid|local)":')
+_ROW_START: Final = re.compile(r'\{"ns":"(?:[^"\\]|\\.)*","uuid":"([0-9a-f]{32})","options":')
+
+
+def legible_rows(manifest: bytes) -> dict[bytes, dict[str, Any]]:
+    """Return the collections of a damaged manifest that still parse, by UUID. None is verified."""
+    text, rows = manifest.decode(errors="replace"), {}
+    for found in _ROW_START.finditer(text):
+        with suppress(ValueError):
+            rows[bytes.fromhex(found[1])] = json.JSONDecoder().raw_decode(text, found.start())[0]
+    return rows
 
 
 def intact_lines(disk: Disk, path: str, report: Callable[[str], None]) -> Iterator[bytes]:

@@ -8,13 +8,14 @@ documents of damaged lines.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from typing import Any, Final
 
 import msgspec
 
 from psdb_base.documents import diff
+from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import decode, encode
 from psdb_base.encoding.extjson import from_json
 from psdb_base.errors import MongoError
@@ -24,11 +25,12 @@ from psdb_store.files.document_json import read_document
 from psdb_store.files.inventory import data_paths, file_number
 from psdb_store.indexes.kinds import make_index
 from psdb_store.log import history
+from psdb_store.log.entry import membership_in
 from psdb_store.log.segments import entry_index
 from psdb_store.options import StoreOptions
 from psdb_store.records.catalog import ID_INDEX_SPEC, attach_index, make_collection
 from psdb_store.records.collection import Collection
-from psdb_store.repair.intact_lines import intact_lines
+from psdb_store.repair.intact_lines import intact_lines, legible_rows
 from psdb_store.state_machine import StateMachine
 from psdb_world.hybrid_clock import HybridClock, timestamp_to_int
 from psdb_world.ports import World
@@ -46,11 +48,16 @@ class Salvage:
         records: The BSON documents by collection UUID and record id.
         findings: The damage and the losses, each with its file and line if it has one.
         index, term, at: The highest log index, term and cluster time that were seen.
-        was_member: Whether the directory belonged to a replica set.
+        membership: The latest replica set configuration, if the directory had one.
+        has_losses: Whether documents, changes or definitions are known to be missing.
+        is_edited: Whether the state was changed after it was read.
     """
 
     def __init__(self, world: World, dbpath: str) -> None:
         self._disk, self.dbpath = world.disk, dbpath
+        self._random = world.random
+        self.is_edited = self.has_losses = False
+        self._hints: dict[bytes, dict[str, Any]] = {}
         self.findings: list[str] = []
         self.records: dict[bytes, dict[int, bytes]] = defaultdict(dict)
         self._highest: dict[bytes, int] = defaultdict(int)  # the last record id in the files
@@ -59,27 +66,40 @@ class Salvage:
         except StorageDamagedError as error:
             self.findings.append(error.message)
             manifest = manifests.empty()
+            self._hints = legible_rows(self._disk.read(f"{dbpath}/{manifests.NAME}"))
         base, time = manifests.position_of(manifest), manifests.time_of(manifest)
         self.catalog = StateMachine(HybridClock(world.clock), StoreOptions(), base, time).catalog
         self._saved = base.index
         self.index = history.recorded_end(self._disk, dbpath)
         self.term, self.at = base.term, timestamp_to_int(time)
-        self.was_member = manifest["membership"] is not None
-        self._guessed: dict[bytes, None] = {}
+        self.membership = (manifests.membership_of(manifest) or (0, None))[1]
+        self._guessed: dict[bytes, str] = {}
         self._expected = {bytes.fromhex(row["uuid"]): row for row in manifest["collections"]}
         self._read_files(manifest)
+        for uuid, row in self._hints.items():  # views and empty collections have no file
+            self._ensure(row["ns"], uuid)
         self._replay(manifest)
         for c in self.catalog.all():
             if bytes(c.uuid) in self._guessed:
-                self.findings.append(f"{c.ns}: its options and older indexes are lost")
+                self._lose(f"{c.ns}: {self._guessed[bytes(c.uuid)]}")
             self._remove_conflicts(c)
+
+    @classmethod
+    def of_lost_member(cls, world: World, dbpath: str) -> Salvage:
+        """Return an empty state for a directory whose files, if any, are another member's."""
+        salvage = cls(world, f"{dbpath}/{manifests.NAME}.absent")
+        salvage.dbpath = dbpath
+        salvage._lose(f"{dbpath}: no member of this replica set has its files; it starts empty")
+        return salvage
+
+    def _lose(self, finding: str) -> None:
+        self.findings.append(finding)
+        self.has_losses = True
 
     def _read_files(self, manifest: dict[str, Any]) -> None:
         owners: dict[str, bytes] = {}
         for uuid, row in self._expected.items():
-            specs = [read_document(spec)[1] for spec in row["indexes"]]
-            c = self._add(row["ns"], uuid, read_document(row["options"])[1], specs)
-            c.next_rid = row["nextRid"]
+            self._add_row(row["ns"], uuid, row).next_rid = row["nextRid"]
             owners |= {file["path"]: uuid for file in row["files"]}
         paths = [path for path in data_paths(self._disk, self.dbpath) if path.startswith("data/")]
         self.findings += [
@@ -107,19 +127,28 @@ class Salvage:
         if uuid is None:
             self.findings.append(f"{self.dbpath}/{path}:1: without a header, it has no collection")
 
+    def _add_row(self, ns: str, uuid: bytes, row: dict[str, Any]) -> Collection:
+        specs = [read_document(spec)[1] for spec in row["indexes"]]
+        return self._add(ns, uuid, read_document(row["options"])[1], specs)
+
     def _add(self, ns: str, uuid: bytes, options: Any, specs: list[Any]) -> Collection:
-        self._vacate(ns)
         db, _, name = ns.partition(".")
         c = make_collection(db, name, uuid, options)
         for spec in specs:
             attach_index(c, make_index(c, spec, 0))
+        self._vacate(ns)
         self.catalog.add(c)
         return c
 
     def _ensure(self, ns: str, uuid: bytes) -> None:
-        if uuid not in self.catalog.by_uuid:
-            self._guessed[uuid] = None
+        if uuid in self.catalog.by_uuid:
+            return
+        try:
+            self._add_row(ns, uuid, self._hints[uuid])
+            self._guessed[uuid] = "check its options and indexes, from the damaged manifest"
+        except _INAPPLICABLE:
             self._add(ns, uuid, {}, [dict(ID_INDEX_SPEC)])
+            self._guessed[uuid] = "its options and older indexes are lost"
 
     def _vacate(self, ns: str) -> None:
         """Rename the collection that has a name, because its drop or rename may have been lost."""
@@ -144,7 +173,7 @@ class Salvage:
                 gap = min(index - 1, self._saved or self.index)
             if (first := max(last, self._saved) + 1) < index:
                 lost = f"entries {first} to {index - 1} are missing"
-                self.findings.append(f"{self.dbpath}/journal: {lost}")
+                self._lose(f"{self.dbpath}/journal: {lost}")
             last = max(last, index)
         return gap
 
@@ -156,7 +185,8 @@ class Salvage:
             index = entry["index"]
             self.index, self.term = max(self.index, index), max(self.term, entry["term"])
             self.at = max(self.at, history.entry_times(line)[0])
-            self.was_member |= entry["kind"] == "config"
+            if entry["kind"] == "config":
+                self.membership = membership_in(line)[1]
             if index > self._saved:
                 self._finish_checkpoint(decided)
             for effect in entry["effects"] if entry["kind"] not in ("config", "prepare") else ():
@@ -167,7 +197,7 @@ class Salvage:
         """Compare with the manifest's counts, and apply its committed transactions, once."""
         for uuid, row in self._expected.items():
             if (missing := row["count"] - len(self.records[uuid])) > 0:
-                self.findings.append(f"{row['ns']}: {missing} of {row['count']} documents are lost")
+                self._lose(f"{row['ns']}: {missing} of {row['count']} documents are lost")
         self._expected = {}
         while decided:
             for effect in decided.pop(0):
@@ -188,7 +218,7 @@ class Salvage:
         except _INAPPLICABLE:
             if not is_saved and self._saved:
                 lost = f"a change of {effect['ns']} in entry {index} cannot be applied"
-                self.findings.append(f"{self.dbpath}/journal: {lost}")
+                self._lose(f"{self.dbpath}/journal: {lost}")
 
     def _change_record(self, records: dict[int, bytes], effect: dict[str, Any]) -> None:
         rid = effect["rid"]
@@ -227,3 +257,48 @@ class Salvage:
                     continue
             del records[rid]
             self.findings.append(f"{c.ns}: record {rid} violates an index and is left out")
+
+    # -- editing -----------------------------------------------------------------------------------
+
+    def documents(self, ns: str) -> list[Document]:
+        return [decode(raw) for raw in self._records_of(ns).values()]
+
+    def find(self, ns: str, id_: Any) -> Document | None:
+        return next((row for row in self.documents(ns) if row["_id"] == id_), None)
+
+    def put(self, ns: str, document: Document, indexes: Iterable[Document] = ()) -> None:
+        """Insert or replace a document. A missing collection is created with `indexes`."""
+        db, _, name = ns.partition(".")
+        if name not in self.catalog.by_name.get(db, {}):
+            self._add(ns, self._random.uuid(), {}, [dict(ID_INDEX_SPEC), *indexes])
+        self.remove(ns, document["_id"])
+        records = self._records_of(ns)
+        records[max(records, default=0) + 1] = encode(document)
+        self.is_edited = True
+
+    def remove(self, ns: str, id_: Any) -> None:
+        self.remove_where(ns, lambda document: document["_id"] == id_)
+
+    def remove_where(self, ns: str, matches: Callable[[Document], bool]) -> int:
+        """Remove the matching documents, and return their number."""
+        records = self._records_of(ns)
+        doomed = [rid for rid, raw in records.items() if matches(decode(raw))]
+        for rid in doomed:
+            del records[rid]
+        self.is_edited |= bool(doomed)
+        return len(doomed)
+
+    def add_like(self, model: Collection, ns: str) -> None:
+        """Add an empty collection with the UUID, options and indexes of another member's."""
+        specs = [index.spec for index in model.indexes.values()]
+        self._add(ns, bytes(model.uuid), model.stored_options, specs)
+        self.is_edited = True
+
+    def rename(self, c: Collection, ns: str) -> None:
+        self._change_catalog(c.ns, bytes(c.uuid), {"renameCollection": c.ns, "to": ns})
+        self.is_edited = True
+
+    def _records_of(self, ns: str) -> dict[int, bytes]:
+        db, _, name = ns.partition(".")
+        c = self.catalog.by_name.get(db, {}).get(name)
+        return {} if c is None else self.records[bytes(c.uuid)]

@@ -11,14 +11,15 @@ from psdb_server.dispatch.command_table import CommandTable, modules
 
 _PACKAGE: Final = "psdb_shardsvr.commands"
 _ROUTER_ONLY: Final = frozenset({
-    "abortMoveCollection", "abortReshardCollection", "abortUnshardCollection", "addShardToZone",
-    "balancerCollectionStatus", "balancerStart", "balancerStatus", "balancerStop",
-    "checkMetadataConsistency", "cleanupReshardCollection", "clearJumboFlag",
-    "commitReshardCollection", "configureCollectionBalancing", "enableSharding",
-    "mergeAllChunksOnShard", "mergeChunks", "moveChunk", "moveCollection", "movePrimary",
-    "moveRange", "refineCollectionShardKey", "removeShard", "removeShardFromZone",
-    "reshardCollection", "setAllowMigrations", "shardCollection", "split",
-    "transitionFromDedicatedConfigServer", "transitionToDedicatedConfigServer",
+    "abortMoveCollection", "abortReshardCollection", "abortRewriteCollection",
+    "abortUnshardCollection", "addShardToZone", "balancerCollectionStatus", "balancerStart",
+    "balancerStatus", "balancerStop", "checkMetadataConsistency", "cleanupReshardCollection",
+    "clearJumboFlag", "commitReshardCollection", "commitShardRemoval",
+    "configureCollectionBalancing", "enableSharding", "mergeAllChunksOnShard", "mergeChunks",
+    "moveChunk", "moveCollection", "movePrimary", "moveRange", "refineCollectionShardKey",
+    "removeShard", "removeShardFromZone", "reshardCollection", "rewriteCollection",
+    "setAllowMigrations", "shardCollection", "shardDrainingStatus", "split", "startShardDraining",
+    "stopShardDraining", "transitionFromDedicatedConfigServer", "transitionToDedicatedConfigServer",
     "unshardCollection", "updateZoneKeyRange",
 })  # fmt: skip
 """Router-only commands, which are unknown to a member, as in MongoDB."""

@@ -166,7 +166,8 @@ class LocalDatabase:
                 if self._view is not None:
                     await run_here(request)
                 self._storage.install(await departure.forget_set(self._storage.engine))
-                return await run(request)
+                reply: Reply = await run(request)
+                return reply
 
             def divert(request: Request) -> Coroutine[Any, Any, Reply]:
                 if request.db == LOCAL and request.command.name == "dropDatabase":

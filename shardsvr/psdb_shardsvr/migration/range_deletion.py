@@ -39,6 +39,7 @@ _NON_READERS: Final = frozenset(
         "moveRange",
         "refineCollectionShardKey",
         "reshardCollection",
+        "rewriteCollection",
         "unshardCollection",
     }
 )

@@ -36,6 +36,6 @@ def test_steps_of_a_command(name: str, options: dict, tmp_path: Path) -> None:
     member = Member(real_world(), MEMBER_COMMANDS, options, str(tmp_path))
     first, *rest = STEPS[name]
     primary = ["primary"] if options else []
-    if options and "settle" in rest:
+    if "settle" in rest:
         rest.insert(rest.index("settle"), "local database")
     assert member.stack.describe(MEMBER_COMMANDS[name]) == [first, *primary, *rest]

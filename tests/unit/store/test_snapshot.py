@@ -89,7 +89,7 @@ def test_seed_1042_a_snapshot_abandoned_during_installation_keeps_its_files() ->
         late = snapshot.IncomingSnapshot(engine, (await snapshot.pin(leader)).line)
         await late.write(0, 0, b"of another snapshot")
         await engine.close(save=False)
-        incoming._switch()
+        snapshot.switch_manifest(incoming._engine, incoming.manifest)
         for one in (incoming, late):
             await one.abandon()
         again = await open_engine(other, alone=False)
@@ -135,7 +135,7 @@ def test_a_power_cut_leaves_the_old_state_or_the_new_one(step: str) -> None:
         if step == "segment":
             _cut_before_the_manifest(incoming)
         elif step != "received":
-            incoming._switch()
+            snapshot.switch_manifest(incoming._engine, incoming.manifest)
         if step == "removing":
             name = next(name for name in disk.list(f"{DBPATH}/journal") if name[-1] == "l")
             disk.remove(f"{DBPATH}/journal/{name}")
@@ -160,7 +160,7 @@ def _cut_before_the_manifest(incoming: snapshot.IncomingSnapshot) -> None:
     disk.rename = fail
     try:
         with pytest.raises(OSError, match="power"):
-            incoming._switch()
+            snapshot.switch_manifest(incoming._engine, incoming.manifest)
     finally:
         disk.rename = rename
 

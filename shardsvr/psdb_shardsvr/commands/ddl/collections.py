@@ -169,7 +169,8 @@ async def drop_database(request: Request[Member]) -> Reply:
     """Drop a database with all its collections."""
     if request.target != 1:
         raise MongoError(5255100, "Have to pass 1 as 'drop' parameter")
-    if request.db in ("admin", "config", "local"):
+    is_shards_local = request.db == "local" and request.node.identity.is_shard
+    if request.db in ("admin", "config") or is_shards_local:
         raise MongoError(
             Code.ILLEGAL_OPERATION, f"Dropping the '{request.db}' database is prohibited."
         )

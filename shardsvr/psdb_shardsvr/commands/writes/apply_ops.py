@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
+from psdb_base.documents import order
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
@@ -21,8 +22,10 @@ from psdb_server.auth.resources import ANY_ACTION, ANY_RESOURCE, CLUSTER
 from psdb_server.auth.rules import Check, Rule, namespace_of
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.nested import nested_request
+from psdb_shardsvr.auth.store import ROLES, USERS
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.replication.oplog.catalog_entries import VIEWS
+from psdb_store.records.collection import Collection
 from psdb_wire.frames import BODY_AT, OP_MSG, Message, build_op_msg
 
 _FIELDS: Final = frozenset({
@@ -182,7 +185,10 @@ async def _insert(request: Request[Member], operation: Document) -> None:
     document: Any = operation["o"]
     if "_id" not in document:
         raise _unnamed("insert", operation)
-    _check_there(request, operation)
+    collection = _existing(request, operation)
+    if collection.is_timeseries:
+        await _insert_measurement(request, collection, document)
+        return
     await _put(request, operation["ns"], {"_id": document["_id"]}, document)
 
 
@@ -191,8 +197,10 @@ async def _update(request: Request[Member], operation: Document) -> None:
     named: Any = operation.get("o2", change)
     if "_id" not in named:
         raise _unnamed("update", operation)
-    _check_there(request, operation)
     query = {"_id": named["_id"]}
+    if (target := _existing(request, operation)).is_timeseries:
+        await _update_measurement(request, target, query, change)
+        return
     if "diff" not in change or "$v" not in change:
         change = {name: value for name, value in change.items() if name != "$v"}
         await _put(request, operation["ns"], query, change)
@@ -223,27 +231,55 @@ async def _put(
     request: Request[Member], ns: str, query: Document, change: Document, *, upsert: bool = True
 ) -> int:
     db, _, name = ns.partition(".")
+    updates = [{"q": query, "u": change, "upsert": upsert}]
+    command = {"update": name, "updates": updates, _BYPASS: _may_bypass(request, db, name)}
+    return int((await _run(request, db, command))["n"])
+
+
+def _may_bypass(request: Request[Member], db: str, name: str) -> bool:
     grants = request.op.grants
-    reply = await _run(
-        request,
-        db,
-        {
-            "update": name,
-            "updates": [{"q": query, "u": change, "upsert": upsert}],
-            _BYPASS: grants is None or ((db, name), _BYPASS) in grants.required,
-        },
-    )
-    return int(reply["n"])
+    return grants is None or ((db, name), _BYPASS) in grants.required
 
 
-def _check_there(request: Request[Member], operation: Document) -> None:
+def _existing(request: Request[Member], operation: Document) -> Collection:
     db, _, name = operation["ns"].partition(".")
-    if request.node.collections.latest(request.op, db, name) is None:
+    collection = request.node.collections.latest(request.op, db, name)
+    if collection is None:
         raise MongoError(
             Code.NAMESPACE_NOT_FOUND,
             "cannot apply insert or update operation on a non-existent namespace "
             f"{operation['ns']}: {text_of(operation)}",
         )
+    return collection
+
+
+async def _insert_measurement(request: Request[Member], c: Collection, new: Document) -> None:
+    """Insert a measurement, unless a dump already had it. Only its metadata can have changed."""
+    time = c.options["timeseries"]["timeField"]
+    if (
+        await _find_one(request, c, {time: {"$eq": new.get(time)}, "_id": {"$eq": new["_id"]}})
+        is None
+    ):
+        await _run(request, c.db, {"insert": c.name, "documents": [new]})
+
+
+async def _update_measurement(
+    request: Request[Member], c: Collection, query: Document, change: Document
+) -> None:
+    """Replace a measurement, which no update command can address. A failure never loses it."""
+    old = await _find_one(request, c, query)
+    if old is None:
+        return
+    new = apply_delta(old, change["diff"]) if "$v" in change and "diff" in change else change
+    if not order.identical(old, new):
+        await _run(request, c.db, {"insert": c.name, "documents": [new]})
+        same = {**query, "$expr": {"$eq": ["$$ROOT", {"$literal": old}]}}
+        await _run(request, c.db, {"delete": c.name, "deletes": [{"q": same, "limit": 1}]})
+
+
+async def _find_one(request: Request[Member], c: Collection, query: Document) -> Document | None:
+    command = {"find": c.name, "filter": query, "limit": 1, "singleBatch": True}
+    return next(iter((await _run(request, c.db, command))["cursor"]["firstBatch"]), None)
 
 
 def _unnamed(kind: str, operation: Document) -> MongoError:
@@ -303,6 +339,9 @@ def _command_of(operation: Document) -> tuple[str, Document]:
 
 async def _command(request: Request[Member], operation: Document) -> None:
     db, command = _command_of(operation)
+    if db == "admin" and command.get("create") in (ROLES, USERS):  # no client may create them
+        await request.node.accounts.ready(command["create"])
+        return
     try:
         await _run(request, db, command)
     except MongoError as error:

@@ -7,6 +7,7 @@ from hashlib import blake2b
 from typing import Any, Final
 
 from bson.binary import UUID_SUBTYPE, Binary
+from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
 from psdb_store.log.entry import Effect
@@ -14,6 +15,8 @@ from psdb_store.log.entry import Effect
 VIEWS: Final = "system.views"
 _REPORTED_BEFORE: Final = ("expireAfterSeconds", "hidden", "prepareUnique")
 """The index options whose previous values are reported."""
+_LONGS: Final = ("cappedMax", "cappedSize", "expireAfterSeconds")
+"""The options of `collMod` that are logged as longs, which `mongorestore` relies on."""
 _LAST: Final = ("validator", "validationLevel", "validationAction")
 
 
@@ -96,6 +99,10 @@ def _create_index(change: Document, _uuid: bytes) -> Document:
 def _modify(change: Document, uuid: bytes) -> Document:
     of_index = "index" in change
     requested: Any = change.get("asked", change["spec" if of_index else "options"])
+    requested = {
+        name: Int64(value) if name in _LONGS and type(value) in (int, float) else value
+        for name, value in requested.items()
+    }
     shown: Document = {
         "o": {"collMod": change["collMod"], **({"index": requested} if of_index else requested)}
     }

@@ -1,0 +1,118 @@
+"""`mongorestore --oplogReplay` applies every kind of entry that PSDB logs."""
+
+import subprocess
+from datetime import datetime
+
+import bson
+import pytest
+
+from integration.replication.test_oplog import deployment, newest, oplog, tool, uri
+
+SERIES = {"timeField": "t", "metaField": "m"}
+
+
+@pytest.fixture
+def source(tmp_path):
+    yield from deployment(tmp_path / "source")
+
+
+@pytest.fixture
+def target(tmp_path):
+    yield from deployment(tmp_path / "target")
+
+
+def measurement(n):
+    return {"t": datetime(2026, 1, 1, 0, n), "m": {"place": n % 2}, "n": n}
+
+
+def write_documents(db):
+    db.c.insert_one({"_id": 0, "list": [1, 2, 3], "inner": {"a": 1}})
+    db.c.insert_many({"_id": n, "n": n} for n in range(1, 20))
+    db.c.update_one({"_id": 0}, {"$set": {"inner.b": 2}, "$pop": {"list": 1}, "$unset": {"x": 1}})
+    db.c.update_many({"n": {"$gt": 10}}, [{"$set": {"big": True}}])
+    db.c.replace_one({"_id": 1}, {"replaced": True})
+    db.c.find_one_and_update({"_id": 30}, {"$inc": {"n": 30}}, upsert=True)
+    db.c.delete_one({"_id": 2})
+    db.c.delete_many({"n": {"$in": [3, 4, 5]}})
+    with db.client.start_session() as session, session.start_transaction():
+        db.c.insert_one({"_id": 40}, session=session)
+        db.c.update_one({"_id": 6}, {"$inc": {"n": 100}}, session=session)
+        db.c.delete_one({"_id": 7}, session=session)
+        db.in_transaction.create_index("a", session=session)
+        db.in_transaction.insert_one({"a": 1}, session=session)
+    db.series.insert_one(measurement(3))
+    db.series.insert_many(map(measurement, range(4, 9)))
+    db.series.update_many({"m.place": 1}, {"$set": {"m.kind": "odd"}})
+    db.series.delete_many({"n": {"$in": [0, 6]}})
+
+
+def change_catalog(db):
+    db.create_collection("ring", capped=True, size=4096, max=3).insert_many({} for _ in range(5))
+    db.command("collMod", "ring", cappedMax=4)
+    clustered = {"key": {"_id": 1}, "unique": True}
+    db.create_collection("clustered", clusteredIndex=clustered).insert_one({"_id": 1})
+    db.create_collection("french", collation={"locale": "fr"}).insert_one({"_id": "é"})
+    db.create_collection("checked", validator={"a": 1}).insert_one({}, True)
+    db.command("collMod", "checked", validator={"a": 2}, validationAction="warn")
+    db.command("collMod", "checked", changeStreamPreAndPostImages={"enabled": True})
+    db.checked.update_one({}, {"$set": {"a": 2}})
+    db.create_collection("later", timeseries=SERIES).insert_one(measurement(1))
+    db.command("collMod", "later", timeseries={"granularity": "hours"})
+    db.command("collMod", "later", expireAfterSeconds=10**9)
+    db.later.create_index("n")
+    db.create_collection("gone_series", timeseries=SERIES).drop()
+    db.c.create_index("n", expireAfterSeconds=100)
+    db.c.create_index("big")
+    db.c.drop_index("big_1")
+    db.command("collMod", "c", index={"name": "n_1", "expireAfterSeconds": 200})
+    db.command("collMod", "c", index={"name": "n_1", "hidden": True})
+    db.empty.create_index("u", unique=True)
+    for view in ("view", "gone_view"):
+        db.create_collection(view, viewOn="c", pipeline=[])
+    db.command("collMod", "view", viewOn="c", pipeline=[{"$limit": 2}])
+    db.gone_view.drop()
+    for name in ("out", "out", "to_cap", "moved", "replaced", "gone"):
+        db.c.aggregate([{"$out": name}])
+    db.c.aggregate([{"$set": {"merged": True}}, {"$merge": "out"}])
+    db.command("convertToCapped", "to_cap", size=10_000)
+    db.gone.drop()
+    db.french.rename("replaced", dropTarget=True)
+    db.client.admin.command("renameCollection", f"{db.name}.moved", to="other.moved")
+    db.client.doomed.c.insert_one({})
+    db.client.drop_database("doomed")
+    db.command("createRole", "clerk", privileges=[], roles=["read"])
+    db.command("createUser", "ada", pwd="p", roles=["clerk"])
+    db.command("grantRolesToUser", "ada", roles=["readWrite"])
+    db.client.admin.command("appendOplogNote", data={"note": 1})
+
+
+def state(client):
+    found = {"users": client.admin.command("usersInfo", {"forAllDBs": True})["users"]}
+    for db in (client.shop, client.other, client.doomed):
+        for row in db.list_collections(filter={"name": {"$not": {"$regex": "^system"}}}):
+            collection = db[row["name"]]
+            indexes = None if row["type"] == "view" else collection.index_information()
+            found[collection.full_name] = (
+                row["options"],
+                indexes,
+                list(collection.find().sort("_id")),
+            )
+    return found
+
+
+@pytest.mark.external
+def test_every_kind_of_entry_is_replayed(source, target, tmp_path):
+    db, dump = source.shop, tmp_path / "dump"
+    db.create_collection("series", timeseries=SERIES)
+    start = newest(source)  # the replay overlaps the dump, as it does under concurrent writes
+    db.series.insert_many(map(measurement, range(3)))
+    subprocess.run([tool("mongodump"), "--uri", uri(source), "--oplog", "--out", dump], check=True)
+    write_documents(db)
+    change_catalog(db)
+    entries = oplog(source).find({"ts": {"$gt": start}})
+    (dump / "oplog.bson").write_bytes(b"".join(map(bson.encode, entries)))
+    subprocess.run([tool("mongorestore"), "--uri", uri(target), "--oplogReplay", dump], check=True)
+    restored, expected = state(target), state(source)
+    assert sorted(restored) == sorted(expected)
+    for name, value in expected.items():
+        assert restored[name] == value, name
