@@ -1,0 +1,78 @@
+"""The commands of the guide "Disaster recovery", run as they are written."""
+
+import re
+import shlex
+import shutil
+import subprocess
+
+import pytest
+from pymongo import MongoClient
+
+import psdb
+from e2e.clients.test_backup import good
+from e2e.clients.test_backup import psdb as tool
+from e2e.clients.test_mongosh import MONGOSH
+from e2e.recovery.test_disasters import count, insert
+from support.replication_kit import Replicas
+from support.servers import Server
+from support.sources import ROOT
+
+GUIDE = (ROOT / "docs/guides/disaster-recovery.md").read_text(encoding="utf-8")
+
+
+def block(heading):
+    return re.search(rf"## {heading}\n.*?```\w+\n(.*?)```", GUIDE, re.DOTALL)[1]
+
+
+def commands(heading, **values):
+    lines = map(shlex.split, block(heading).splitlines())
+    return [[str(values.get(word, word)) for word in words[1:]] for words in lines]
+
+
+def test_every_block_has_a_test():
+    assert GUIDE.count("```") == 2 * 5
+
+
+def test_repair_a_directory(tmp_path):
+    insert(tmp_path, range(100))
+    (file,) = tmp_path.glob("shard0/data/shop/o/*")
+    file.write_bytes(file.read_bytes().replace(b'"_id":50', b'"_id":##'))
+    check, repair = commands("Repair a directory", DIR=tmp_path)
+    code, report = tool(*check)
+    assert (code, f"{file}:52: the line is damaged" in report) == (1, True)
+    good(*repair)
+    assert count(tmp_path) == 100
+
+
+def test_a_full_disk_and_an_accident(tmp_path):
+    paths = {name: tmp_path / name for name in ("DIR", "BACKUP", "NEW")}
+    insert(paths["DIR"], range(10))
+    for command in commands("A full or read-only disk", **paths):
+        good(*command)
+    assert count(paths["NEW"]) == 10
+    shutil.rmtree(paths["NEW"])
+    insert(paths["DIR"], range(10, 20))
+    with psdb.open(paths["DIR"]) as client:
+        client.shop.o.drop()
+    listing, restore = commands("Undo an accident", **paths)
+    (time,) = [line.split()[0] for line in good(*listing).splitlines() if line.endswith("shop.o")]
+    good(*restore[:-1], time)
+    assert count(paths["NEW"]) == 20
+
+
+@pytest.mark.external
+@pytest.mark.skipif(not MONGOSH.exists(), reason="mongosh is not installed")
+def test_a_lost_majority_and_a_standalone(tmp_path):
+    with Replicas(tmp_path, 3) as replicas:
+        replicas.initiate()
+        replicas.client(w=3).shop.o.insert_many({"_id": n} for n in range(10))
+        lost, survivor = replicas.members[:2], replicas.hosts[2]
+        for member in lost:
+            member.kill()
+        script = block("A lost majority").replace("SURVIVOR", survivor)
+        subprocess.run([MONGOSH, survivor, "--quiet", "--norc", "--eval", script], check=True)
+        replicas.direct(2).shop.o.insert_one({"_id": 10})
+    for name, expected in (("m0", 10), ("m2", 11)):
+        (command,) = commands("A member as a standalone", DIR=tmp_path / name)
+        with Server(command, tmp_path) as server, MongoClient(server.uri) as client:
+            assert client.shop.o.count_documents({}) == expected
