@@ -215,25 +215,30 @@ def test_an_index_that_cannot_be_written_stays_in_memory(play: Any) -> None:
     play(script, cache_bytes=0)
 
 
+@pytest.mark.slow
 def test_the_memory_is_taken_from_the_cache_and_returned(play: Any) -> None:
     async def script(s: Scenario) -> None:
         async def cache() -> kit.Doc:
             await asyncio.sleep(1)
             return (await s.command({"serverStatus": 1}, "admin"))["storageEngine"]["cache"]
 
+        added = {key: {"_id": key, **kit.random_fields(s.rng)} for key in range(100, 700)}
+        await s.command({"insert": "c", "documents": list(added.values())})
+        s.documents |= added
+        await s.check(s.node)
         sizes = (await s.command({"collStats": "c"}))["searchIndexSizes"]
         await s.command({"fsync": 1}, "admin")
-        await s.verify()
+        await s.check(s.node)
         used = await cache()
-        assert 0 < used["searchBytes"] <= 2000 < sum(sizes.values())
-        assert used["searchBytes"] + used["recordBytes"] <= used["maxBytes"] == 4000
+        assert 0 < used["searchBytes"] <= 50_000 < sum(sizes.values())
+        assert used["searchBytes"] + used["recordBytes"] <= used["maxBytes"] == 100_000
         await s.command({"dropSearchIndex": "c", "name": "default"})
         await cache()
         assert len(s.node.machine.disk.list(f"{DERIVED}/search")) == len(kit.SIMILARITIES)
         await s.command({"drop": "c"})
         assert ((await cache())["searchBytes"], s.files()) == (0, {})
 
-    play(script, cache_bytes=4000)
+    play(script, cache_bytes=100_000)
 
 
 def test_the_fsync_lock_keeps_the_files_unchanged(play: Any) -> None:

@@ -10,6 +10,7 @@ from psdb_base.encoding import bson_codec
 from psdb_query.search.fulltext.definition import parse_definition
 from psdb_query.search.fulltext.query import parse_query
 from psdb_query.search.model import Scope
+from psdb_query.search.slices import finished
 
 Doc = dict[str, Any]
 
@@ -18,6 +19,7 @@ SMALL_THRESHOLDS = {
     "psdb_query.search.fulltext.matching.phrases._FEW_DOCUMENTS": 1,
     "psdb_query.search.fulltext.results.sorting._BLOCK_MIN": 2,
     "psdb_query.search.segments.builders._RUN_BYTES": 600,
+    "psdb_query.search.segments.builders._SPARSE_BYTES": 400,
     "psdb_query.search.segments.columns.VECTOR_PAGE_BYTES": 512,
     "psdb_query.search.segments.columns._PLACED_TERMS": 3,
     "psdb_query.search.segments.contents.SEGMENT_BYTES": 100_000,
@@ -33,13 +35,7 @@ SMALL_THRESHOLDS = {
 """With these, a few documents fill several pages, runs and segments, and every search pauses."""
 
 
-def finish(steps: Generator[None, None, Any]) -> Any:
-    """Run a sliced computation to its end."""
-    while True:
-        try:
-            next(steps)
-        except StopIteration as end:
-            return end.value
+finish = finished
 
 
 def text(query: Any, path: Any = "t", **options: Any) -> Doc:

@@ -104,7 +104,7 @@ _BY_MODULE = {
     "psdb_query.search.fulltext.matching.phrases": {"_FEW_DOCUMENTS": FEW},
     "psdb_query.search.fulltext.results.sorting": {"_BLOCK_MIN": FEW},
     "psdb_query.search.projection": {"_SELECTED_FIELDS_MAX": FEW},
-    "psdb_query.search.segments.builders": {"_RUN_BYTES": SIZES},
+    "psdb_query.search.segments.builders": {"_RUN_BYTES": SIZES, "_SPARSE_BYTES": SIZES},
     "psdb_query.search.segments.columns": {"VECTOR_PAGE_BYTES": SIZES, "_PLACED_TERMS": FEW},
     "psdb_query.search.segments.contents": {
         "SEGMENT_BYTES": (600, 20_000),

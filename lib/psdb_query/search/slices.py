@@ -7,6 +7,7 @@ from itertools import islice
 from typing import Final, TypeVar
 
 from psdb_base.scheduling.pausing import is_slice_over
+from psdb_query.search.model import Steps
 
 T = TypeVar("T")
 
@@ -37,6 +38,16 @@ class Meter:
     def scanned(self, elements: int) -> bool:
         """Count a few vectorized operations on an array, like `spent`."""
         return self.spent(20 + elements // _ELEMENTS_PER_STEP)
+
+
+def finished(steps: Steps[T]) -> T:
+    """Run a computation to its end without a pause."""
+    while True:
+        try:
+            next(steps)
+        except StopIteration as end:
+            result: T = end.value
+            return result
 
 
 def batched(items: Iterable[T], size: int | None = None) -> Iterator[list[T]]:

@@ -86,6 +86,10 @@ class _SegmentFile:
             self._cache.discard((self._id, number))
 
 
+def _paged_bytes(segment: Segment) -> int:
+    return segment.size_bytes - segment.unpaged_bytes
+
+
 class IndexFiles:
     """Writes and reads the segments of one index, one call at a time. `account` precedes a write.
 
@@ -155,11 +159,14 @@ class IndexFiles:
         ]
 
     def unstored_bytes(self, views: list[SegmentView]) -> int:
-        return sum(view.segment.size_bytes for view in views if view.segment not in self._stored)
+        """Return the memory that writing all segments would release."""
+        return sum(_paged_bytes(view.segment) for view in views if view.segment not in self._stored)
 
     def account(self, views: list[SegmentView]) -> None:
         """Charge the cache for what the index has to keep in memory, and release other segments."""
-        size = self.unstored_bytes(views) + sum(len(view.live()) for view in views)
+        size = self.unstored_bytes(views) + sum(
+            len(view.live()) + view.segment.unpaged_bytes for view in views
+        )
         self._cache.charge(size - self._charged_bytes)
         self._charged_bytes = size
         current = {view.segment for view in views}
@@ -190,8 +197,8 @@ class IndexFiles:
         file = await self._write(number, encoded.header, encoded.pages)
         source = self._stored[segment] = self._register(number, file)
         encoded.page_out(source.page)
-        self._charged_bytes -= segment.size_bytes
-        self._cache.charge(-segment.size_bytes)
+        self._charged_bytes -= _paged_bytes(segment)
+        self._cache.charge(-_paged_bytes(segment))
         for at, page in enumerate(encoded.pages):
             source.offer(at, page)
         return source

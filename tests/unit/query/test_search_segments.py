@@ -256,6 +256,12 @@ def test_a_first_query_does_no_python_work_per_term_or_document(spec: Doc) -> No
     assert calls_of(lambda: next(index.results(spec, limit=10).hits(), None)) < 3000
 
 
+def test_a_rare_field_costs_no_arrays() -> None:
+    index = Index([{f"f{n}": "ant" if n % 2 else n for n in range(500)}])
+    assert calls_of(index.advance) < 100 * 500
+    assert index.found(text("ant", "f499")) == index.found({"exists": {"path": "f2"}}) == [0]
+
+
 def test_a_write_that_changes_no_mapped_field_is_not_indexed() -> None:
     nested = {"type": "document", "fields": {"t": {"type": "string"}}}
     dynamic = {"mappings": {"dynamic": True, "fields": {"views": [], "d": nested}}}
@@ -312,3 +318,5 @@ def test_expansion_is_limited_for_each_document(monkeypatch: Any) -> None:
     with pytest.raises(ExpansionError, match="10 characters at the path 'u'") as caught:
         index.advance()
     assert caught.value.key == 7
+    with pytest.raises(ExpansionError):
+        Index([{"n" * 300: {"a": 1}}]).advance()

@@ -7,17 +7,23 @@ a *run* of them has accumulated. Sealing the column merges its runs.
 from __future__ import annotations
 
 from array import array
+from bisect import bisect_right
 from collections.abc import Callable, Sequence
+from functools import lru_cache
 from typing import Any, Final, TypeAlias, TypeVar
+
+from msgspec import msgpack
 
 from psdb_base.numpy_import import np
 from psdb_query.search.arrays import Array, narrowed
 from psdb_query.search.model import Steps
 from psdb_query.search.segments import columns
 from psdb_query.search.segments.columns import (
+    Column,
     KeywordColumn,
     NumberColumn,
     Postings,
+    SparseColumn,
     TextColumn,
     VectorColumn,
     keyword_column,
@@ -26,8 +32,12 @@ from psdb_query.search.segments.columns import (
 from psdb_query.search.segments.paged import packed, paged
 from psdb_query.search.segments.segment import Columns, Nesting, Segment, segment_of
 from psdb_query.search.segments.terms import Terms, terms_of
-from psdb_query.search.slices import Meter
+from psdb_query.search.slices import Meter, finished
 
+Row: TypeAlias = tuple[Any, ...]
+"""An entry of a `SparseColumn`: the arguments of its builder's `add_row`."""
+
+_SPARSE_BYTES: Final = 4096
 _RUN_BYTES: Final = 3 * 1024 * 1024
 _TERM_BYTES: Final = 120
 _COLUMN_BYTES: Final = 1000
@@ -57,6 +67,9 @@ class _Run(dict[Any, int]):
     def size_bytes(self) -> int:
         return self._term_bytes + 16 * len(self.codes)
 
+    def sequence(self) -> list[Any]:
+        return list(map(list(self).__getitem__, self.codes))
+
     def sort(self, encode: Callable[[Any], bytes]) -> tuple[Terms, Array]:
         """Return the distinct terms, and the ordinal of each element of the sequence."""
         ascending = sorted(self)
@@ -81,6 +94,11 @@ class NumberBuilder:
     def add(self, doc: int, value: float) -> None:
         self._docs.append(doc)
         self._values.append(value)
+
+    add_row = add
+
+    def rows(self) -> list[Row]:
+        return list(zip(self._docs, self._values, strict=True))
 
     def seal(self, meter: Meter) -> Steps[NumberColumn]:
         if meter.scanned(len(self._docs) // 4):
@@ -110,6 +128,11 @@ class KeywordBuilder:
             self._end_run()
         self._docs.append(doc)
         self._run.codes.append(self._run[value])
+
+    add_row = add
+
+    def rows(self) -> list[Row] | None:
+        return None if self._sorted else list(zip(self._docs, self._run.sequence(), strict=True))
 
     def _end_run(self) -> None:
         terms, ordinals = self._run.sort(bytes)
@@ -170,6 +193,24 @@ class TextBuilder:
         self._run.codes += map(self._run.__getitem__, terms)
         self._occurrences += self._docs[-1:] * len(terms)
 
+    def add_row(
+        self, doc: int, total: int, terms: list[str], positions: list[int], has_positions: bool
+    ) -> None:
+        self.begin_value(doc, has_positions=has_positions)
+        self.add(terms, positions, total)
+
+    def rows(self) -> list[Row] | None:
+        if self._sorted:
+            return None
+        terms, positions = self._run.sequence(), self._positions.tolist()
+        rows: list[Row] = []
+        start = 0
+        for doc, total in zip(self._docs, self._totals, strict=True):
+            stop = bisect_right(self._occurrences, doc)
+            rows.append((doc, total, terms[start:stop], positions[start:stop], self._has_positions))
+            start = stop
+        return rows
+
     def _end_run(self) -> None:
         terms, ordinals = self._run.sort(str.encode)
         order = ordinals.argsort(kind="stable")
@@ -204,6 +245,9 @@ class VectorBuilder:
         self._elements += vector.data
         self._dtype, self._may_be_zero = vector.dtype, may_be_zero
 
+    def rows(self) -> None:
+        return None
+
     def seal(self, meter: Meter) -> Steps[VectorColumn]:
         docs = _view(self._docs)
         vectors = np.frombuffer(self._elements, self._dtype).reshape(len(docs), -1)
@@ -223,6 +267,38 @@ class VectorBuilder:
 
 ColumnBuilder: TypeAlias = NumberBuilder | KeywordBuilder | TextBuilder | VectorBuilder
 B = TypeVar("B", bound=ColumnBuilder)
+ROW_BUILDERS: Final[dict[str, Any]] = {
+    kind.__name__: kind for kind in (NumberBuilder, IntegerBuilder, KeywordBuilder, TextBuilder)
+}
+
+
+def column_of(builder: ColumnBuilder, meter: Meter) -> Steps[Column | None]:
+    """Return a builder's column, which is sparse if it is small, or None if it is empty."""
+    if builder.size_bytes <= _SPARSE_BYTES and (rows := builder.rows()) is not None:
+        meter.add(len(rows))
+        return SparseColumn(type(builder).__name__, msgpack.encode(rows)) if rows else None
+    meter.add(200)
+    column = yield from builder.seal(meter)
+    return column if len(column.docs) else None
+
+
+class _Unmetered(Meter):
+    def spent(self, steps: int) -> bool:  # noqa: ARG002
+        return False
+
+
+def arrays_of(column: Column) -> Any:
+    """Return a column in the form that searches read."""
+    return _expanded(column) if type(column) is SparseColumn else column
+
+
+@lru_cache(maxsize=256)
+def _expanded(column: SparseColumn) -> Column:
+    builder = ROW_BUILDERS[column.builder]()
+    for row in msgpack.decode(column.rows):
+        builder.add_row(*row)
+    # No steps are counted, or the pauses of a search would depend on the cache.
+    return finished(builder.seal(_Unmetered()))
 
 
 class SegmentBuilder:
@@ -268,10 +344,9 @@ class SegmentBuilder:
         sealed: Columns = {}
         for name in list(self._columns):
             level, path, kind = name
-            column = yield from self._columns.pop(name).seal(meter)
-            if len(column.docs):
+            if (column := (yield from column_of(self._columns.pop(name), meter))) is not None:
                 sealed.setdefault(level, {}).setdefault(path, {})[kind] = column
-            if meter.spent(100):
+            if meter.spent(10):
                 yield
         nestings = {
             level: Nesting(parent_level, packed(_view(parents)), packed(_view(roots)))

@@ -213,4 +213,19 @@ def _merge_postings(groups: list[Postings], meter: Meter) -> Steps[Postings]:
     return Postings(terms, counts, docs, positions)
 
 
-Column: TypeAlias = NumberColumn | KeywordColumn | TextColumn | VectorColumn
+class SparseColumn(Struct, frozen=True, array_like=True, tag=True, gc=False):
+    """A column of very few values, which is converted to arrays only when a search reads it.
+
+    Arrays have a fixed cost in time and memory. It would dominate in the segment of a single write,
+    and under a dynamic mapping whose field names are data.
+
+    Attributes:
+        builder: The name of the class that builds the arrays.
+        rows: Its entries in MessagePack. Each begins with the document.
+    """
+
+    builder: str
+    rows: bytes
+
+
+Column: TypeAlias = NumberColumn | KeywordColumn | TextColumn | VectorColumn | SparseColumn

@@ -14,7 +14,8 @@ from psdb_query.search.arrays import joined
 from psdb_query.search.model import Steps
 from psdb_query.search.projection import Projection
 from psdb_query.search.segments.builders import SegmentBuilder
-from psdb_query.search.segments.segment import Segment, SegmentView, merge_segments
+from psdb_query.search.segments.merging import merge_segments
+from psdb_query.search.segments.segment import Segment, SegmentView
 from psdb_query.search.segments.snapshot import Snapshot
 from psdb_query.search.slices import BATCH, Meter
 

@@ -11,7 +11,7 @@ from psdb_base.scheduling.pausing import pace
 from psdb_query.search.segments.paged import PagedArray, PageSource
 from psdb_query.search.segments.segment import Segment, SegmentView
 
-FORMAT: Final = 1
+FORMAT: Final = 2
 """Increase this with any change to the fields of a segment or to the meaning of their values."""
 
 

@@ -1,4 +1,4 @@
-"""A segment, the mask of its live documents, and the merging of segments."""
+"""A segment, and the mask of its live documents."""
 
 from __future__ import annotations
 
@@ -11,17 +11,16 @@ from msgspec.structs import astuple
 from psdb_base.numpy_import import np
 from psdb_base.scheduling.pausing import pace
 from psdb_query.search.arrays import Array, joined
-from psdb_query.search.model import Steps
-from psdb_query.search.segments.columns import Column, TextColumn
+from psdb_query.search.segments.columns import Column, SparseColumn, TextColumn
 from psdb_query.search.segments.paged import PagedArray, packed, paged
-from psdb_query.search.slices import Meter
 
 Columns: TypeAlias = dict[int, dict[str, dict[str, Column]]]
 """Columns by level, by path, and by kind, which is usually the name of a type."""
 
 ROOT: Final = 0
 """The level of the root documents."""
-_ARRAY_BYTES: Final = 100
+_ARRAY_BYTES: Final = 150
+_COLUMN_BYTES: Final = 400
 
 
 class Nesting(Struct, frozen=True, array_like=True):
@@ -41,6 +40,8 @@ class Segment(Struct, eq=False, array_like=True):
         sorted_keys: The keys in ascending order.
         by_key: The document of each element of `sorted_keys`.
         key_range: The lowest and the highest key.
+        size_bytes: Its estimated size.
+        unpaged_bytes: The part of that which is always in memory.
     """
 
     keys: PagedArray
@@ -51,13 +52,14 @@ class Segment(Struct, eq=False, array_like=True):
     nestings: dict[int, Nesting]
     columns: Columns
     size_bytes: int = 0
+    unpaged_bytes: int = 0
 
-    def arrays(self) -> Iterator[PagedArray]:
+    def contents(self) -> Iterator[PagedArray | SparseColumn]:
         pending: list[Any] = [self]
         while pending:
             value = pending.pop()
-            if type(value) is PagedArray:
-                pace(5)
+            if type(value) in (PagedArray, SparseColumn):
+                pace(3)
                 yield value
             elif type(value) is dict:
                 pending += value.values()
@@ -79,7 +81,13 @@ def segment_of(
         nestings,
         columns,
     )
-    segment.size_bytes = sum(_ARRAY_BYTES + array.size_bytes for array in segment.arrays())
+    for part in segment.contents():
+        if isinstance(part, PagedArray):
+            segment.size_bytes += part.size_bytes
+            segment.unpaged_bytes += _ARRAY_BYTES
+        else:
+            segment.unpaged_bytes += _COLUMN_BYTES + len(part.rows)
+    segment.size_bytes += segment.unpaged_bytes
     return segment
 
 
@@ -139,49 +147,3 @@ class SegmentView:
                 totals = totals[self.live(level).take(column.docs.read())]
             self._statistics[column] = int(np.count_nonzero(totals)), int(totals.sum())
         return self._statistics[column]
-
-
-def _renumbered(views: list[SegmentView], level: int) -> list[Array]:
-    """Return for each view the new number of each document, or -1 if it is deleted."""
-    numbers, base = [], 0
-    for view in views:
-        live = view.live(level)
-        numbers.append(np.where(live, live.cumsum(dtype=np.int32) + (base - 1), -1))
-        base += int(np.count_nonzero(live))
-    return numbers
-
-
-def merge_segments(views: list[SegmentView], meter: Meter) -> Steps[Segment]:
-    """Return a segment of the live documents, in their present order."""
-    parent_levels = {
-        level: nesting.parent_level
-        for view in views
-        for level, nesting in view.segment.nestings.items()
-    }
-    numbers = {level: _renumbered(views, level) for level in (ROOT, *parent_levels)}
-    nestings = {}
-    for level, parent_level in parent_levels.items():
-        parents, roots = [], []
-        for at, view in enumerate(views):
-            if (nesting := view.segment.nestings.get(level)) is not None:
-                parents.append(numbers[parent_level][at][nesting.parents.read()[view.live(level)]])
-                roots.append(numbers[ROOT][at][nesting.roots.read()[view.live(level)]])
-        nestings[level] = Nesting(parent_level, packed(joined(parents)), packed(joined(roots)))
-    sources: dict[tuple[int, str, str], list[tuple[Any, Array]]] = {}
-    for at, view in enumerate(views):
-        for level, paths in view.segment.columns.items():
-            for path, kinds in paths.items():
-                for kind, column in kinds.items():
-                    sources.setdefault((level, path, kind), []).append((column, numbers[level][at]))
-                if meter.spent(2):
-                    yield
-    columns: Columns = {}
-    for (level, path, kind), group in sources.items():
-        merged = yield from group[0][0].merge(group, meter)
-        if len(merged.docs):
-            columns.setdefault(level, {}).setdefault(path, {})[kind] = merged
-        if meter.spent(50 * len(group)):
-            yield
-    keys = joined([view.segment.keys.read()[view.live()] for view in views])
-    fingerprints = joined([view.segment.fingerprints.read()[view.live()] for view in views])
-    return segment_of(keys, fingerprints, nestings, columns)

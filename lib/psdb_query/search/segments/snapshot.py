@@ -10,6 +10,7 @@ from msgspec import Struct
 
 from psdb_base.numpy_import import np
 from psdb_query.search.arrays import Array, joined
+from psdb_query.search.segments.builders import arrays_of
 from psdb_query.search.segments.segment import ROOT, SegmentView
 
 
@@ -77,9 +78,9 @@ class Snapshot:
             if paths is None or (kinds := paths.get(path)) is None:
                 continue
             if kind is None:
-                found += [Placed(column, view, level, base) for column in kinds.values()]
+                found += [Placed(arrays_of(column), view, level, base) for column in kinds.values()]
             elif kind in kinds:
-                found.append(Placed(kinds[kind], view, level, base))
+                found.append(Placed(arrays_of(kinds[kind]), view, level, base))
         return found
 
     def split(self, level: int, docs: Array) -> Iterator[tuple[int, slice]]:

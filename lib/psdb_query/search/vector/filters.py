@@ -23,6 +23,7 @@ from psdb_base.scheduling.pausing import paced
 from psdb_query.search.arrays import Array
 from psdb_query.search.model import Steps, search_error
 from psdb_query.search.segments import selection
+from psdb_query.search.segments.builders import arrays_of
 from psdb_query.search.segments.columns import KeywordColumn
 from psdb_query.search.slices import Meter
 
@@ -167,7 +168,8 @@ def _has_value(
 ) -> Steps[Array]:
     """Return which documents have an entry that a function selects, or any entry."""
     mask = np.zeros(documents.count, bool)
-    if (column := documents.columns.get(path, {}).get(FILTER)) is not None:
+    if (stored := documents.columns.get(path, {}).get(FILTER)) is not None:
+        column = arrays_of(stored)
         docs = column.docs.read()
         mask[docs if select is None else docs[(yield from select(column, documents.meter))]] = True
         documents.meter.add(0, elements=len(docs))

@@ -9,7 +9,7 @@ from typing import Final
 
 import regex
 
-SOURCE_DIGEST: Final = "0da289b37fe9"
+SOURCE_DIGEST: Final = "c3cf650f44fc"
 """A digest of the code that turns documents into terms. A test fails until it is updated."""
 
 

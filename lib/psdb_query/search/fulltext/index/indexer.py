@@ -42,6 +42,8 @@ TOKENS_PER_DOCUMENT_MAX: Final = 5_000_000
 CHARACTERS_PER_DOCUMENT_MAX: Final = 64 * 1024 * 1024
 """The limit on the total length of a document's tokens, which bounds the memory to index it."""
 
+_SHORT_PATH: Final = 256
+"""A longer path counts as a token, because every field below a long name repeats that name."""
 _WITH_POSITIONS: Final = INDEX_OPTIONS[INDEX_OPTIONS.index("positions") :]
 _VALUE_TYPES: Final[dict[type, str]] = {
     bool: "boolean",
@@ -83,6 +85,7 @@ class Indexer:
         self._builder = builder
         self._meter = meter
         self._tokens = self._characters = 0
+        self._long_paths: set[str] = set()
 
     def add(self, level: Level, doc: int, document: Document) -> Steps[None]:
         """Raises ExpansionError."""
@@ -101,6 +104,9 @@ class Indexer:
                     yield
                 continue
             path = prefix + name
+            if len(path) > _SHORT_PATH and path not in self._long_paths:
+                self._long_paths.add(path)
+                self._count_characters(len(path), path)
             for value in flattened(field) if type(field) is list else (field,):
                 if type(value) is str:
                     yield from self._string(level, doc, path, types, value)
@@ -153,6 +159,12 @@ class Indexer:
                 # A custom analyzer exceeded a limit. A write cannot fail because of an index.
                 yield
 
+    def _count_characters(self, count: int, path: str) -> None:
+        self._characters += count
+        if self._characters > CHARACTERS_PER_DOCUMENT_MAX:
+            limit = CHARACTERS_PER_DOCUMENT_MAX
+            raise ExpansionError(f"its tokens exceed {limit} characters at the path '{path:.200}'")
+
     def _terms(
         self,
         column: TextBuilder,
@@ -163,11 +175,7 @@ class Indexer:
     ) -> None:
         characters, total = sum(map(len, terms)), len(terms)
         self._tokens += total
-        self._characters += characters
-        if self._characters > CHARACTERS_PER_DOCUMENT_MAX:
-            raise ExpansionError(
-                f"its tokens exceed {CHARACTERS_PER_DOCUMENT_MAX} characters at the path '{path}'"
-            )
+        self._count_characters(characters, path)
         if text_type.prefix_lengths is not None:
             total = characters - total * (text_type.prefix_lengths.start - 1)
         column.add(terms, positions, total)
