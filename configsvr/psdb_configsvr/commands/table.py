@@ -8,7 +8,7 @@ from psdb_server.dispatch.command_table import CommandTable, modules
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 
 _PACKAGE: Final = "psdb_configsvr.commands"
-_ROUTING: Final = modules(_PACKAGE, "key_analysis", "routing", "shards")
+_ROUTING: Final = modules(_PACKAGE, "key_analysis", "routing", "shard_removal", "shards")
 _OTHERS: Final = modules(
     _PACKAGE,
     "balancer",
