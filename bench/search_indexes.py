@@ -1,11 +1,12 @@
 """Search index benchmark: memory, the costs of queries and writes, restarts, and growth.
 
-    .venv/bin/python bench/search_indexes.py [--documents 50000] [--growth] [--publish]
+    .venv/bin/python bench/search_indexes.py [--documents 50000] [--runs 3] [--growth] [--publish]
 
-Every figure is a ratio of two measurements from the same run, through PyMongo and `psdb up`. Times
+Every ratio is that of two measurements from the same run, through PyMongo and `psdb up`. Times
 are the CPU time of the server's event loop, except for restarts, which are elapsed time. The texts
 have 8 to 24 invented words from a Zipf distribution. `--growth` builds each index again with ten
-times the documents. `--publish` writes `bench/search_indexes.json`.
+times the documents. Other options, such as `--cacheSizeMB=64`, go to the server. `--publish` writes
+the medians of the runs to `bench/search_indexes.json`.
 """
 
 from __future__ import annotations
@@ -38,6 +39,7 @@ Document = dict[str, Any]
 DIMENSIONS = 384
 REPEATS = 15
 RESTARTS = 3
+SERVER_OPTIONS: list[str] = []
 TEXT = {"t": {"type": "string"}, "k": {"type": "token"}, "n": {"type": "number"}}
 VECTOR = {"type": "vector", "path": "v", "numDimensions": DIMENSIONS, "similarity": "cosine"}
 INDEXES: dict[str, Document] = {
@@ -124,22 +126,26 @@ class Session:
         """Measure a write to an unindexed field and the next search, with and without the index."""
         collection = self.collection
         write = partial(collection.update_many, {"_id": {"$lt": count}}, {"$inc": {"views": 1}})
+
+        def costs(search: bool) -> tuple[float, float]:
+            collection.database.client.admin.command("fsync")
+            return self.cpu_ms(write), self.query_ms(PROBES[kind], 1) if search else 0
+
         write()
         usual = self.query_ms(PROBES[kind])
-        collection.database.client.admin.command("fsync")
-        indexed, following = self.cpu_ms(write), self.query_ms(PROBES[kind], 1)
+        indexed = [costs(True) for _ in range(3)]
         collection.drop_search_index("default")
-        collection.database.client.admin.command("fsync")
+        plain = statistics.median(costs(False)[0] for _ in range(3))
         return {
             "usual_search_ms": usual,
-            "search_after_write_ms": following,
-            "write_and_search_over_unindexed_write": (indexed + following) / self.cpu_ms(write),
+            "search_after_write_ms": statistics.median(following for _, following in indexed),
+            "write_and_search_over_unindexed_write": statistics.median(map(sum, indexed)) / plain,
         }
 
 
 @contextmanager
 def started(directory: Path) -> Iterator[Session]:
-    with Server.up(directory) as server, MongoClient(server.uri) as client:
+    with Server.up(directory, *SERVER_OPTIONS) as server, MongoClient(server.uri) as client:
         yield Session(server, client.bench.c)
 
 
@@ -211,7 +217,7 @@ def measure(kind: str, count: int, *, growth: bool) -> dict[str, float]:
             found["tenfold_search_ms"] = session.query_ms(PROBES[kind], 5)
         found["tenfold_build_growth"] = larger["build_cpu_s"] / found["build_cpu_s"]
         found["tenfold_size_growth"] = larger["size_mb"] / found["size_mb"]
-    return {name: round(value, 2) for name, value in found.items()}
+    return found
 
 
 def main() -> None:
@@ -220,14 +226,18 @@ def main() -> None:
     parser.add_argument("--kinds", nargs="+", choices=INDEXES, default=list(INDEXES))
     parser.add_argument("--growth", action="store_true")
     parser.add_argument("--publish", action="store_true")
-    args = parser.parse_args()
+    parser.add_argument("--runs", type=int, default=1)
+    args, SERVER_OPTIONS[:] = parser.parse_known_args()
     found: dict[str, Any] = {"documents": args.documents}
     for kind in args.kinds:
-        found[kind] = measure(kind, args.documents, growth=args.growth)
+        runs = [measure(kind, args.documents, growth=args.growth) for _ in range(args.runs)]
+        medians = {name: statistics.median(run[name] for run in runs) for name in runs[0]}
+        found[kind] = {name: round(value, 2) for name, value in medians.items()}
         print(kind, found[kind], flush=True)
     if args.publish:
-        text = json.dumps(found, indent=1) + "\n"
-        Path(__file__).with_suffix(".json").write_text(text, encoding="utf-8")
+        path = Path(__file__).with_suffix(".json")
+        others = json.loads(path.read_text(encoding="utf-8")) if path.exists() else {}
+        path.write_text(json.dumps(others | found, indent=1) + "\n", encoding="utf-8")
 
 
 if __name__ == "__main__":
