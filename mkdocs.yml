@@ -71,6 +71,7 @@ nav:
       - internals/requests.md
       - internals/vectorized-execution.md
       - internals/storage.md
+      - internals/search.md
       - internals/replication.md
       - internals/transactions.md
       - internals/change-streams.md
