@@ -19,7 +19,7 @@ from collections.abc import (
     Sequence,
 )
 from contextlib import AbstractContextManager, asynccontextmanager, contextmanager, nullcontext
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from bson.binary import UUID_SUBTYPE, Binary
 
@@ -34,11 +34,14 @@ from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.indexes.kinds import make_index
 from psdb_store.indexes.specifications import is_true, same_or_conflict
 from psdb_store.latch import Latch
+from psdb_store.log.journal import Journal
+from psdb_store.log.log_writer import LogWriter
 from psdb_store.records.catalog import ID_INDEX_SPEC, attach_index, make_collection
 from psdb_store.records.collection import Collection, join_options
-
-if TYPE_CHECKING:
-    from psdb_store.engine import Engine
+from psdb_store.state_machine import StateMachine
+from psdb_store.transactions.registry import OpenTransactions
+from psdb_world.hybrid_clock import HybridClock
+from psdb_world.ports import World
 
 _NO_UUID: Final = bytes(16)
 Change: TypeAlias = Coroutine[Any, Any, None]
@@ -79,8 +82,23 @@ class CatalogChanges:
         last: The log index and cluster time of the last change that was logged here.
     """
 
-    def __init__(self, engine: Engine) -> None:
-        self._engine = engine
+    def __init__(
+        self,
+        world: World,
+        clock: HybridClock,
+        state: StateMachine,
+        journal: Journal,
+        writer: LogWriter,
+        transactions: OpenTransactions,
+        committed: Callable[..., Awaitable[None]],
+        slice_documents: int,
+    ) -> None:
+        self._world, self._clock = world, clock
+        self._state, self._catalog = state, state.catalog
+        self._journal, self._writer = journal, writer
+        self._transactions = transactions
+        self._wait_for_commit = committed
+        self._slice_documents = slice_documents
         self.lock = asyncio.Lock()
         self.last = (0, 0)
 
@@ -102,7 +120,7 @@ class CatalogChanges:
         await self._committed(self._append(changes, _WriterBlock(busy), extra, by))
 
     async def _committed(self, index: int) -> None:
-        await self._engine.committed(index, lone=self._engine.journal.had_single_writer)
+        await self._wait_for_commit(index, lone=self._journal.had_single_writer)
 
     def _append(
         self,
@@ -112,13 +130,12 @@ class CatalogChanges:
         by: str = "",
     ) -> int:
         """Append the entry of `_log` and return its index. Its outcome releases `block`."""
-        engine = self._engine
-        wall_ms = engine.world.clock.now_ms()
+        wall_ms = self._world.clock.now_ms()
         addressed = [(c.ns, bytes(c.uuid), change) for c, change in changes]
 
         def effect() -> None:
             for ns, uuid, change in addressed:
-                engine.catalog.apply(ns, uuid, change, wall_ms)
+                self._catalog.apply(ns, uuid, change, wall_ms)
             if extra is not None:
                 extra()
             block.release()
@@ -128,11 +145,11 @@ class CatalogChanges:
                 b"%b%b}" % (c.log_catalog, document_line(encode(change), change))
                 for c, change in changes
             ]
-            index = engine.writer.append_catalog(effects, wall_ms, effect, block.release, by)
+            index = self._writer.append_catalog(effects, wall_ms, effect, block.release, by)
         except BaseException:
             block.release()
             raise
-        self.last = index, engine.state.last_at
+        self.last = index, self._state.last_at
         return index
 
     @asynccontextmanager
@@ -142,7 +159,7 @@ class CatalogChanges:
         The lock is not held during the wait, because a transaction that creates collections needs
         it to commit.
         """
-        transactions = self._engine.transactions
+        transactions = self._transactions
         with transactions.block_new_use(names):
             while True:
                 await transactions.wait_until_unused(names)
@@ -165,7 +182,7 @@ class CatalogChanges:
         async with self.lock:
             c = await self._new_collection(db, name, options, uuid)
             await self._log([(c, _create(c, options))], [], by=by)
-            return self._engine.catalog.by_name[db][name]
+            return self._catalog.by_name[db][name]
 
     async def create_with_indexes(self, db: str, name: str, specs: list[Document]) -> Collection:
         """Create a collection without options, and its indexes, with a single flush of the log.
@@ -173,7 +190,7 @@ class CatalogChanges:
         `specs` are checked, distinct and free of conflicts. Raises like `create`.
         """
         check_new_namespace(db, name)
-        engine, block = self._engine, _WriterBlock([])
+        block = _WriterBlock([])
         async with self.lock:
             c = await self._new_collection(db, name, {})
             for spec in specs:  # applying the committed entry must not fail
@@ -182,21 +199,20 @@ class CatalogChanges:
             self._append(
                 [(c, _create(c, {}))],
                 _WriterBlock([]),
-                lambda: block.add(engine.catalog.by_name[db][name]),
+                lambda: block.add(self._catalog.by_name[db][name]),
             )
             indexes = [(c, {"createIndexes": name, "spec": spec}) for spec in specs]
             await self._committed(self._append(indexes, block))
-            return engine.catalog.by_name[db][name]
+            return self._catalog.by_name[db][name]
 
     async def _new_collection(
         self, db: str, name: str, options: Document, uuid: bytes | None = None
     ) -> Collection:
         """Return a collection that is not in the catalog yet, after checking that it can be."""
-        engine = self._engine
-        await engine.state.prepared.settled(f"{db}.{name}")
-        if engine.collection(db, name) is not None:
+        await self._state.prepared.settled(f"{db}.{name}")
+        if self._catalog.by_name.get(db, {}).get(name) is not None:
             raise MongoError(Code.NAMESPACE_EXISTS, f"Collection {db}.{name} already exists.")
-        return make_collection(db, name, uuid or engine.world.random.uuid(), options)
+        return make_collection(db, name, uuid or self._world.random.uuid(), options)
 
     async def drop(self, c: Collection, ns: str, by: str = "") -> None:
         """Drop a collection. Its files are removed after the next checkpoint."""
@@ -209,7 +225,7 @@ class CatalogChanges:
     ) -> None:
         """Drop a database's collections in one log entry, or only those in `known` if given."""
         async with self._exclusive(db):
-            existing = list(self._engine.catalog.by_name.get(db, {}).values())
+            existing = list(self._catalog.by_name.get(db, {}).values())
             collections = existing if known is None else [c for c in existing if c in known]
             if not collections:
                 return
@@ -233,10 +249,9 @@ class CatalogChanges:
         Raises NamespaceExists (48) if the target exists and may not be dropped.
         """
         check_new_namespace(to_db, to_name)
-        engine = self._engine
         async with self._exclusive(ns, f"{to_db}.{to_name}"):
             self._check(c, ns)
-            target = engine.collection(to_db, to_name)
+            target = self._catalog.by_name.get(to_db, {}).get(to_name)
             if check is not None:
                 check(target)
             if target is c:
@@ -245,7 +260,7 @@ class CatalogChanges:
                 raise MongoError(Code.NAMESPACE_EXISTS, "target namespace exists")
             change: Document = {"renameCollection": c.ns, "to": f"{to_db}.{to_name}"}
             if to_db != c.db:
-                change["uuid"] = engine.world.random.uuid()
+                change["uuid"] = self._world.random.uuid()
             changes: list[tuple[Collection, Document]] = [(c, change)]
             busy = [c]
             if target is not None:
@@ -346,7 +361,7 @@ class CatalogChanges:
         for spec in specs:
             name = same_or_conflict(known, spec)
             if name is None:
-                new.append(make_index(c, spec, self._engine.world.clock.now_ms()))
+                new.append(make_index(c, spec, self._world.clock.now_ms()))
                 known.append(spec)
             elif name in c.indexes:
                 existing[name] = c.indexes[name]
@@ -360,11 +375,10 @@ class CatalogChanges:
         progress: builds.Progress,
         waiting: WaitContext,
     ) -> None:
-        engine = self._engine
         try:
             with self._index_build_context(c):
                 await builds.build(
-                    c, indexes, engine.options.slice_documents, lambda: engine.log_end, progress
+                    c, indexes, self._slice_documents, lambda: self._journal.end.index, progress
                 )
             with waiting():
                 async with self._exclusive(ns):
@@ -382,7 +396,7 @@ class CatalogChanges:
         except MongoError as error:
             build, collection_uuid = (
                 Binary(value, UUID_SUBTYPE).as_uuid()
-                for value in (self._engine.world.random.uuid(), c.uuid)
+                for value in (self._world.random.uuid(), c.uuid)
             )
             context = f"Index build failed: {build}: Collection {c.ns} ( {collection_uuid} )"
             raise error.with_context(context) from error
@@ -410,7 +424,7 @@ class CatalogChanges:
         change: Document = {"createIndexes": c.name, "spec": index.spec}
         if c.count:
             change["built"] = True
-            self._engine.clock.tick()  # the oplog shows the build's start just before its commit
+            self._clock.tick()  # the oplog shows the build's start just before its commit
         return self._append([(c, change)], block, attach)
 
     async def drop_index(self, c: Collection, ns: str, name: str) -> None:
@@ -473,7 +487,7 @@ class CatalogChanges:
 
     async def forget_sessions(self, lsids: list[SessionId]) -> None:
         """Remove the retryable-write records of these sessions."""
-        known = [lsid for lsid in lsids if self._engine.sessions.get(lsid) is not None]
+        known = [lsid for lsid in lsids if self._state.sessions.get(lsid) is not None]
         if not known:
             return
         async with self.lock:

@@ -18,6 +18,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from contextlib import nullcontext
 from typing import Any
 
+from bson.int64 import Int64
 from bson.timestamp import Timestamp
 from msgspec.structs import replace
 
@@ -31,6 +32,7 @@ from psdb_store.errors import disk_failure, in_use, is_disk_full
 from psdb_store.files.checkpoint import Checkpointer
 from psdb_store.files.checkpoint_schedule import CheckpointSchedule
 from psdb_store.files.durable import make_durable_dirs
+from psdb_store.files.file_writer import FileSpace
 from psdb_store.files.inventory import LOCK_NAME
 from psdb_store.files.loading import warm_up
 from psdb_store.indexes.builds import Progress
@@ -102,14 +104,18 @@ class Engine:
             recovered_terms=recovered.terms,
         )
         self.log_reader = LogReader(journal, versions)
+        space = FileSpace(world.disk, dbpath, self.record_cache)
         self.checkpointer = Checkpointer(
-            self, recovered.saved, recovered.next_file, recovered.session_file, recovered.unproven
+            space, options, recovered, self.schedule, self.raft_log, self.log_reader, self.committed
         )
         journal.on_failure = self.writer.fail
         journal.commit = lambda: versions.commit_index
-        self._changes = catalog_changes.CatalogChanges(self)
-        self.catalog_lock = self._changes.lock
         self.transactions = OpenTransactions(self)
+        self._changes = catalog_changes.CatalogChanges(
+            world, clock, state, journal, self.writer, self.transactions, self.committed,
+            options.slice_documents,
+        )  # fmt: skip
+        self.catalog_lock = self._changes.lock
         self.release_lock = release_lock
         self._warm_up_task: asyncio.Task[None] | None = None
 
@@ -475,7 +481,17 @@ class Engine:
 
     def stats(self) -> Document:
         """Return the metrics for `serverStatus`. Sizes are in bytes."""
-        return statistics.of_engine(self)
+        return {
+            **statistics.sizes(self.catalog, self.record_cache),
+            "log": statistics.log(self.journal, self.versions, self.commit_index, self.writer.term),
+            "checkpoint": {
+                "index": Int64(self.checkpointer.position.index),
+                "count": Int64(self.checkpointer.count),
+                "unsavedLogBytes": Int64(self.schedule.log_bytes),
+            },
+            "sessions": len(self.sessions),
+            "views": self.versions.view_count,
+        }
 
 
 def _lock(world: World, dbpath: str) -> Callable[[], None]:

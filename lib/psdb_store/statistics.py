@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from bson.int64 import Int64
 
@@ -11,9 +11,6 @@ from psdb_store.log.journal import Journal
 from psdb_store.records.catalog import Catalog
 from psdb_store.records.mvcc import MvccStore
 from psdb_store.records.record_cache import RecordCache
-
-if TYPE_CHECKING:
-    from psdb_store.engine import Engine
 
 RECORD_OVERHEAD_BYTES: Final = 250
 """Measured CPython overhead per record, in addition to its BSON and its `_id` entry."""
@@ -60,19 +57,4 @@ def log(journal: Journal, versions: MvccStore, commit_index: int, term: int) -> 
         "term": Int64(term),
         "bytes": Int64(journal.size_bytes),
         "uncommittedBytes": Int64(versions.tail_bytes),
-    }
-
-
-def of_engine(engine: Engine) -> Document:
-    """Return all metrics of an engine."""
-    return {
-        **sizes(engine.catalog, engine.record_cache),
-        "log": log(engine.journal, engine.versions, engine.commit_index, engine.writer.term),
-        "checkpoint": {
-            "index": Int64(engine.checkpointer.position.index),
-            "count": Int64(engine.checkpointer.count),
-            "unsavedLogBytes": Int64(engine.schedule.log_bytes),
-        },
-        "sessions": len(engine.sessions),
-        "views": engine.versions.view_count,
     }

@@ -13,8 +13,7 @@ from psdb_base.scheduling.pausing import pausable
 from psdb_query.collation.spec import Collation
 from psdb_query.context import CompileContext, Env, make_env
 from psdb_query.expressions.variables import evaluate_let
-from psdb_server.auth.grants import user_roles
-from psdb_server.dispatch.operations import Operation
+from psdb_server.dispatch.operations import Operation, user_roles
 from psdb_world.ports import Random
 
 if TYPE_CHECKING:

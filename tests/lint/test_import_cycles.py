@@ -1,21 +1,23 @@
-"""The modules of `psdb_server` import each other without a cycle at run time.
+"""The modules of some packages import each other without a cycle, even for annotations.
 
-The contracts of import-linter cannot express this. They also count imports under `TYPE_CHECKING`,
-and the functions of this package name `Node` in their annotations.
+The contracts of import-linter cannot express this: their subpackages depend on each other.
 """
 
 from __future__ import annotations
 
 import grimp
+import pytest
 
 
-def test_server_modules_have_no_import_cycle() -> None:
-    graph = grimp.build_graph("psdb_server", exclude_type_checking_imports=True, cache_dir=None)
-    assert "psdb_server.node" in graph.modules
+@pytest.mark.parametrize("package", ["psdb_server", "psdb_query.stages"])
+def test_modules_have_no_import_cycle(package: str) -> None:
+    graph = grimp.build_graph(package.partition(".")[0], cache_dir=None)
+    inside = graph.find_descendants(package)
+    assert len(inside) > 30
     cycles = [
         (module, *chain)
-        for module in sorted(graph.modules)
-        for imported in graph.find_modules_directly_imported_by(module)
-        if (chain := graph.find_shortest_chain(imported, module))
+        for module in sorted(inside)
+        for imported in graph.find_modules_directly_imported_by(module) & inside
+        if (chain := graph.find_shortest_chain(imported, module)) and inside.issuperset(chain)
     ]
     assert cycles == []

@@ -12,7 +12,7 @@ from bson.objectid import ObjectId
 from psdb_query.context import CompileContext, make_env
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.stages.model import Run
-from psdb_query.stages.output import MergeKey
+from psdb_query.stages.output_targets import MergeKey
 from psdb_query.stages.pipeline import Pipeline
 
 NOW = DatetimeMS(1_700_000_000_000)

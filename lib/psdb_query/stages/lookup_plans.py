@@ -18,7 +18,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final, Protocol
 
 from psdb_base.documents import order, paths
 from psdb_base.documents.values import MISSING, Document
@@ -30,17 +30,27 @@ from psdb_query.expressions.core import Expr, compile_expression
 from psdb_query.sizes import sizes_of
 from psdb_query.sorting import column_of
 from psdb_query.stages.hash_join import HashTable, local_values
-from psdb_query.stages.model import Run, close, empty, rechunk
+from psdb_query.stages.model import Run, StageContext, close, empty, rechunk
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch, ForeignSource
-
-if TYPE_CHECKING:
-    from psdb_query.stages.lookup import LookupStage
 
 LOOKUP_VALUES: Final = 8192
 """The most values in one index lookup, which is planned without pause points."""
 _SCAN_BLOCK: Final = 8192
 """The number of local documents per scan of a foreign collection that does not fit in memory."""
+
+
+class JoinStage(Protocol):
+    """What the algorithms read of a `LookupStage`."""
+
+    database: str
+    collection: str
+    equality: tuple[str, str] | None
+    let: dict[str, Expr]
+    pipeline: Pipeline | None
+    context: StageContext
+
+    def bind(self, doc: Document, env: Env) -> Env: ...
 
 
 class Join(ABC):
@@ -57,7 +67,7 @@ class Join(ABC):
         """Return the foreign documents for each local document, whose environment is in `envs`."""
 
 
-def plan_join(stage: LookupStage, run: Run) -> Join:
+def plan_join(stage: JoinStage, run: Run) -> Join:
     if stage.pipeline is not None and stage.pipeline.is_search:
         if stage.equality is not None or first_correlated(stage) is not None:
             return SearchJoin(stage, run)
@@ -75,7 +85,7 @@ def plan_join(stage: LookupStage, run: Run) -> Join:
     return CorrelatedJoin(stage, run, at)
 
 
-def first_correlated(stage: LookupStage) -> int | None:
+def first_correlated(stage: JoinStage) -> int | None:
     """Return the position of the first stage that uses a `let` variable, or None."""
     assert stage.pipeline is not None
     for at, spec in enumerate(stage.pipeline.spec):
@@ -96,7 +106,7 @@ def references_variable(spec: Any, names: dict[str, Any]) -> bool:
     return False
 
 
-def compile_slice(stage: LookupStage, spec: list[Document]) -> Pipeline:
+def compile_slice(stage: JoinStage, spec: list[Document]) -> Pipeline:
     """Compile a slice of the stage's sub-pipeline."""
     context = stage.context
     part: Pipeline = context.compile(
@@ -110,11 +120,11 @@ def compile_slice(stage: LookupStage, spec: list[Document]) -> Pipeline:
     return part
 
 
-def open_foreign(stage: LookupStage, run: Run) -> ForeignSource:
+def open_foreign(stage: JoinStage, run: Run) -> ForeignSource:
     return run.ports.foreign(stage.database, stage.collection)
 
 
-def run_foreign(stage: LookupStage, run: Run, pipeline: Pipeline, env: Env) -> AsyncIterator[Batch]:
+def run_foreign(stage: JoinStage, run: Run, pipeline: Pipeline, env: Env) -> AsyncIterator[Batch]:
     """Run a pipeline over the foreign collection, or without input if there is none."""
     if not stage.collection:
         return pipeline.run(empty(), Run(run.ports, env, run.allow_disk_use, run.memory_bytes))
@@ -139,7 +149,7 @@ async def collect(source: AsyncIterator[Batch], limit_bytes: int | None = None) 
 class EqualityJoin(Join):
     """Joins on `localField` and `foreignField`."""
 
-    def __init__(self, stage: LookupStage, run: Run) -> None:
+    def __init__(self, stage: JoinStage, run: Run) -> None:
         assert stage.equality is not None
         local, self._path = stage.equality
         self._parts = paths.split(local)
@@ -265,7 +275,7 @@ def _deduplicate(documents: Batch) -> Batch:
 class EqualityPipelineJoin(Join):
     """An equality join that runs the sub-pipeline over the matches of each local document."""
 
-    def __init__(self, stage: LookupStage, run: Run, equality: EqualityJoin) -> None:
+    def __init__(self, stage: JoinStage, run: Run, equality: EqualityJoin) -> None:
         self._stage = stage
         self._run = run
         self._equality = equality
@@ -284,7 +294,7 @@ class EqualityPipelineJoin(Join):
 class DocumentsJoin(Join):
     """An equality join with the output of `$documents`, followed by the remaining stages."""
 
-    def __init__(self, stage: LookupStage, run: Run) -> None:
+    def __init__(self, stage: JoinStage, run: Run) -> None:
         assert stage.pipeline is not None
         assert stage.equality is not None
         local, self._path = stage.equality
@@ -326,7 +336,7 @@ async def run_over(pipeline: Pipeline, documents: Batch, run: Run, env: Env) -> 
 class UncorrelatedJoin(Join):
     """Runs an uncorrelated sub-pipeline once and reuses its result for every document."""
 
-    def __init__(self, stage: LookupStage, run: Run) -> None:
+    def __init__(self, stage: JoinStage, run: Run) -> None:
         self._stage = stage
         self._run = run
         self._found: Batch | None = None
@@ -342,7 +352,7 @@ class UncorrelatedJoin(Join):
 class SearchJoin(Join):
     """Runs a sub-pipeline that begins with a search. An equality condition filters the hits."""
 
-    def __init__(self, stage: LookupStage, run: Run) -> None:
+    def __init__(self, stage: JoinStage, run: Run) -> None:
         self._stage = stage
         self._run = run
 
@@ -369,7 +379,7 @@ class SearchJoin(Join):
 class CorrelatedJoin(Join):
     """Runs a sub-pipeline whose first use of a `let` variable is in stage `at`."""
 
-    def __init__(self, stage: LookupStage, run: Run, at: int) -> None:
+    def __init__(self, stage: JoinStage, run: Run, at: int) -> None:
         assert stage.pipeline is not None
         self._stage = stage
         self._run = run
@@ -456,7 +466,7 @@ class EqualityKey:
         return None if value is MISSING else value
 
 
-def find_equality(spec: Document, stage: LookupStage) -> EqualityKey | None:
+def find_equality(spec: Document, stage: JoinStage) -> EqualityKey | None:
     """Find an equality conjunct of a `$match` that can serve as a hash join key."""
     ctx = stage.context.expressions.binding(*stage.let)
     for conjunct in _expr_conjuncts(spec.get("$match")):

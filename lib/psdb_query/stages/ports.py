@@ -17,8 +17,7 @@ from psdb_query.context import Collation, Env
 
 if TYPE_CHECKING:
     from psdb_query.search.model import SearchSource
-    from psdb_query.stages.output import MergeKey, MergeTarget, OutTarget
-    from psdb_query.stages.pipeline import Pipeline
+    from psdb_query.stages.output_targets import MergeKey, MergeTarget, OutTarget
 
 T = TypeVar("T")
 
@@ -42,8 +41,8 @@ class EncodedBatch(list[Any]):
 class ForeignSource(Protocol):
     """Another collection or view, as read by `$lookup`, `$graphLookup` and `$unionWith`."""
 
-    def run(self, pipeline: Pipeline, env: Env) -> AsyncIterator[Batch]:
-        """Run a compiled pipeline over the collection, with the variables in `env`."""
+    def run(self, pipeline: Any, env: Env) -> AsyncIterator[Batch]:
+        """Run a `Pipeline` over the collection, with the variables in `env`."""
         ...
 
     async def lookup(

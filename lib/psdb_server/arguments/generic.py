@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from bson.binary import Binary
 from bson.datetime_ms import DatetimeMS
@@ -15,13 +15,12 @@ from psdb_base.identifiers.session_id import SessionId
 from psdb_base.sharding.shard_versions import RoutingMetadata, ShardVersion
 from psdb_server.arguments import numbers
 from psdb_server.arguments.fields import CHECKS, is_number, type_name
+from psdb_server.arguments.generic_values import Generic
 from psdb_server.arguments.stable_api import check_fields
 from psdb_server.arguments.write_concerns import check_provenance, parse_write_concern
+from psdb_server.dispatch.command import Command
 from psdb_server.sessions.transactions import check_statement
 from psdb_world.hybrid_clock import timestamp_to_int
-
-if TYPE_CHECKING:
-    from psdb_server.dispatch.command import Command
 
 GENERIC_FIELDS: Final = frozenset(
     {
@@ -62,45 +61,6 @@ GENERIC_FIELDS: Final = frozenset(
 READ_CONCERN_LEVELS: Final = ("available", "linearizable", "local", "majority", "snapshot")
 
 _LSID_PARTS: Final = {"id": "uuid", "txnNumber": "int", "txnUUID": "uuid", "uid": "binary"}
-
-
-_ABSENT: Final[Document] = {}
-
-
-class Generic:
-    """The parsed generic arguments of one command.
-
-    Attributes:
-        internal_field: The name of a field present that only servers may send, or "".
-        cluster_time: The timestamp in `$clusterTime`, as an integer.
-        moment: The values of `$$NOW` and `$$CLUSTER_TIME` that a router fixed for the command.
-        has_api_fields: `apiVersion`, `apiStrict` or `apiDeprecationErrors` is present.
-        has_routing_versions: The command has a router's versions, which are parsed into `routed`.
-    """
-
-    # Class-level defaults make construction cheap: most commands set only two or three.
-    api_strict = False
-    autocommit: bool | None = None
-    internal_field = ""
-    cluster_time = 0
-    lsid: SessionId | None = None
-    max_time_ms = 0
-    moment: tuple[DatetimeMS, Timestamp] | None = None
-    has_api_fields = False
-    raw_data = False
-    read_concern: Document = _ABSENT
-    read_preference: Document | None = None
-    has_routing_versions = False
-    routed: RoutingMetadata | None = None
-    start_transaction = False
-    stmt_ids: list[int] | None = None
-    txn_number: int | None = None
-    write_concern: Document = _ABSENT
-
-    @property
-    def transaction(self) -> int | None:
-        """The number of the enclosing transaction, or None outside a transaction."""
-        return None if self.autocommit is None else self.txn_number
 
 
 def parse_generic(command: Command, body: Document) -> Generic:
@@ -202,7 +162,7 @@ def _routed(body: Document) -> RoutingMetadata:
     )
 
 
-_Parser: TypeAlias = Callable[[Generic, Any, "Command"], None]
+_Parser: TypeAlias = Callable[[Generic, Any, Command], None]
 
 
 def _lsid(generic: Generic, value: Any, _command: Command) -> None:

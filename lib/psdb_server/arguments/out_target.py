@@ -6,7 +6,7 @@ from psdb_base.documents import order
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_query.describe import text_of
-from psdb_query.stages.output import OutTarget
+from psdb_query.stages.output_targets import OutTarget
 from psdb_server.arguments.time_series import TIME_SERIES, time_series_options
 
 

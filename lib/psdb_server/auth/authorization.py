@@ -15,14 +15,15 @@ from typing import TYPE_CHECKING, Any, Final
 from psdb_base.errors import Code, MongoError
 from psdb_server.auth.accounts import EXTERNAL, Account, EffectiveRoles, Name
 from psdb_server.auth.resources import ANY_RESOURCE, CLUSTER
+from psdb_server.auth.rule_table import rule_of
 from psdb_server.auth.rules import INTERNAL, PUBLIC, Check, not_authorized
 from psdb_server.dispatch.command import Command, RawReply, Request
 from psdb_server.dispatch.replies import read_cursor
+from psdb_server.node_base import NodeBase
 from psdb_wire.frames import BODY_AT
 from psdb_wire.states import PeerKind
 
 if TYPE_CHECKING:
-    from psdb_server.node import Node
     from psdb_wire.connection import Connection
 
 _Run = Callable[[Request], Coroutine[Any, Any, Any]]
@@ -45,17 +46,17 @@ _LOCALHOST: Final = Account(
 
 def is_restricted(command: Command, *, enforces_auth: bool) -> bool:
     """Return whether `authorize` has anything to check for a command."""
-    rule = command.rule
+    rule = rule_of(command)
     return command.admin_only or rule is INTERNAL or (enforces_auth and rule is not PUBLIC)
 
 
-def _is_public(node: Node, command: Command) -> bool:
+def _is_public(node: NodeBase, command: Command) -> bool:
     if command.name == "buildInfo":  # version 3 of the Java driver sends it before it logs in
         return bool(node.parameters["buildInfoAuthMode"] != "requiresAuth")
-    return command.rule is PUBLIC
+    return rule_of(command) is PUBLIC
 
 
-def check_authenticated(node: Node, connection: Connection, command: Command) -> None:
+def check_authenticated(node: NodeBase, connection: Connection, command: Command) -> None:
     """Refuse an anonymous client before its command is parsed. Raises Unauthorized (13)."""
     if not _is_public(node, command) and not _may_use_localhost_exception(node, connection):
         raise _needs_authentication(command)
@@ -68,7 +69,7 @@ def authorize(request: Request) -> Awaitable[None] | None:
     """
     command, connection, node = request.command, request.connection, request.node
     from_server = connection.kind is PeerKind.SERVER or request.message.internal
-    if command.rule is INTERNAL and not from_server:
+    if rule_of(command) is INTERNAL and not from_server:
         raise not_authorized(request)
     if command.admin_only and request.db != "admin":
         raise MongoError(
@@ -83,7 +84,7 @@ def authorize(request: Request) -> Awaitable[None] | None:
     return None
 
 
-async def current_account(node: Node, connection: Connection) -> Account | None:
+async def current_account(node: NodeBase, connection: Connection) -> Account | None:
     """Return the connection's user with current roles. A dropped user is logged out."""
     account: Account | None = connection.account
     if account is not None and not node.accounts.is_current(account):
@@ -107,7 +108,7 @@ async def _authorize_after_lookup(request: Request) -> None:
 
 def _check(request: Request, account: Account) -> None:
     check = Check(request, account)
-    request.command.rule.requires(request, check)
+    rule_of(request.command).requires(request, check)
     grants, generic = check.grants, request.generic
     if generic.raw_data:
         collections = dict.fromkeys(resource for resource, _action in grants.required)
@@ -122,7 +123,7 @@ def _check(request: Request, account: Account) -> None:
 
 def guard_cursors(command: Command, run: _Run) -> _Run:
     """Wrap a handler so that the privileges of a cursor are recorded and enforced."""
-    if command.rule.opens_cursor:
+    if rule_of(command).opens_cursor:
         return lambda request: _record_cursor(request, run)
     if command.name == "getMore":
         return lambda request: _authorize_batch(request, run)
@@ -161,7 +162,7 @@ async def _authorize_batch(request: Request, run: _Run) -> Any:
     return reply
 
 
-def _may_use_localhost_exception(node: Node, connection: Connection) -> bool:
+def _may_use_localhost_exception(node: NodeBase, connection: Connection) -> bool:
     if node.has_users or not node.parameters["enableLocalhostAuthBypass"]:
         return False
     try:

@@ -12,7 +12,6 @@ from psdb_server.auth.listings import restrict_to_authorized_collections
 from psdb_server.auth.pipeline_rules import require_output, require_pipeline
 from psdb_server.auth.resources import ANY_RESOURCE, CLUSTER, patterns_in_database
 from psdb_server.auth.rules import Check, Rule, collection_of, namespace_of
-from psdb_server.dispatch.nested import explained_request
 from psdb_server.execution.map_reduce import parse_output
 
 if TYPE_CHECKING:
@@ -66,11 +65,6 @@ def _map_reduce(request: Request, check: Check) -> None:
         require_output(
             request, check, target, "insert", "remove" if output.kind == "replace" else "update"
         )
-
-
-def _explain(request: Request, check: Check) -> None:
-    explained = request.once(explained_request)
-    explained.command.rule.requires(explained, check)
 
 
 def _file_md5(request: Request, check: Check) -> None:
@@ -160,7 +154,6 @@ CLONE_AS_CAPPED: Final = Rule(_clone_as_capped)
 COLL_MOD: Final = Rule(_coll_mod)
 CREATE: Final = Rule(_create)
 DELETE: Final = _write("remove")
-EXPLAIN: Final = Rule(_explain)
 FILE_MD5: Final = Rule(_file_md5)
 FIND_AND_MODIFY: Final = Rule(_find_and_modify)
 INSERT: Final = _write("insert")

@@ -12,7 +12,7 @@ to a server, or runs without authentication, and is not restricted.
 from __future__ import annotations
 
 from enum import Enum
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from msgspec import Struct
 
@@ -22,9 +22,6 @@ from psdb_query.stages.namespaces import foreign_names
 from psdb_server.arguments.namespaces import BUCKETS
 from psdb_server.auth.accounts import Name, role_documents
 from psdb_server.auth.resources import ANY_RESOURCE, Privilege, matching_patterns
-
-if TYPE_CHECKING:
-    from psdb_server.dispatch.operations import Operation
 
 AUDIT_FIELD: Final = "$audit"
 
@@ -95,12 +92,6 @@ class Grants(Struct):
                 "$grants": [[*resource, action] for resource, action in privileges],
             }
         }
-
-
-def user_roles(op: Operation | None) -> list[Document]:
-    """Return the value of `$$USER_ROLES` in an operation."""
-    roles = () if op is None or op.grants is None else op.grants.roles
-    return [{"_id": role.identifier, "role": role.name, "db": role.db} for role in roles]
 
 
 def read_audit_field(audit: Any) -> Grants:

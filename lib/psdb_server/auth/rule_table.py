@@ -7,6 +7,7 @@ matrix of roles and commands that was recorded from MongoDB.
 
 from __future__ import annotations
 
+from functools import cache
 from typing import Final
 
 from psdb_server.auth import data_rules as data
@@ -18,10 +19,19 @@ from psdb_server.auth.rules import (
     INTERNAL,
     PUBLIC,
     UNDECLARED,
+    Check,
     Rule,
     collection_of,
     namespace_of,
 )
+from psdb_server.dispatch.command import Command, Request
+from psdb_server.dispatch.nested import explained_request
+
+
+def _explain(request: Request, check: Check) -> None:
+    explained = request.once(explained_request)
+    rule_of(explained.command).requires(explained, check)
+
 
 _INTERNAL_PREFIXES: Final = ("_configsvr", "_replSet", "_shardsvr")
 _SETTINGS: Final = ("config", "settings")
@@ -123,7 +133,7 @@ RULES: Final[dict[str, Rule]] = {
     "dropUser": _on_database("dropUser"),
     "enableSharding": _on_named_database("enableSharding"),
     "endSessions": AUTHENTICATED,
-    "explain": data.EXPLAIN,
+    "explain": Rule(_explain),
     "features": server.FEATURES,
     "filemd5": data.FILE_MD5,
     "find": _on_collection("find", opens_cursor=True),
@@ -240,5 +250,10 @@ RULES: Final[dict[str, Rule]] = {
 }
 
 
-def rule_of(command: str) -> Rule:
+def rule_of(command: Command) -> Rule:
+    return _by_name(command.name) if command.rule is UNDECLARED else command.rule
+
+
+@cache
+def _by_name(command: str) -> Rule:
     return INTERNAL if command.startswith(_INTERNAL_PREFIXES) else RULES.get(command, UNDECLARED)

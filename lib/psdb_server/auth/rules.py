@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeAlias
+from typing import Any, Final, NoReturn, Protocol, TypeAlias
 
 from msgspec import Struct
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_query.describe import text_of
 from psdb_server.arguments.namespaces import check_collection_name
@@ -15,10 +16,15 @@ from psdb_server.auth.grants import Grants
 from psdb_server.auth.resources import Resource, allows
 from psdb_server.auth.secrets import without_secrets
 
-if TYPE_CHECKING:
-    from psdb_server.dispatch.command import Request
-
 _SHOWN_CHARACTERS_MAX: Final = 2000
+
+
+class Subject(Protocol):
+    """The fields of a `Request` that this module reads. `Command` is built on this module."""
+
+    db: str
+    target: Any
+    body: Document
 
 
 class Check:
@@ -26,7 +32,7 @@ class Check:
 
     __slots__ = ("_request", "account", "grants")
 
-    def __init__(self, request: Request, account: Account) -> None:
+    def __init__(self, request: Subject, account: Account) -> None:
         self._request = request
         self.account = account
         self.grants = Grants(account.name, account.effective.roles, [])
@@ -47,7 +53,7 @@ class Check:
         raise not_authorized(self._request)
 
 
-Requires: TypeAlias = Callable[["Request[Any]", Check], None]
+Requires: TypeAlias = Callable[[Any, Check], None]
 
 
 class Rule(Struct, frozen=True):
@@ -74,7 +80,7 @@ UNDECLARED: Final = Rule(lambda _request, check: check.deny())
 """The rule of a command that has none, so that an omission fails closed."""
 
 
-def collection_of(request: Request) -> Resource:
+def collection_of(request: Subject) -> Resource:
     """Return the collection that the first field names. Raises InvalidNamespace (73)."""
     return request.db, check_collection_name(request.db, request.target)
 
@@ -87,7 +93,7 @@ def namespace_of(text: object) -> Resource:
     return db, name
 
 
-def not_authorized(request: Request) -> MongoError:
+def not_authorized(request: Subject) -> MongoError:
     """Return Unauthorized (13) with MongoDB's message, which shows the command without secrets."""
     shown = text_of(without_secrets(request.body))[:_SHOWN_CHARACTERS_MAX]
     return MongoError(

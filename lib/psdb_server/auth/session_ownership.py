@@ -13,6 +13,7 @@ from bson.binary import UUID_SUBTYPE, Binary
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_server.auth.rule_table import rule_of
 
 if TYPE_CHECKING:
     from psdb_server.dispatch.command import Command
@@ -31,7 +32,7 @@ def bind_sessions(
     name, lsid = command.name, body.get("lsid")
     if type(lsid) is dict:
         lsid = _with_digest(lsid, digest)
-    elif lsid is None and (command.rule.opens_cursor or name in _CURSOR_COMMANDS):
+    elif lsid is None and (rule_of(command).opens_cursor or name in _CURSOR_COMMANDS):
         # A cursor is identified with its owner through its session, so it needs one.
         lsid = {"id": Binary(digest[:16], UUID_SUBTYPE), "uid": Binary(digest)}
     overrides = None if lsid is None else {"lsid": lsid}

@@ -22,7 +22,7 @@ from psdb_server.arguments.fields import Field
 from psdb_server.commands import authentication, cluster_login
 from psdb_server.dispatch.command import Command, Reply, Request, StreamReply
 from psdb_server.dispatch.operations import shutting_down
-from psdb_server.node import Node
+from psdb_server.node_base import NodeBase
 from psdb_wire.compression import DEFAULT_ENABLED, negotiate
 from psdb_wire.frames import EXHAUST_ALLOWED
 
@@ -83,7 +83,7 @@ def _client_topology_version(request: Request) -> tuple[ObjectId, int] | None:
 
 
 async def _wait_for_change(
-    node: Node, client_version: tuple[ObjectId, int], seconds: float
+    node: NodeBase, client_version: tuple[ObjectId, int], seconds: float
 ) -> None:
     """Wait until the topology version differs from the client's, for at most `seconds`."""
     if client_version[0] != node.process_id or client_version[1] != node.topology_counter:

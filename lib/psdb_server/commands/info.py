@@ -19,6 +19,7 @@ from psdb_server.auth.role_documents import describe
 from psdb_server.diagnostics import host_info as machine
 from psdb_server.diagnostics import process_info
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
+from psdb_server.node import Node
 
 _PONG: Final = RawReply(b"")
 
@@ -100,7 +101,7 @@ async def connection_status(request: Request) -> Reply:
     return {"authInfo": info, "uuid": state["uuid"]}
 
 
-async def list_commands(request: Request) -> Reply:
+async def list_commands(request: Request[Node]) -> Reply:
     commands: Document = {}
     tests = request.node.parameters["enableTestCommands"]
     for name, row in request.node.table.items():

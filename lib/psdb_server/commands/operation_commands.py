@@ -21,7 +21,7 @@ from psdb_server.sessions.cursors import Cursor
 
 if TYPE_CHECKING:
     from psdb_server.dispatch.operations import Operation
-    from psdb_server.node import Node
+    from psdb_server.node_base import NodeBase
     from psdb_wire.connection import Connection
 
 OWN_FIELDS: Final = frozenset({"currentOp", "$all", "$ownOps"})
@@ -29,7 +29,7 @@ _COMMAND_BYTES_MAX: Final = 1000
 """With `truncateOps`, a larger command is reported as a prefix of its text."""
 
 
-def operation_rows(node: Node, options: Document, *, forwarded: bool = True) -> list[Document]:
+def operation_rows(node: NodeBase, options: Document, *, forwarded: bool = True) -> list[Document]:
     """Return the documents of `$currentOp`: running operations, then the requested idle entries.
 
     Args:
@@ -56,14 +56,14 @@ def operation_rows(node: Node, options: Document, *, forwarded: bool = True) -> 
     return rows
 
 
-def describe(node: Node, op: Operation) -> Document:
+def describe(node: NodeBase, op: Operation) -> Document:
     """Describe a running operation, including its plan details."""
     row = op.describe(node.host)
     row |= node.slow_fields(op)
     return row
 
 
-def _idle_connection(node: Node, connection: Connection) -> Document:
+def _idle_connection(node: NodeBase, connection: Connection) -> Document:
     row: Document = {
         "type": "op",
         "host": node.host,
@@ -80,7 +80,7 @@ def _idle_connection(node: Node, connection: Connection) -> Document:
     return row
 
 
-def _idle_cursor(node: Node, cursor: Cursor) -> Document:
+def _idle_cursor(node: NodeBase, cursor: Cursor) -> Document:
     clock = node.world.clock
     idle_ms = int((clock.monotonic() - cursor.last_use) * 1000)
     row: Document = {

@@ -15,7 +15,7 @@ from psdb_server.arguments.generic import parse_lsid
 from psdb_server.dispatch.command import Command, Reply, Request
 
 if TYPE_CHECKING:
-    from psdb_server.node import Node
+    from psdb_server.node_base import NodeBase
 
 SESSIONS_MAX: Final = 10_000
 
@@ -107,7 +107,7 @@ def users_digests(users: list[Document]) -> set[bytes]:
     return {digest_of(user["user"], user["db"]) for user in users}
 
 
-def _of_users(node: Node, digests: set[bytes]) -> list[SessionId]:
+def _of_users(node: NodeBase, digests: set[bytes]) -> list[SessionId]:
     """Return the sessions of these users, or all sessions if `digests` is empty."""
     return [lsid for lsid in node.sessions.last_use if not digests or lsid.uid in digests]
 
@@ -157,7 +157,7 @@ async def kill_sessions_of(request: Request, lsids: list[SessionId]) -> None:
         await request.node.cursors.kill_session(lsid)
 
 
-def session_rows(node: Node, options: Any = None) -> list[Document]:
+def session_rows(node: NodeBase, options: Any = None) -> list[Document]:
     """Return the documents of `$listLocalSessions`, filtered by the stage's `users` option."""
     digests = users_digests((options or {}).get("users", []))
     clock = node.world.clock

@@ -29,12 +29,12 @@ BY_REQUEST: Final = frozenset({"mirroredReads"})
 """Sections that are omitted unless requested by name."""
 
 
-async def server_status(request: Request) -> Reply:
+async def server_status(request: Request[Node]) -> Reply:
     """Report counters and state. `{section: 0}` omits a section."""
     return _status(request.node, request.body)
 
 
-async def diagnostic_data(request: Request) -> Reply:
+async def diagnostic_data(request: Request[Node]) -> Reply:
     """Return the data that Prometheus exporters poll. It is current, not a stored FTDC sample."""
     node = request.node
     start = DatetimeMS(node.world.clock.now_ms())

@@ -6,19 +6,19 @@ from typing import TYPE_CHECKING
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
+from psdb_server.dispatch.command_node import CommandNode
 
 if TYPE_CHECKING:
     from psdb_server.dispatch.operations import Operation
-    from psdb_server.node import Node
 
 
-def is_slow(node: Node, micros: int) -> bool:
+def is_slow(node: CommandNode, micros: int) -> bool:
     """Return whether an operation of this duration is a candidate for the log."""
     return micros >= node.slow_ms * 1000 or node.logs_all
 
 
 def log_if_slow(
-    node: Node, op: Operation, micros: int, raw: bytes | None, error: Exception | None
+    node: CommandNode, op: Operation, micros: int, raw: bytes | None, error: Exception | None
 ) -> None:
     """Log an operation if it was slow and is sampled. A verbose log records every operation."""
     if is_slow(node, micros) and not node.table[op.name].quiet:
@@ -27,7 +27,7 @@ def log_if_slow(
 
 
 def _log(
-    node: Node, op: Operation, micros: int, raw: bytes | None, error: Exception | None
+    node: CommandNode, op: Operation, micros: int, raw: bytes | None, error: Exception | None
 ) -> None:
     """Write the log line. It contains names and metrics, never user data."""
     log = node.log

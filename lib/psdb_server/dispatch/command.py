@@ -20,20 +20,21 @@ from psdb_base.documents.values import Document
 from psdb_base.scheduling.pausing import pausable
 from psdb_server.arguments.fields import Field, FieldSet
 from psdb_server.arguments.shared_commands import SHARED_COMMANDS
-from psdb_server.auth.rule_table import rule_of
 from psdb_server.auth.rules import UNDECLARED, Rule
+from psdb_server.node_base import NodeBase
 
 if TYPE_CHECKING:
     import typing_extensions
 
-    from psdb_server.arguments.generic import Generic
+    from psdb_server.arguments.generic_values import Generic
     from psdb_server.dispatch.operations import Operation
-    from psdb_server.node import Node
     from psdb_wire.connection import Connection
     from psdb_wire.frames import Message
     from psdb_world.log import Logger
 
-    NodeT_co = typing_extensions.TypeVar("NodeT_co", bound=Node, covariant=True, default=Node)
+    NodeT_co = typing_extensions.TypeVar(
+        "NodeT_co", bound=NodeBase, covariant=True, default=NodeBase
+    )
 else:  # `typing.TypeVar` takes a default only from Python 3.13 on
     NodeT_co = TypeVar("NodeT_co", covariant=True)
 
@@ -127,7 +128,8 @@ class Command(Struct, frozen=True, dict=True):
         defers_replacements: Large replacements in its document sequence are left undecoded; see
             `psdb_server.arguments.replacements`.
         help: A one-line description for `listCommands`.
-        rule: The required privileges. Defaults to the entry in `psdb_server.auth.rule_table`.
+        rule: The required privileges, if they differ from the entry in `auth.rule_table`. Read them
+            with `rule_of`.
     """
 
     name: str
@@ -151,8 +153,6 @@ class Command(Struct, frozen=True, dict=True):
     rule: Rule = UNDECLARED
 
     def __post_init__(self) -> None:
-        if self.rule is UNDECLARED:
-            force_setattr(self, "rule", rule_of(self.name))
         if shared := SHARED_COMMANDS.get(self.name):
             for name, value in shared._asdict().items():
                 force_setattr(self, name, value)

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import traceback
 from collections.abc import AsyncIterator, Coroutine
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
@@ -19,6 +19,7 @@ from psdb_base.scheduling.pausing import CHECK, LARGE_BYTES, hosted, pausable
 from psdb_server.diagnostics import slow_log
 from psdb_server.dispatch import exhaust, op_query, replies
 from psdb_server.dispatch.command import RawReply, Request, StreamReply
+from psdb_server.dispatch.command_node import CommandNode
 from psdb_server.dispatch.error_labels import (
     INJECTED_STATE_CHANGE_CODES,
     STATE_CHANGE_CODES,
@@ -31,12 +32,9 @@ from psdb_wire.connection import Connection, Stream
 from psdb_wire.frames import EXHAUST_ALLOWED, MORE_TO_COME, OP_QUERY, Message, build_op_msg
 from psdb_world.collector import release_later
 
-if TYPE_CHECKING:
-    from psdb_server.node import Node
-
 
 def handle(
-    node: Node, connection: Connection, message: Message
+    node: CommandNode, connection: Connection, message: Message
 ) -> Coroutine[Any, Any, bytes | Stream | None]:
     """Handle one message and return its reply, if any. Raises only on cancellation."""
     work = _handle(node, connection, message)
@@ -46,7 +44,9 @@ def handle(
 
 
 @pausable
-async def _handle(node: Node, connection: Connection, message: Message) -> bytes | Stream | None:
+async def _handle(
+    node: CommandNode, connection: Connection, message: Message
+) -> bytes | Stream | None:
     if message.opcode == OP_QUERY:
         return await op_query.handle(node, connection, message)
     body = message.decoded
@@ -66,7 +66,7 @@ async def _handle(node: Node, connection: Connection, message: Message) -> bytes
 
 @pausable
 async def answer(
-    node: Node, connection: Connection, message: Message, body: Document
+    node: CommandNode, connection: Connection, message: Message, body: Document
 ) -> bytes | Stream | None:
     """Parse, authorize and run a decoded command; see `psdb_server.dispatch.middleware`."""
     op: Operation | None = None
@@ -117,7 +117,7 @@ async def answer(
     return build_op_msg(message.request_id, message.request_id, raw)
 
 
-def _finish(node: Node, op: Operation, raw: bytes | None, error: Exception | None) -> None:
+def _finish(node: CommandNode, op: Operation, raw: bytes | None, error: Exception | None) -> None:
     """Log, account for and unregister an operation. `raw` is its reply body, if any."""
     micros = int((node.world.clock.monotonic() - op.started - op.idle_seconds) * 1_000_000)
     if error is not None:
@@ -131,7 +131,7 @@ def _finish(node: Node, op: Operation, raw: bytes | None, error: Exception | Non
 
 
 def error_message(
-    node: Node, error: BaseException, message: Message, *, injected: bool = False
+    node: CommandNode, error: BaseException, message: Message, *, injected: bool = False
 ) -> bytes | None:
     """Return the error reply to a message, or None if it expects no reply.
 
@@ -157,7 +157,9 @@ def error_message(
     return build_op_msg(message.request_id, message.request_id, body)
 
 
-def _exhaust_cursor(node: Node, connection: Connection, message: Message, body: Document) -> Stream:
+def _exhaust_cursor(
+    node: CommandNode, connection: Connection, message: Message, body: Document
+) -> Stream:
     """Repeat a `getMore` until its cursor is exhausted."""
 
     async def next_batch() -> bytes:
@@ -175,7 +177,7 @@ def _exhaust_cursor(node: Node, connection: Connection, message: Message, body: 
     return exhaust.batches(connection, next_batch, close_cursor)
 
 
-async def _stream(node: Node, reply: StreamReply, request: Request) -> AsyncIterator[bytes]:
+async def _stream(node: CommandNode, reply: StreamReply, request: Request) -> AsyncIterator[bytes]:
     """Encode a streamed reply as messages. The connection assigns their request ids."""
     try:
         async for message in _stream_documents(node, reply, request):
@@ -187,7 +189,7 @@ async def _stream(node: Node, reply: StreamReply, request: Request) -> AsyncIter
 
 
 async def _stream_documents(
-    node: Node, reply: StreamReply, request: Request
+    node: CommandNode, reply: StreamReply, request: Request
 ) -> AsyncIterator[bytes]:
     first = True
     async for document in reply.documents:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from msgspec.structs import replace
 
@@ -14,7 +14,7 @@ from psdb_server.dispatch.aliases import with_canonical_name
 if TYPE_CHECKING:
     from psdb_server.dispatch.command import Request
 
-RequestT = TypeVar("RequestT", bound="Request")
+RequestT = TypeVar("RequestT", bound="Request[Any]")
 
 
 def nested_request(outer: RequestT, db: str, body: Document) -> RequestT:

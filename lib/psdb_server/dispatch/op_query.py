@@ -6,19 +6,17 @@ with UnsupportedOpQueryCommand (352).
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec.structs import replace
 
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_server.dispatch import replies
+from psdb_server.dispatch.command_node import CommandNode
 from psdb_server.failpoints import fail_command
 from psdb_wire.connection import Connection
 from psdb_wire.frames import BODY_AT, Message, build_op_reply
-
-if TYPE_CHECKING:
-    from psdb_server.node import Node
 
 _COMMANDS: Final = frozenset(
     {
@@ -34,7 +32,7 @@ _COMMANDS: Final = frozenset(
 )
 
 
-async def handle(node: Node, connection: Connection, message: Message) -> bytes:
+async def handle(node: CommandNode, connection: Connection, message: Message) -> bytes:
     """Run a command sent as OP_QUERY, and return its reply as OP_REPLY."""
     try:
         body = bson_codec.decode(message.body)

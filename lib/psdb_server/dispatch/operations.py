@@ -451,3 +451,9 @@ def shutting_down(extra: Document | None = None) -> MongoError:
     return MongoError(
         Code.SHUTDOWN_IN_PROGRESS, "The server is in quiesce mode and will shut down", extra=extra
     )
+
+
+def user_roles(op: Operation | None) -> list[Document]:
+    """Return the value of `$$USER_ROLES` in an operation."""
+    roles = () if op is None or op.grants is None else op.grants.roles
+    return [{"_id": role.identifier, "role": role.name, "db": role.db} for role in roles]

@@ -16,7 +16,7 @@ from psdb_base.limits import PIPELINE_STAGES_MAX
 from psdb_base.scheduling.pausing import LARGE_BYTES, pausable
 
 if TYPE_CHECKING:
-    from psdb_server.arguments.generic import Generic
+    from psdb_server.arguments.generic_values import Generic
     from psdb_server.dispatch.command import Command
     from psdb_wire.connection import Connection
     from psdb_wire.frames import Message

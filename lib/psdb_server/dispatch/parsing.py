@@ -8,7 +8,8 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import LARGE_BYTES, paced, pausable
-from psdb_server.arguments.generic import GENERIC_FIELDS, Generic, parse_generic
+from psdb_server.arguments.generic import GENERIC_FIELDS, parse_generic
+from psdb_server.arguments.generic_values import Generic
 from psdb_server.arguments.replacements import without_large_replacement
 from psdb_server.arguments.writes import check_batch_size
 from psdb_server.auth.authorization import check_authenticated
@@ -16,12 +17,12 @@ from psdb_server.auth.grants import AUDIT_FIELD, read_audit_field
 from psdb_server.auth.session_ownership import bind_sessions
 from psdb_server.dispatch.aliases import ALIASES, with_canonical_name
 from psdb_server.dispatch.command import Command, Request
+from psdb_server.dispatch.command_node import CommandNode
 from psdb_server.dispatch.parse_cache import CachedBody, ParsedCommand
 from psdb_wire.states import PeerKind
 
 if TYPE_CHECKING:
     from psdb_server.dispatch.operations import Operation
-    from psdb_server.node import Node
     from psdb_wire.connection import Connection
     from psdb_wire.frames import Message
 
@@ -30,7 +31,7 @@ _BEFORE_HELLO_BYTES_MAX: Final = 16_384
 
 
 @pausable
-def parse(node: Node, connection: Connection, message: Message, body: Document) -> Request:
+def parse(node: CommandNode, connection: Connection, message: Message, body: Document) -> Request:
     """Look up and validate a command, and begin its operation, which the caller must end."""
     from_server = connection.kind is PeerKind.SERVER or message.internal
     if type(body) is not CachedBody:
@@ -62,7 +63,12 @@ def parse(node: Node, connection: Connection, message: Message, body: Document) 
 
 @pausable
 def _parse_command(
-    node: Node, connection: Connection, message: Message, body: Document, *, from_server: bool
+    node: CommandNode,
+    connection: Connection,
+    message: Message,
+    body: Document,
+    *,
+    from_server: bool,
 ) -> ParsedCommand:
     name = next(iter(body), "")
     command = node.table.get(name)
@@ -170,7 +176,7 @@ def _take_sequences(command: Command, body: Document, message: Message) -> dict[
 
 
 def _begin(
-    node: Node, connection: Connection, command: Command, db: str, generic: Generic
+    node: CommandNode, connection: Connection, command: Command, db: str, generic: Generic
 ) -> Operation:
     if generic.lsid is not None:
         node.sessions.touch(generic.lsid)

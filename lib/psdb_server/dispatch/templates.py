@@ -23,16 +23,19 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
 from psdb_base.identifiers.session_id import SessionId
-from psdb_server.arguments.generic import Generic
+from psdb_base.sharding.shard_versions import RoutingMetadata
+from psdb_server.arguments.generic_values import Generic
+from psdb_server.dispatch import replies
+from psdb_server.dispatch.command_node import CommandNode
+from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.replies import OK_ELEMENT, close_body
-from psdb_wire.connection import Connection, Result, Send
+from psdb_wire.connection import SENT, Connection, Result, Send
 from psdb_wire.frames import BODY_AT, OP_MSG, Message
 from psdb_wire.states import PeerKind
 from psdb_world.hybrid_clock import int_to_timestamp
 
 if TYPE_CHECKING:
     from psdb_server.auth.grants import Grants
-    from psdb_server.node import Node
 
 _GENERIC: Final = frozenset(
     {
@@ -142,7 +145,7 @@ class RequestTemplate:
     send: Send
 
     def __init__(
-        self, node: Node, connection: Connection, message: Message, body: Document
+        self, node: FastPathNode, connection: Connection, message: Message, body: Document
     ) -> None:
         """Build a template from a message. Raises ValueError if its layout is unsupported."""
         self.node = node
@@ -310,7 +313,43 @@ def try_fast_path(connection: Connection, raw: bytes, send: Send) -> Answer:
     return None
 
 
-def handle(node: Node, connection: Connection, message: Message) -> Result | Awaitable[Result]:
+class FastPathNode(CommandNode):
+    """A node that answers known request templates without parsing them."""
+
+    def open_fast_path(
+        self,
+        template: RequestTemplate,
+        routed: RoutingMetadata | None,  # noqa: ARG002
+    ) -> FastPath | None:
+        """Return the fast path for a template and its routing metadata, or None."""
+        return self._fast_ping if template.name == "ping" else None
+
+    @property
+    def watches_requests(self) -> bool:
+        """Whether profiling or query sampling requires the general path for all requests."""
+        return False
+
+    def _fast_ping(self, template: RequestTemplate, _connection: Connection) -> bytes | None:
+        if self.slow_ms <= 0 or self.logs_all or self.watches_requests:
+            return None
+        if not (template.lsid is None or template.lsid in self.sessions.last_use):
+            return None
+        template.send(self.success(template.request_id, b""))
+        self.sessions.renew(template.lsid)
+        self.operations.counters.started("ping")
+        return SENT
+
+    def success(self, request_id: int, elements: bytes, op: Operation | None = None) -> bytes:
+        """Return the reply message of a request that succeeded on the fast path."""
+        now = self.clock.number
+        return replies.success(
+            request_id, elements, now, self.operation_time(op), self.proofs.prove(now)
+        )
+
+
+def handle(
+    node: FastPathNode, connection: Connection, message: Message
+) -> Result | Awaitable[Result]:
     """Handle a message from a socket on the general path, and occasionally learn a template."""
     if message.flags or message.opcode != OP_MSG or len(message.raw) > _MESSAGE_BYTES_MAX:
         return node.handle(connection, message)
@@ -325,7 +364,7 @@ def handle(node: Node, connection: Connection, message: Message) -> Result | Awa
     return _handle_and_learn(node, connection, message)
 
 
-async def _handle_and_learn(node: Node, connection: Connection, message: Message) -> Result:
+async def _handle_and_learn(node: FastPathNode, connection: Connection, message: Message) -> Result:
     reply = await node.handle(connection, message)
     body = message.decoded or {}
     name = next(iter(body), "")

@@ -21,7 +21,8 @@ from psdb_base.identifiers.namespaces import check_database_name
 from psdb_query.context import Env
 from psdb_query.describe import type_name
 from psdb_query.sizes import size_of
-from psdb_query.stages.output import MergeTarget, OutTarget, merge_all
+from psdb_query.stages.output import merge_all
+from psdb_query.stages.output_targets import MergeTarget, OutTarget
 from psdb_query.stages.ports import Batch, MergePorts
 from psdb_server.arguments.namespaces import check_collection_name
 from psdb_server.dispatch.operations import Operation

@@ -15,13 +15,13 @@ from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_server.dispatch import replies
 from psdb_server.dispatch.aliases import ALIASES
+from psdb_server.dispatch.command_node import CommandNode
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES, RETRYABLE_WRITE_ERROR, labeled
 from psdb_server.failpoints.registry import ENDS, concerns
 from psdb_server.sessions.transactions import ENDING
 from psdb_wire.frames import BODY_AT, append_fields
 
 if TYPE_CHECKING:
-    from psdb_server.node import Node
     from psdb_wire.connection import Connection, Stream
     from psdb_wire.frames import Message
 
@@ -33,7 +33,7 @@ class ConnectionEnded(Exception):  # noqa: N818 -- control flow, not an error
 
 
 async def answer(
-    node: Node, connection: Connection, message: Message, body: Document
+    node: CommandNode, connection: Connection, message: Message, body: Document
 ) -> bytes | Stream | None:
     """Run a command while any fail point is enabled."""
     try:
@@ -53,7 +53,7 @@ async def answer(
 
 
 async def answer_if_active(
-    node: Node, connection: Connection, message: Message, body: Document
+    node: CommandNode, connection: Connection, message: Message, body: Document
 ) -> bytes | Stream | None:
     """Run a command, evaluating fail points only if one is enabled."""
     if node.fail_points.active:
@@ -61,7 +61,7 @@ async def answer_if_active(
     return await node.answer(connection, message, body)
 
 
-async def before(node: Node, connection: Connection, body: Document) -> None:
+async def before(node: CommandNode, connection: Connection, body: Document) -> None:
     """Apply the effects that precede a command.
 
     Raises:
@@ -99,7 +99,7 @@ def _block_seconds(data: Document) -> float:
 
 
 def _with_write_concern_error(
-    node: Node, connection: Connection, body: Document, reply: bytes
+    node: CommandNode, connection: Connection, body: Document, reply: bytes
 ) -> bytes:
     """Add the fail point's `writeConcernError` to the reply of a command that succeeded."""
     if bson_codec.decode(reply[BODY_AT:]).get("ok") != 1.0:
@@ -130,7 +130,7 @@ def is_retried_by_drivers(body: Document) -> bool:
 
 
 def _fire(
-    node: Node, connection: Connection, body: Document, effects: tuple[str, ...]
+    node: CommandNode, connection: Connection, body: Document, effects: tuple[str, ...]
 ) -> Document | None:
     """Return the fail point's data if it applies one of `effects` to this command."""
     name = _canonical(next(iter(body), ""))

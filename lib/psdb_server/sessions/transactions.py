@@ -13,7 +13,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 
 if TYPE_CHECKING:
-    from psdb_server.arguments.generic import Generic
+    from psdb_server.arguments.generic_values import Generic
 
 ENDING: Final = frozenset(
     {

@@ -19,9 +19,9 @@ from __future__ import annotations
 
 import asyncio
 import posixpath
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from itertools import accumulate, islice
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import Any, TypeAlias
 
 from bson.timestamp import Timestamp
 from msgspec import Struct
@@ -32,6 +32,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.scheduling.pausing import hosted_for_all, pausable, yield_point
 from psdb_store.files import compaction
+from psdb_store.files.checkpoint_schedule import CheckpointSchedule
 from psdb_store.files.data_file import (
     THREAD,
     DataFile,
@@ -45,20 +46,22 @@ from psdb_store.files.directory_names import directory_name
 from psdb_store.files.durable import replace_file
 from psdb_store.files.file_writer import (
     PIECE_BYTES,
+    FileSpace,
     FileWriter,
     file_fields,
     remove_file_and_empty_directories,
 )
 from psdb_store.files.manifest import NAME, document_fragment, empty, line_of, manifest_line
-from psdb_store.files.session_file import SessionFile
+from psdb_store.log.log_reader import LogReader
+from psdb_store.log.raft_log import RaftLog
 from psdb_store.log.segments import Position
+from psdb_store.options import StoreOptions
 from psdb_store.records.catalog import collection_fields
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
 from psdb_store.records.sessions import SessionRecord
-
-if TYPE_CHECKING:
-    from psdb_store.engine import Engine
+from psdb_store.startup import Recovered
+from psdb_store.state_machine import StateMachine
 
 Unsaved: TypeAlias = dict[int, Record | bytes | None]
 
@@ -100,24 +103,29 @@ class Checkpointer:
 
     def __init__(
         self,
-        engine: Engine,
-        position: Position,
-        next_file: int,
-        session_file: SessionFile,
-        obsolete: list[str],
+        space: FileSpace,
+        options: StoreOptions,
+        recovered: Recovered,
+        schedule: CheckpointSchedule,
+        raft_log: RaftLog,
+        log_reader: LogReader,
+        committed: Callable[[int], Awaitable[None]],
     ) -> None:
-        self._engine = engine
-        self._disk = engine.world.disk
-        self._dbpath = engine.dbpath
-        self._options = engine.options
-        self.position = position
+        self._space, self._disk, self._dbpath = space, space.disk, space.dbpath
+        self._options = options
+        self._state, self._member = recovered.state, recovered.member
+        self._schedule = schedule
+        self._raft_log = raft_log
+        self._log_reader = log_reader
+        self._committed = committed
+        self.position = recovered.saved
         self.count = 0
-        self._next_file = next_file
-        self._session_file = session_file
+        self._next_file = recovered.next_file
+        self._session_file = recovered.session_file
         self._lock = asyncio.Lock()
         self._abandoned = False
         self._pins = 0
-        self._deferred = obsolete  # removed after the next checkpoint
+        self._deferred = recovered.unproven  # removed after the next checkpoint
 
     async def pin(self) -> tuple[bytes, Callable[[], None]]:
         """Return the manifest line, and keep its files until the returned function is called.
@@ -149,22 +157,22 @@ class Checkpointer:
         async with self._lock:
             self._check_not_abandoned()
             await self._catalog_committed()
-            rewrites = any(c.rewrite for c in self._engine.catalog.all())
-            if self._engine.state.applier.applied == self.position and not rewrites:
-                await self._engine.member.record(self.position.index)
+            rewrites = any(c.rewrite for c in self._state.catalog.all())
+            if self._state.applier.applied == self.position and not rewrites:
+                await self._member.record(self.position.index)
                 return
             capture = self._capture()
             try:
                 replaced = await self._save(capture)
             except BaseException:
-                _mark_dirty_again(capture, self._engine)
+                _mark_dirty_again(capture, self._state)
                 raise
             self.position = capture.position
             self.count += 1
-            await self._engine.member.record(self.position.index)
+            await self._member.record(self.position.index)
             await self._make_evictable(capture)
             await self._remove([file.path for file in capture.discarded] + replaced)
-            await self._engine.log_reader.trim(self.position.index)
+            await self._log_reader.trim(self.position.index)
 
     async def abandon(self) -> None:
         """Prevent further manifest writes, and wait until any running checkpoint has stopped.
@@ -173,7 +181,7 @@ class Checkpointer:
         directory, and a running checkpoint would overwrite its manifest with the old state.
         """
         self._abandoned = True
-        state = self._engine.state
+        state = self._state
         state.waiters.interrupt(state.versions.commit_index, _abandoned())
         async with self._lock:
             pass
@@ -184,9 +192,9 @@ class Checkpointer:
 
     async def _catalog_committed(self) -> None:
         """Wait until every appended catalog entry is committed, and therefore applied."""
-        state = self._engine.state
+        state = self._state
         while state.catalog_index > state.versions.commit_index:
-            await self._engine.committed(state.catalog_index)
+            await self._committed(state.catalog_index)
 
     def digest_of(self, c: Collection) -> str | None:
         """Return the digest of a collection's data file if the file holds exactly its records."""
@@ -203,9 +211,9 @@ class Checkpointer:
                 await verify(self._disk, path, file_fields(c.data), self._options.block_bytes)
 
     def _capture(self) -> _Capture:
-        engine = self._engine
+        state = self._state
         captured: list[_CapturedCollection] = []
-        for c in engine.catalog.all():
+        for c in state.catalog.all():
             unsaved, c.dirty = c.dirty, {}
             saved_rid, c.saved_rid = c.saved_rid, c.next_rid - 1
             directory = f"data/{directory_name(c.db)}/{directory_name(c.name)}"
@@ -214,15 +222,14 @@ class Checkpointer:
             captured.append(
                 _CapturedCollection(c, c.ns, uuid, directory, unsaved, saved_rid, fields)
             )
-        discarded = engine.catalog.discarded
-        engine.catalog.discarded = []
-        engine.schedule.log_bytes = 0
-        state = engine.state
+        discarded = state.catalog.discarded
+        state.catalog.discarded = []
+        self._schedule.log_bytes = 0
         position = state.applier.applied
         return _Capture(
             position, state.last_time, captured,
-            engine.sessions.snapshot(), engine.sessions.take_unsaved(), discarded,
-            state.membership_at(position.index), engine.raft_log.log_format(), state.undone,
+            state.sessions.snapshot(), state.sessions.take_unsaved(), discarded,
+            state.membership_at(position.index), self._raft_log.log_format(), state.undone,
             state.prepared.rows(),
         )  # fmt: skip
 
@@ -238,12 +245,16 @@ class Checkpointer:
             data = captured.c.data
             captured.fields["files"] = [] if data is None else [file_fields(data)]
         path = await self._session_file.save(
-            self._engine, capture.changed_sessions, capture.sessions, self.next_file_number
+            self._space,
+            self._options,
+            capture.changed_sessions,
+            capture.sessions,
+            self.next_file_number,
         )
         if path is not None:
             replaced.append(path)
         self._check_no_rollback(capture)
-        await self._engine.committed(capture.position.index)  # its hash is then known, too
+        await self._committed(capture.position.index)  # its hash is then known, too
         self._check_no_rollback(capture)
         line = manifest_line(
             capture.position,
@@ -252,7 +263,7 @@ class Checkpointer:
             [captured.fields for captured in capture.collections],
             self._session_file.fields,
             capture.membership,
-            self._engine.raft_log.terms_to(capture.position.index),
+            self._raft_log.terms_to(capture.position.index),
             capture.entries,
             capture.prepared,
         )
@@ -266,7 +277,7 @@ class Checkpointer:
         The captured log index may then belong to a different entry.
         """
         self._check_not_abandoned()
-        if self._engine.state.undone != capture.undone:
+        if self._state.undone != capture.undone:
             raise MongoError(
                 Code.INTERRUPTED_DUE_TO_REPL_STATE_CHANGE,
                 "the checkpoint contains writes that were rolled back",
@@ -277,7 +288,7 @@ class Checkpointer:
     async def _append(self, captured: _CapturedCollection) -> None:
         """Append a collection's dirty records to its data file and make them durable."""
         data = captured.c.data
-        writer = FileWriter(self._engine, data, captured.directory, self.next_file_number)
+        writer = FileWriter(self._space, data, captured.directory, self.next_file_number)
         if data is None:
             data = writer.data
             await writer.add(header_line(captured.ns, captured.uuid), 0)
@@ -288,7 +299,7 @@ class Checkpointer:
         await writer.finish()
         if captured.c.data is None and captured.c.dropped:
             data.cached_file.drop()
-            self._engine.catalog.discarded.append(data)
+            self._state.catalog.discarded.append(data)
         captured.c.data = data
 
     def next_file_number(self) -> int:
@@ -309,9 +320,9 @@ class Checkpointer:
         if not misplaced and not rewrite:
             if garbage < self._options.compact_garbage_bytes or garbage * 2 < data.size:
                 return None
-        writer = FileWriter(self._engine, None, captured.directory, self.next_file_number)
+        writer = FileWriter(self._space, None, captured.directory, self.next_file_number)
         await writer.add(header_line(captured.ns, captured.uuid), 0)
-        offsets = await compaction.copy_live(self._engine, data, writer)
+        offsets = await compaction.copy_live(self._space, data, writer, self._options.block_bytes)
         await writer.finish()
         writer.data.cached_file.drop()
         old = data.path
@@ -335,9 +346,9 @@ class Checkpointer:
                 countdown -= 1
                 if not countdown:
                     countdown = self._options.slice_documents
-                    self._engine.record_cache.make_room(0)
+                    self._space.record_cache.make_room(0)
                     await yield_point()
-            self._engine.record_cache.make_room(0)
+            self._space.record_cache.make_room(0)
 
     # -- removing --------------------------------------------------------------------------------
 
@@ -394,7 +405,7 @@ def _line(rid: int, unsaved: Record | bytes | None, saved_rid: int) -> bytes:
     return record_line(rid, document_line(unsaved.raw, unsaved.peek()))
 
 
-def _mark_dirty_again(capture: _Capture, engine: Engine) -> None:
+def _mark_dirty_again(capture: _Capture, state: StateMachine) -> None:
     """Mark the captured records as dirty again after a failed checkpoint.
 
     `saved_rid` is not restored, because some of their lines may already be in the file.
@@ -404,5 +415,5 @@ def _mark_dirty_again(capture: _Capture, engine: Engine) -> None:
         for rid in captured.unsaved:
             if rid not in c.dirty:
                 c.dirty[rid] = c.records.get(rid)
-    engine.sessions.mark_unsaved(capture.changed_sessions)
-    engine.catalog.discarded = capture.discarded + engine.catalog.discarded
+    state.sessions.mark_unsaved(capture.changed_sessions)
+    state.catalog.discarded = capture.discarded + state.catalog.discarded

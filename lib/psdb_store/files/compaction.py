@@ -11,21 +11,23 @@ from typing import TYPE_CHECKING, Any
 
 from psdb_base.scheduling.pausing import yield_point
 from psdb_store.files.data_file import THREAD, DataFile, blocks, line_rid
+from psdb_store.files.file_writer import FileSpace
 from psdb_store.records.record_cache import Offsets
 
 if TYPE_CHECKING:
-    from psdb_store.engine import Engine
     from psdb_store.files.file_writer import FileWriter
 
 
-async def copy_live(engine: Engine, data: DataFile, writer: FileWriter) -> Offsets:
+async def copy_live(
+    space: FileSpace, data: DataFile, writer: FileWriter, block_bytes: int
+) -> Offsets:
     """Copy the last line of every record that is not deleted, in file order.
 
     Returns the offsets of the lines in the new file.
     """
     offsets = Offsets()
-    disk, block_bytes = engine.world.disk, engine.options.block_bytes
-    path = f"{engine.dbpath}/{data.path}"
+    disk = space.disk
+    path = f"{space.dbpath}/{data.path}"
     flags = await _live_flags(disk, path, data.size, block_bytes)
     async for block in blocks(disk, path, data.size, block_bytes):
         kept = [line for line in block.split(b"\n")[:-1] if flags.pop()]

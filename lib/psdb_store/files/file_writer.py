@@ -6,16 +6,26 @@ import posixpath
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
+from msgspec import Struct
+
 from psdb_store.files.data_file import THREAD, DataFile, truncate_excess
 from psdb_store.files.inventory import METADATA, Inventory, data_paths
 from psdb_store.files.manifest import files_of
-from psdb_store.records.record_cache import CachedFile
+from psdb_store.records.record_cache import CachedFile, RecordCache
+from psdb_world.ports import Disk
 
 if TYPE_CHECKING:
-    from psdb_store.engine import Engine
     from psdb_world.ports import Disk
 
 PIECE_BYTES: Final = 1024 * 1024
+
+
+class FileSpace(Struct, frozen=True):
+    """The directory in which checkpoints write data files, and the cache that reads them back."""
+
+    disk: Disk
+    dbpath: str
+    record_cache: RecordCache
 
 
 class FileWriter:
@@ -29,17 +39,17 @@ class FileWriter:
 
     def __init__(
         self,
-        engine: Engine,
+        space: FileSpace,
         data: DataFile | None,
         directory: str,
         next_file_number: Callable[[], int],
     ) -> None:
-        self._disk = engine.world.disk
-        self._dbpath = engine.dbpath
+        self._disk = space.disk
+        self._dbpath = space.dbpath
         self._is_new = data is None
         if data is None:
             path = f"{directory}/{next_file_number():08d}.jsonl"
-            data = DataFile(path, CachedFile(engine.record_cache, path))
+            data = DataFile(path, CachedFile(space.record_cache, path))
         self.data = data
         self._path = f"{self._dbpath}/{data.path}"
         self._file: Any = None

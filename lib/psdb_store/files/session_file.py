@@ -17,14 +17,13 @@ from typing import TYPE_CHECKING, Any, Final
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.scheduling.pausing import yield_point
 from psdb_store.files.data_file import FORMAT, DataFile, blocks, check_header, parse_block
-from psdb_store.files.file_writer import FileWriter, file_fields
+from psdb_store.files.file_writer import FileSpace, FileWriter, file_fields
 from psdb_store.files.loading import open_data_file
 from psdb_store.log.lines import seal
 from psdb_store.records.record_cache import RecordCache
 from psdb_store.records.sessions import SessionRecord, SessionTable, read_runs, runs_json
 
 if TYPE_CHECKING:
-    from psdb_store.engine import Engine
     from psdb_store.options import StoreOptions
     from psdb_world.ports import Disk
 
@@ -48,7 +47,8 @@ class SessionFile:
 
     async def save(
         self,
-        engine: Engine,
+        space: FileSpace,
+        options: StoreOptions,
         changed: list[SessionId],
         records: dict[SessionId, SessionRecord],
         next_file_number: Callable[[], int],
@@ -63,8 +63,8 @@ class SessionFile:
         if not changed:
             return None
         old = self._data
-        rewrite = old is None or _is_garbage(old, len(changed), len(records), engine.options)
-        writer = FileWriter(engine, None if rewrite else old, DIRECTORY, next_file_number)
+        rewrite = old is None or _is_garbage(old, len(changed), len(records), options)
+        writer = FileWriter(space, None if rewrite else old, DIRECTORY, next_file_number)
         if rewrite:
             changed = list(records)
             await writer.add(seal(b'"psdb":"sessions","format":%d}' % FORMAT), 0)

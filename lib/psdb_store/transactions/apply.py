@@ -15,10 +15,10 @@ from psdb_base.scheduling.pausing import BYTES_PER_STEP, pace, pausable
 from psdb_store.records.change_set import Version
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
+from psdb_store.transactions.host import TransactionHost
 from psdb_store.transactions.prepared import Writes
 
 if TYPE_CHECKING:
-    from psdb_store.engine import Engine
     from psdb_store.write_plan import WritePlan
     from psdb_store.write_unit import WriteUnit
 
@@ -78,7 +78,7 @@ def plan_steps(plan: WritePlan, steps: Iterable[Step], check: Callable[[], None]
     plan.changes.finish()
 
 
-def effects_of(engine: Engine, by: str, steps: Iterable[Step]) -> list[bytes]:
+def effects_of(engine: TransactionHost, by: str, steps: Iterable[Step]) -> list[bytes]:
     """Return the log effects of staged writes, leaving the state unchanged.
 
     The writes are applied and undone within one event loop iteration, so each effect is exactly

@@ -11,19 +11,16 @@ empty.
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_store.indexes.kinds import make_index
 from psdb_store.records.catalog import ID_INDEX_SPEC, attach_index, make_collection
 from psdb_store.records.collection import Collection
-
-if TYPE_CHECKING:
-    from psdb_store.engine import Engine
+from psdb_store.transactions.host import TransactionHost
 
 
-def make(engine: Engine, db: str, name: str, options: Document) -> Collection:
+def make(engine: TransactionHost, db: str, name: str, options: Document) -> Collection:
     """Create a collection without adding it to the catalog."""
     c = make_collection(db, name, engine.world.random.uuid(), options)
     collation = {"collation": options["collation"]} if "collation" in options else {}
@@ -31,12 +28,14 @@ def make(engine: Engine, db: str, name: str, options: Document) -> Collection:
     return c
 
 
-def add_index(engine: Engine, c: Collection, spec: Document) -> None:
+def add_index(engine: TransactionHost, c: Collection, spec: Document) -> None:
     """Add an index to such a collection while it is empty."""
     attach_index(c, make_index(c, spec, engine.world.clock.now_ms()))
 
 
-async def add_to_catalog(engine: Engine, private: list[Collection]) -> dict[Collection, Collection]:
+async def add_to_catalog(
+    engine: TransactionHost, private: list[Collection]
+) -> dict[Collection, Collection]:
     """Add collections to the catalog, all or none; map each to its catalog counterpart."""
     in_catalog: dict[Collection, Collection] = {}
     try:
@@ -57,7 +56,7 @@ async def add_to_catalog(engine: Engine, private: list[Collection]) -> dict[Coll
     return in_catalog
 
 
-async def rollback(engine: Engine, created: list[Collection]) -> None:
+async def rollback(engine: TransactionHost, created: list[Collection]) -> None:
     """Drop the collections created for a commit that failed, unless they are now in use."""
     for c in created:
         if not c.count and not c.dropped:

@@ -5,18 +5,16 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from bson.timestamp import Timestamp
 
 from psdb_base.errors import Code, MongoError
 from psdb_store.log.entry import SessionPart
 from psdb_store.records.collection import Collection
+from psdb_store.transactions.host import TransactionHost
 from psdb_store.transactions.prepared import COMMITTED, PreparedTransaction, Writes
 from psdb_store.transactions.transaction import Transaction
-
-if TYPE_CHECKING:
-    from psdb_store.engine import Engine
 
 
 class OpenTransactions:
@@ -27,7 +25,7 @@ class OpenTransactions:
             changed nothing yet.
     """
 
-    def __init__(self, engine: Engine) -> None:
+    def __init__(self, engine: TransactionHost) -> None:
         self._engine = engine
         self._open: dict[Transaction, None] = {}
         self._blocked: dict[str, int] = {}
@@ -43,7 +41,7 @@ class OpenTransactions:
         step-down, which also aborts the transaction, and its commit waits for everything it has
         read.
         """
-        transaction = Transaction(self._engine, time)
+        transaction = Transaction(self._engine, time, self.check_use, self.forget)
         self._open[transaction] = None
         return transaction
 

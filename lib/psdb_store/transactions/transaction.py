@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from contextlib import nullcontext
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import Any, Final, Self
 
 from bson.timestamp import Timestamp
 
@@ -29,15 +29,13 @@ from psdb_store.records.collection import Collection
 from psdb_store.records.record import NOT_PLAIN, Record
 from psdb_store.transactions import created_collections
 from psdb_store.transactions.apply import Step, apply_steps, effects_of, plan_steps, writes_of
+from psdb_store.transactions.host import TransactionHost
 from psdb_store.transactions.prepared import COMMITTED, OUTCOME, PreparedTransaction, Writes
 from psdb_store.transactions.staged import FIRST_TEMPORARY_RID, StagedCollection
 from psdb_store.transactions.staging_plan import StagingPlan
 from psdb_store.write_plan import PLAN_ATTEMPTS_MAX, WritePlan
 from psdb_world.collector import release_later
 from psdb_world.hybrid_clock import timestamp_to_int
-
-if TYPE_CHECKING:
-    from psdb_store.engine import Engine
 
 _SMALL_STEPS: Final = 500
 
@@ -63,8 +61,15 @@ class Transaction:
     time = None
     is_prepared = False
 
-    def __init__(self, engine: Engine, time: Timestamp | None) -> None:
+    def __init__(
+        self,
+        engine: TransactionHost,
+        time: Timestamp | None,
+        check_use: Callable[[Collection], None],
+        on_end: Callable[[Transaction], None],
+    ) -> None:
         self._engine = engine
+        self._check_use, self._on_end = check_use, on_end
         self.view = engine.view(time)
         self.reads_at_time = time is not None
         self.ended = Latch()
@@ -90,7 +95,7 @@ class Transaction:
         state = self._states.get(c)
         if state is None:
             self.check()
-            self._engine.transactions.check_use(c)
+            self._check_use(c)
             state = self._states[c] = StagedCollection(c, self)
         return state
 
@@ -393,7 +398,7 @@ class Transaction:
         self._states, self.steps, self.made, self._in_catalog = {}, [], {}, {}
         self._planned = None
         self.view.close()
-        self._engine.transactions.forget(self)
+        self._on_end(self)
         self.ended.open()
         on_end, self.on_end = self.on_end, _noop
         on_end()

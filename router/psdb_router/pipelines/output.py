@@ -13,14 +13,8 @@ from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_query.collation.spec import Collation
 from psdb_query.context import Env
-from psdb_query.stages.output import (
-    MergeKey,
-    MergeStatement,
-    MergeTarget,
-    OutTarget,
-    merge_update_error,
-    no_unique_index,
-)
+from psdb_query.stages.output import merge_update_error, no_unique_index
+from psdb_query.stages.output_targets import MergeKey, MergeStatement, MergeTarget, OutTarget
 from psdb_query.stages.ports import Batch
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import IndexCache, list_indexes, rename_tracked

@@ -16,8 +16,7 @@ from psdb_base.scheduling.pausing import pausable
 from psdb_query.collation import spec as collations
 from psdb_query.context import Collation, CompileContext, Env, make_env
 from psdb_query.expressions.variables import evaluate_let
-from psdb_server.auth.grants import user_roles
-from psdb_server.dispatch.operations import Operation
+from psdb_server.dispatch.operations import Operation, user_roles
 from psdb_server.optimizations import Optimizations
 from psdb_server.parameters import Parameters
 from psdb_world.ports import DiskFile, Random

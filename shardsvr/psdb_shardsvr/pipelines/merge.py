@@ -20,13 +20,8 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import LARGE_BYTES, Pause, pausable, raise_if_interrupted
 from psdb_query.context import Env
 from psdb_query.filters import compile_filter
-from psdb_query.stages.output import (
-    MergeKey,
-    MergeStatement,
-    MergeTarget,
-    merge_update_error,
-    no_unique_index,
-)
+from psdb_query.stages.output import merge_update_error, no_unique_index
+from psdb_query.stages.output_targets import MergeKey, MergeStatement, MergeTarget
 from psdb_query.stages.ports import Batch
 from psdb_query.updates import Update, compile_update
 from psdb_query.updates.templates import UpdateTemplates

@@ -14,7 +14,7 @@ from psdb_base.encoding import bson_codec
 from psdb_base.scheduling.batching import cache_sized
 from psdb_base.scheduling.pausing import LARGE_BYTES, pausable
 from psdb_query.context import Env
-from psdb_query.stages.output import OutTarget
+from psdb_query.stages.output_targets import OutTarget
 from psdb_query.stages.ports import Batch, EncodedBatch
 from psdb_server.arguments.namespaces import OUT_PREFIX, check_new_collection_name
 from psdb_server.arguments.out_target import check_unchanged, replacement_options

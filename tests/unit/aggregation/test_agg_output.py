@@ -15,7 +15,7 @@ from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.pipeline_split import split_pipeline
 from psdb_query.stages.meta import MetaBatch
 from psdb_query.stages.model import Run
-from psdb_query.stages.output import MergeStatement, MergeTarget
+from psdb_query.stages.output_targets import MergeStatement, MergeTarget
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.split_event import SplitLargeEventStage
 from psdb_query.stages.transactions import check_in_transaction

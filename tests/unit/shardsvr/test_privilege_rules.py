@@ -9,7 +9,7 @@ from psdb_query.stages.table import STAGES
 from psdb_router.commands.table import ROUTER_COMMANDS
 from psdb_server.arguments.shared_commands import SHARED_COMMANDS
 from psdb_server.auth.pipeline_rules import SOURCE_STAGES
-from psdb_server.auth.rule_table import RULES
+from psdb_server.auth.rule_table import RULES, rule_of
 from psdb_server.auth.rules import UNDECLARED
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 
@@ -18,7 +18,9 @@ TABLES = {"config server": CONFIG_COMMANDS, "member": MEMBER_COMMANDS, "router":
 
 @pytest.mark.parametrize("table", TABLES)
 def test_every_command_has_a_rule(table):
-    assert [name for name, row in TABLES[table].items() if row.run and row.rule is UNDECLARED] == []
+    assert [
+        name for name, row in TABLES[table].items() if row.run and rule_of(row) is UNDECLARED
+    ] == []
 
 
 def test_every_rule_has_a_command():

@@ -19,6 +19,7 @@ from psdb_server.arguments.fields import CHECKS, Field
 from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.auth.grants import Access
 from psdb_server.auth.resources import ANY_ACTION, ANY_RESOURCE, CLUSTER
+from psdb_server.auth.rule_table import rule_of
 from psdb_server.auth.rules import Check, Rule, namespace_of
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.nested import nested_request
@@ -124,7 +125,7 @@ def _require_privileges(request: Request[Member], check: Check) -> None:
             check.require(CLUSTER, "useUUID")
         if entry["op"] == "c":
             nested = nested_request(request, *_command_of(entry))
-            nested.command.rule.requires(nested, check)
+            rule_of(nested.command).requires(nested, check)
             continue
         found = None if "ui" not in entry else request.node.engine.catalog.by_uuid.get(_uuid(entry))
         collection = namespace_of(entry["ns"] if found is None else found.ns)
