@@ -12,7 +12,7 @@ from psdb_base.identifiers.addresses import split_address
 from psdb_base.limits import MESSAGE_INTERNAL_BYTES_MAX
 from psdb_wire.frames import MORE_TO_COME, FrameReader
 from psdb_wire.handshake import Handshake
-from psdb_world.keepalive import SILENT_SECONDS_MAX
+from psdb_world.network.keepalive import SILENT_SECONDS_MAX
 from psdb_world.ports import Network
 
 _FLAGS_OFFSET: Final = 16

@@ -24,7 +24,7 @@ announces a key (`clusterKey` in `hello`), and proceeds without one if the peer 
 
 With `--clusterAuthMode`, a member can present its certificate instead. It authenticates like any
 X.509 client, and is accepted as a member if its subject has the same organization as the server's
-(see `psdb_world.tls.Tls.is_member`):
+(see `psdb_world.network.tls.Tls.is_member`):
 
     → hello {internalClient: {…}, clusterNonce: a}
     ← {…}

@@ -49,8 +49,8 @@ from psdb_wire.states import (
 )
 from psdb_wire.traffic import Traffic
 from psdb_world.futures import shield
+from psdb_world.network.tls import peer_certificate
 from psdb_world.ports import Listener, World
-from psdb_world.tls import peer_certificate
 
 QUEUED_MESSAGES_MAX: Final = 16
 """A connection stops reading from its socket when more messages than this are queued."""

@@ -14,7 +14,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX
 from psdb_query.context import CompileContext
 from psdb_query.pipeline_compiler import compile_pipeline
-from psdb_query.stages.change_stream import (
+from psdb_query.stages.events.change_stream import (
     SPLIT,
     ChangeStreamOptions,
     ChangeStreamStage,

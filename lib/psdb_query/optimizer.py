@@ -40,17 +40,17 @@ from psdb_query.filters import tree
 from psdb_query.filters.filter import compile_filter, walk
 from psdb_query.numeric import fits_long
 from psdb_query.projection import compile_add_fields
-from psdb_query.stages.group import GroupStage
-from psdb_query.stages.lookup import LookupStage
-from psdb_query.stages.match import MatchStage, make_match
+from psdb_query.stages.grouping.group import GroupStage
+from psdb_query.stages.joins.lookup import LookupStage
+from psdb_query.stages.joins.union_with import UnionWithStage
 from psdb_query.stages.model import ModifiedPaths, Stage, StageContext
 from psdb_query.stages.pipeline import needed_paths
-from psdb_query.stages.projection import ProjectionStage
-from psdb_query.stages.set_window_fields import SetWindowFieldsStage
-from psdb_query.stages.slicing import LimitStage, SkipStage
+from psdb_query.stages.series.set_window_fields import SetWindowFieldsStage
 from psdb_query.stages.sort import SortStage
-from psdb_query.stages.union_with import UnionWithStage
-from psdb_query.stages.unwind import UnwindStage
+from psdb_query.stages.streaming.match import MatchStage, make_match
+from psdb_query.stages.streaming.projection import ProjectionStage
+from psdb_query.stages.streaming.slicing import LimitStage, SkipStage
+from psdb_query.stages.streaming.unwind import UnwindStage
 
 Rule: TypeAlias = Callable[[Any, Any, StageContext], "list[Stage] | None"]
 

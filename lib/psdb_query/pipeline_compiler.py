@@ -92,7 +92,7 @@ def compile_pipeline(
     if optimize:
         # Imported lazily: the optimizer imports many stage modules, which takes 13 ms.
         from psdb_query import optimizer
-        from psdb_query.stages import sbe
+        from psdb_query.stages.emulation import sbe
 
         stages = optimizer.optimize(stages, context)
         if place not in _CLASSIC_ENGINE_PLACES:
@@ -103,7 +103,7 @@ def compile_pipeline(
     _enable_expansion_checks(stages, depth)
     _enable_metadata(stages, elements)
     if len(stages) > 1:
-        from psdb_query.stages import field_order
+        from psdb_query.stages.emulation import field_order
 
         field_order.emulate(stages)
     if len(stages) > _SHALLOW_STAGES_MAX:  # each stage calls the previous one

@@ -27,19 +27,19 @@ from msgspec.structs import replace
 from psdb_base.documents.values import Document
 from psdb_query.context import DEFAULT_CONTEXT, Env
 from psdb_query.sorting import Sorter, compile_sort
-from psdb_query.stages import sbe
+from psdb_query.stages.emulation import sbe
 from psdb_query.stages.geo_near import GeoNearStage, RestoreDistanceStage
-from psdb_query.stages.group import GroupStage
-from psdb_query.stages.match import MatchStage
+from psdb_query.stages.grouping.group import GroupStage
 from psdb_query.stages.meta import SCORE_FIELD, asks_for, asks_for_score
 from psdb_query.stages.model import Stage, close
 from psdb_query.stages.pipeline import Pipeline, needed_paths
 from psdb_query.stages.ports import Batch
-from psdb_query.stages.projection import PARSERS as PROJECTIONS
 from psdb_query.stages.search import SearchStage
 from psdb_query.stages.search_merge import MERGE_ORDER, split_search
-from psdb_query.stages.slicing import LimitStage, SampleStage
 from psdb_query.stages.sort import SortStage
+from psdb_query.stages.streaming.match import MatchStage
+from psdb_query.stages.streaming.projection import PARSERS as PROJECTIONS
+from psdb_query.stages.streaming.slicing import LimitStage, SampleStage
 from psdb_query.stages.table import STAGES
 
 _MERGED_BATCH: Final = 256

@@ -39,7 +39,7 @@ from psdb_world.ports import World
 
 REAPER_SECONDS: Final = 30.0
 _MODES: Final = {"clusterAuthMode": "membership", "tlsMode": "mode"}
-"""The server parameters that mirror a field of `psdb_world.tls.TlsOptions`."""
+"""The server parameters that mirror a field of `psdb_world.network.tls.TlsOptions`."""
 
 
 def _security_modes(world: World) -> Document:

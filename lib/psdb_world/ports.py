@@ -18,16 +18,16 @@ from typing import TYPE_CHECKING, Protocol, TypeVar
 from bson.objectid import ObjectId
 from msgspec import Struct
 
-from psdb_world.keepalive import SILENT_SECONDS_MAX
+from psdb_world.network.keepalive import SILENT_SECONDS_MAX
 
 if TYPE_CHECKING:
     import asyncio
     from contextlib import AbstractContextManager
 
-    from psdb_world.application_clock import ApplicationClock
-    from psdb_world.faults import Faults
     from psdb_world.log import Logger
-    from psdb_world.tls import Tls
+    from psdb_world.network.tls import Tls
+    from psdb_world.testing.application_clock import ApplicationClock
+    from psdb_world.testing.faults import Faults
 
 T = TypeVar("T")
 

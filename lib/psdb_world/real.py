@@ -21,21 +21,22 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from psdb_world import keepalive, ownership
-from psdb_world.descriptors import Reserve
-from psdb_world.file_lock import FileIdentity, lock_file
+from psdb_world.files import ownership
+from psdb_world.files.descriptors import Reserve
+from psdb_world.files.file_lock import FileIdentity, lock_file
 from psdb_world.heaps import Glibc
 from psdb_world.javascript import RealScripts
-from psdb_world.liveness import RealLiveness
 from psdb_world.log import Logger
-from psdb_world.log_writer import RealLog
+from psdb_world.logs.log_writer import RealLog
+from psdb_world.network import keepalive
+from psdb_world.network.tls_listener import TlsListener
 from psdb_world.platforms import system
 from psdb_world.ports import Disk, DiskFile, Listener, Network, Random, ScriptHost, World
-from psdb_world.tls_listener import TlsListener
+from psdb_world.supervision.liveness import RealLiveness
 from psdb_world.worker import FAST_STREAK_MIN, Worker
 
 if TYPE_CHECKING:
-    from psdb_world.tls import Tls
+    from psdb_world.network.tls import Tls
 
 __all__ = ["RealClock", "RealDisk", "RealLog", "RealNetwork", "real_world"]
 

@@ -9,7 +9,7 @@ from typing import Any, Final
 from psdb.cli.mongodb_options import BY_FLAG
 from psdb.cli.passwords import KEY_PASSWORDS, REDACTED
 from psdb_base.documents.values import Document
-from psdb_world.tls import MEMBERSHIP, MODES, PROTOCOLS, TlsOptions
+from psdb_world.network.tls import MEMBERSHIP, MODES, PROTOCOLS, TlsOptions
 
 _VALUE_FLAGS: Final = {
     "tlsCertificateKeyFile": "server certificate and private key (PEM)",

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import BinaryIO, Final, TypeAlias
 
-from psdb.dashboard import browse, charting, collection_info, editing, files, query_help, schema
 from psdb.dashboard.admin import (
     accounts,
     bulk,
@@ -13,6 +12,15 @@ from psdb.dashboard.admin import (
     gridfs_files,
     namespaces,
     search_indexes,
+)
+from psdb.dashboard.data import (
+    browse,
+    charting,
+    collection_info,
+    editing,
+    files,
+    query_help,
+    schema,
 )
 from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.sessions import Session

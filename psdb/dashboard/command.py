@@ -14,9 +14,9 @@ from psdb.cli.messages import print_error, print_line
 from psdb.dashboard.sessions import Sessions
 from psdb.dashboard.web import WebServer
 from psdb.tools.connecting import arguments
-from psdb_world import lifeline
 from psdb_world.platforms import system
 from psdb_world.real import real_world
+from psdb_world.supervision import lifeline
 
 DEFAULT_PORT: Final = 8081
 _PORTS_TRIED: Final = 20

@@ -18,9 +18,9 @@ from pymongo import MongoClient
 from pymongo.errors import OperationFailure, PyMongoError
 
 from psdb.cli.messages import error_summary
-from psdb.dashboard.cluster_monitor import ClusterMonitor
 from psdb.dashboard.errors import BadRequestError, LoginRequiredError
-from psdb.dashboard.operation_rows import APP_NAME
+from psdb.dashboard.monitoring.cluster_monitor import ClusterMonitor
+from psdb.dashboard.monitoring.operation_rows import APP_NAME
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code
 

@@ -17,8 +17,8 @@ from bson.errors import BSONError
 from pymongo.errors import ConnectionFailure, PyMongoError, WriteError
 
 from psdb.cli.messages import error_summary
-from psdb.dashboard import files
 from psdb.dashboard.api import CALLS, DOWNLOADS, EDIT_CALLS, UPLOADS
+from psdb.dashboard.data import files
 from psdb.dashboard.errors import BadRequestError, LoginRequiredError, ReadOnlyError
 from psdb.dashboard.origins import OriginPolicy
 from psdb.dashboard.sessions import Session, Sessions

@@ -10,8 +10,8 @@ from pathlib import Path
 from psdb.cli.exit_codes import EXIT_FAILED
 from psdb.embedded.directory import ALREADY_SERVED, ENDPOINT, LOCK
 from psdb.launch.imports import importing_server
-from psdb_world import ownership
-from psdb_world.file_lock import FileIdentity, lock_file
+from psdb_world.files import ownership
+from psdb_world.files.file_lock import FileIdentity, lock_file
 
 
 def main(directory: Path, *, temporary: bool) -> int:

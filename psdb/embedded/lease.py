@@ -29,8 +29,8 @@ from psdb.embedded.directory import (
 )
 from psdb.launch.activity import INTERVAL_SECONDS, Patience
 from psdb.launch.environment import server_environment
-from psdb_world.detached import start_detached
-from psdb_world.file_lock import is_locked
+from psdb_world.files.file_lock import is_locked
+from psdb_world.supervision.detached import start_detached
 
 if TYPE_CHECKING:
     from _typeshed import StrPath

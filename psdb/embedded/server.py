@@ -20,7 +20,7 @@ from psdb_server.auth.accounts import Name
 from psdb_server.auth.ephemeral import WithEphemeralUser
 from psdb_server.node import Node
 from psdb_store.files.durable import replace_file
-from psdb_world.file_lock import FileIdentity
+from psdb_world.files.file_lock import FileIdentity
 from psdb_world.real import RealDisk
 
 _SECRET_BYTES: Final = 32

@@ -18,8 +18,8 @@ from psdb.cli.messages import print_error, print_line
 from psdb.launch.activity import INTERVAL_SECONDS, Patience
 from psdb.launch.data_directory import member_names
 from psdb_store.files.inventory import LOCK_NAME
-from psdb_world import ownership
-from psdb_world.file_lock import is_locked
+from psdb_world.files import ownership
+from psdb_world.files.file_lock import is_locked
 
 START_SECONDS_MAX: Final = 120.0
 """How long `--fork` waits for a server whose log shows no progress."""

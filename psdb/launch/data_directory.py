@@ -24,8 +24,8 @@ from psdb.launch.key_file import is_key
 from psdb_store.errors import StorageDamagedError, in_use
 from psdb_store.files import inventory
 from psdb_store.files.inventory import Inventory
-from psdb_world.file_lock import share_lock
-from psdb_world.read_only_disk import ReadOnlyDisk
+from psdb_world.files.file_lock import share_lock
+from psdb_world.files.read_only_disk import ReadOnlyDisk
 
 Kind: TypeAlias = Literal["server", "one process", "processes"]
 

@@ -34,17 +34,19 @@ from psdb_store.options import StoreOptions
 from psdb_wire.channel import LocalChannel
 from psdb_wire.rate_limit import RateLimiter
 from psdb_wire.server import Server
-from psdb_world import collector, descriptors, heaps, lifeline, ownership
-from psdb_world.application_clock import ApplicationClock
-from psdb_world.faults import with_faults
-from psdb_world.liveness import RealLiveness
+from psdb_world import collector, heaps
+from psdb_world.files import descriptors, ownership
 from psdb_world.log import Logger
-from psdb_world.log_writer import Output, RealLog
+from psdb_world.logs.log_writer import Output, RealLog
+from psdb_world.network.tls import Tls, TlsError
 from psdb_world.platforms import system
 from psdb_world.ports import Disk, World
 from psdb_world.real import FILES, RealClock, RealDisk, has_glibc, real_world
-from psdb_world.stalls import RealStallMonitor
-from psdb_world.tls import Tls, TlsError
+from psdb_world.supervision import lifeline
+from psdb_world.supervision.liveness import RealLiveness
+from psdb_world.supervision.stalls import RealStallMonitor
+from psdb_world.testing.application_clock import ApplicationClock
+from psdb_world.testing.faults import with_faults
 
 _CACHE_BYTES_MIN: Final = 256 * 2**20
 _TRIM_SECONDS: Final = 2.0

@@ -31,10 +31,10 @@ from psdb.launch.layout import HOST, Layout, Process
 from psdb.launch.shape import Shape
 from psdb_base.errors import MongoError
 from psdb_wire.handshake import member_handshake
-from psdb_world import ownership
+from psdb_world.files import ownership
+from psdb_world.network.tls import Tls, TlsError
 from psdb_world.platforms import system
 from psdb_world.real import RealDisk, real_world
-from psdb_world.tls import Tls, TlsError
 
 READY_SECONDS_MAX: Final = 60.0
 STOP_SECONDS_MAX: Final = 20.0

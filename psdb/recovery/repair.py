@@ -30,7 +30,7 @@ from psdb_store.files.durable import make_durable_dirs, replace_file
 from psdb_store.files.inventory import LOCK_NAME
 from psdb_store.log import history
 from psdb_store.repair.rebuild import KEPT, rebuild
-from psdb_world import ownership
+from psdb_world.files import ownership
 from psdb_world.ports import World
 from psdb_world.real import RealDisk, real_world
 

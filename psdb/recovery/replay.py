@@ -23,7 +23,7 @@ from psdb_store.log import history
 from psdb_store.log.entry import LogEntry
 from psdb_store.log.history import entry_times, position_at
 from psdb_store.log.segments import Position
-from psdb_world.file_lock import is_locked
+from psdb_world.files.file_lock import is_locked
 from psdb_world.real import RealClock
 
 _COORDINATORS: Final = b'"ns":"config.ddlCoordinators"'

@@ -21,8 +21,8 @@ from psdb_store.files import manifest as manifests
 from psdb_store.files.inventory import JOURNAL, RESTORING, Inventory
 from psdb_store.log.hard_state import HardState
 from psdb_store.options import StoreOptions
-from psdb_world import ownership
-from psdb_world.file_lock import lock_file
+from psdb_world.files import ownership
+from psdb_world.files.file_lock import lock_file
 from psdb_world.real import RealDisk, real_world
 
 

@@ -26,8 +26,8 @@ from psdb_base.errors import MongoError
 from psdb_base.identifiers.addresses import split_address
 from psdb_wire.handshake import client_handshake
 from psdb_wire.pool import ConnectionPool
-from psdb_world.application_clock import ApplicationClock
 from psdb_world.real import RealClock, real_world
+from psdb_world.testing.application_clock import ApplicationClock
 
 T = TypeVar("T")
 START_SECONDS_MAX: Final = 60.0

@@ -24,9 +24,9 @@ from psdb.testserver.faults import FaultInjector
 from psdb.testserver.ports import Ports
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_world import lifeline
 from psdb_world.futures import shield
 from psdb_world.platforms import system
+from psdb_world.supervision import lifeline
 
 _PARENT_SECONDS: Final = 0.5
 

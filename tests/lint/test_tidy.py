@@ -19,28 +19,28 @@ PRAGMA = re.compile(r"  # (type: ignore|noqa).*")
 # The banned calls, and the modules that may use them.
 REAL_WORLD = {
     "lib/psdb_world/platforms/loopback.py",
-    "lib/psdb_world/application_clock.py",
-    "lib/psdb_world/descriptors.py",
-    "lib/psdb_world/faults.py",
-    "lib/psdb_world/file_lock.py",
+    "lib/psdb_world/testing/application_clock.py",
+    "lib/psdb_world/files/descriptors.py",
+    "lib/psdb_world/testing/faults.py",
+    "lib/psdb_world/files/file_lock.py",
     "lib/psdb_world/heaps.py",
-    "lib/psdb_world/keepalive.py",
-    "lib/psdb_world/lifeline.py",
-    "lib/psdb_world/liveness.py",
-    "lib/psdb_world/log_writer.py",
+    "lib/psdb_world/network/keepalive.py",
+    "lib/psdb_world/supervision/lifeline.py",
+    "lib/psdb_world/supervision/liveness.py",
+    "lib/psdb_world/logs/log_writer.py",
     "lib/psdb_world/platforms/posix.py",
     "lib/psdb_world/platforms/windows.py",
-    "lib/psdb_world/ownership.py",
-    "lib/psdb_world/read_only_disk.py",
+    "lib/psdb_world/files/ownership.py",
+    "lib/psdb_world/files/read_only_disk.py",
     "lib/psdb_world/real.py",
-    "lib/psdb_world/stalls.py",
-    "lib/psdb_world/standby.py",
+    "lib/psdb_world/supervision/stalls.py",
+    "lib/psdb_world/supervision/standby.py",
     "lib/psdb_world/standby_worker/__main__.py",
-    "lib/psdb_world/tls_listener.py",
+    "lib/psdb_world/network/tls_listener.py",
     "lib/psdb_world/worker.py",
 }
 PROCESS = {
-    "lib/psdb_world/detached.py",
+    "lib/psdb_world/supervision/detached.py",
     "psdb/launch/environment.py",
     "lib/psdb_server/diagnostics/host_info.py",
     "lib/psdb_server/diagnostics/process_info.py",
@@ -70,7 +70,7 @@ EMBEDDED = {f"psdb/embedded/{name}.py" for name in ("__main__", "lease", "leases
 """They manage a server process for an application, outside the database itself."""
 DASHBOARD = {
     f"psdb/dashboard/{name}.py"
-    for name in ("command", "server_monitor", "sessions", "cluster_monitor")
+    for name in ("command", "monitoring/server_monitor", "sessions", "monitoring/cluster_monitor")
 }
 """The dashboard is not a database server: its own threads poll the cluster in real time."""
 SYNC = {
@@ -116,10 +116,10 @@ BANNED_CALLS = {
     "time.sleep": CLIENTS
     | SCRIPTS
     | {  # on separate threads
-        "lib/psdb_world/descriptors.py",
-        "lib/psdb_world/faults.py",
-        "lib/psdb_world/lifeline.py",
-        "lib/psdb_world/log_writer.py",
+        "lib/psdb_world/files/descriptors.py",
+        "lib/psdb_world/testing/faults.py",
+        "lib/psdb_world/supervision/lifeline.py",
+        "lib/psdb_world/logs/log_writer.py",
         "lib/psdb_world/platforms/windows.py",
     },
     "time.time": REAL_WORLD | SYNC,
@@ -148,7 +148,7 @@ BANNED_IMPORTS = {
     | {"lib/psdb_world/platforms/windows.py"}
     | TESTS
     | EMBEDDED
-    | {"lib/psdb_world/javascript.py", "lib/psdb_world/standby.py"},
+    | {"lib/psdb_world/javascript.py", "lib/psdb_world/supervision/standby.py"},
     "tempfile": TESTS
     | EMBEDDED
     | {"psdb/dashboard/web.py", "lib/psdb_world/platforms/windows.py"}

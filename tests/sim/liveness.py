@@ -7,7 +7,7 @@ import asyncio
 from psdb_base.errors import MongoError
 from psdb_wire.client_connection import ClientConnection, open_connection
 from psdb_wire.handshake import Handshake
-from psdb_world.liveness import STALL_SECONDS_MAX
+from psdb_world.supervision.liveness import STALL_SECONDS_MAX
 from sim.loop import OWNER, Owner, SimLoop
 from sim.network import SimNetwork
 

@@ -18,7 +18,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from psdb_world.keepalive import SILENT_SECONDS_MAX
+from psdb_world.network.keepalive import SILENT_SECONDS_MAX
 from sim.loop import OWNER, WORLD_OUTSIDE, Owner, SimLoop
 
 HIGH_WATER_BYTES = 64 * 1024

@@ -14,7 +14,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_query.dates import calendar
 from psdb_query.dates.timezones import Zone
 from psdb_query.dates.zone_names import ParsedZone
-from psdb_query.expressions.date_values import within_range
+from psdb_query.expressions.dates.date_values import within_range
 
 ParseError = tuple[int, str, str]
 """The position, the message, and the character at that position."""

@@ -17,7 +17,6 @@ from psdb_query.geo.parse import parse_near
 from psdb_query.geo.regions import NearPoint
 from psdb_query.numeric import is_number, to_double
 from psdb_query.sizes import sizes_of
-from psdb_query.stages.match import MatchStage, match_stage
 from psdb_query.stages.meta import MetaBatch
 from psdb_query.stages.model import (
     EVERYTHING,
@@ -28,9 +27,10 @@ from psdb_query.stages.model import (
     modified_by_setting,
 )
 from psdb_query.stages.ports import Batch
-from psdb_query.stages.projection import PARSERS as PROJECTIONS
 from psdb_query.stages.spilling import ExternalSort, Record
-from psdb_query.stages.unwind import set_at
+from psdb_query.stages.streaming.match import MatchStage, match_stage
+from psdb_query.stages.streaming.projection import PARSERS as PROJECTIONS
+from psdb_query.stages.streaming.unwind import set_at
 
 _DISTANCE: Final = "__psdbDistance"
 _OPTIONS: Final = (

@@ -121,7 +121,7 @@ class Stage:
         sets_metadata: Whether a `$sort` or `$sample` records its key for `$meta`. That is costly,
             so the compiler enables it only if the pipeline reads the key.
         placeholders: The top-level fields that it sets to a value instead of removing them,
-            because a later stage sets them again; see `psdb_query.stages.field_order`.
+            because a later stage sets them again; see `psdb_query.stages.emulation.field_order`.
         binds_variables: Whether it may define variables for the later stages. Such a stage comes
             first, and implements `begin` instead of `run`.
     """

@@ -14,7 +14,7 @@ from psdb_query.context import Env
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import split_path
 from psdb_query.stages.foreign import output_namespace
-from psdb_query.stages.lookup import compile_let
+from psdb_query.stages.joins.lookup import compile_let
 from psdb_query.stages.model import EVERYTHING, Run, Stage, StageContext
 from psdb_query.stages.output_targets import MergeTarget, OutTarget
 from psdb_query.stages.ports import Batch, MergePorts

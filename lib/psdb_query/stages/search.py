@@ -29,8 +29,7 @@ from psdb_query.search.model import (
 )
 from psdb_query.search.options import Options
 from psdb_query.search.synonyms import uses_synonyms
-from psdb_query.stages.lookup_plans import references_variable
-from psdb_query.stages.match import match_stage
+from psdb_query.stages.joins.lookup_plans import references_variable
 from psdb_query.stages.meta import SEARCH_META, MetaBatch, check_score_details, wanted_meta
 from psdb_query.stages.model import (
     REPLACED,
@@ -42,9 +41,10 @@ from psdb_query.stages.model import (
     rechunk,
 )
 from psdb_query.stages.ports import Batch
-from psdb_query.stages.slicing import LimitStage
 from psdb_query.stages.sources import ServerStage
 from psdb_query.stages.specs import read_object
+from psdb_query.stages.streaming.match import match_stage
+from psdb_query.stages.streaming.slicing import LimitStage
 
 T = TypeVar("T")
 

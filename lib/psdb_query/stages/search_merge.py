@@ -16,7 +16,7 @@ from psdb_query.stages.meta import SEARCH_META, MetaBatch
 from psdb_query.stages.model import EVERYTHING, Run, Stage, empty, rechunk
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.search import PARTIAL, SearchStage
-from psdb_query.stages.slicing import LimitStage
+from psdb_query.stages.streaming.slicing import LimitStage
 
 MERGE_ORDER: Final[Document] = {"key": 1}
 

@@ -126,7 +126,7 @@ def _replacing(spec: Any, subject: str, ctx: CompileContext) -> Stage:
 
 
 def _fill(spec: Any, ctx: CompileContext) -> Projection:
-    from psdb_query.stages.fill import parse_spec
+    from psdb_query.stages.series.fill import parse_spec
 
     windows, values = parse_spec(spec)
     if windows:

@@ -15,10 +15,10 @@ from psdb_query import numeric
 from psdb_query.context import CompileContext
 from psdb_query.dates.timezones import find_zone
 from psdb_query.describe import text_of, type_name
-from psdb_query.expressions import date_arithmetic
 from psdb_query.expressions.core import compile_expression
+from psdb_query.expressions.dates import date_arithmetic
 from psdb_query.sorting import Sorter
-from psdb_query.stages.time_units import check_unit
+from psdb_query.stages.series.time_units import check_unit
 
 UNBOUNDED: Final = "unbounded"
 CURRENT: Final = "current"

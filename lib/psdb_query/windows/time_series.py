@@ -16,7 +16,7 @@ from psdb_query import numeric
 from psdb_query.accumulators.core import values_of
 from psdb_query.describe import text_of, type_name
 from psdb_query.expressions.core import Expr, compile_expression, is_nullish
-from psdb_query.stages.time_units import MILLISECONDS, check_unit
+from psdb_query.stages.series.time_units import MILLISECONDS, check_unit
 from psdb_query.windows.bounds import parse_error
 from psdb_query.windows.core import Partition, WindowContext, WindowFunction
 from psdb_query.windows.sliding import SumWindow, WindowState, slide

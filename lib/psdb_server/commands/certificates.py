@@ -13,7 +13,7 @@ from psdb_server.auth.accounts import EXTERNAL, Name
 from psdb_server.auth.login import log_failure, log_in
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_wire.states import PeerKind
-from psdb_world.tls import TlsError
+from psdb_world.network.tls import TlsError
 
 MECHANISM: Final = "MONGODB-X509"
 

@@ -6,9 +6,9 @@ from typing import Any
 
 from pymongo.errors import OperationFailure
 
-from psdb.dashboard.document_text import format_value
+from psdb.dashboard.data.document_text import format_value
+from psdb.dashboard.data.queries import database_of, exact, parse_field, required_text
 from psdb.dashboard.errors import BadRequestError
-from psdb.dashboard.queries import database_of, exact, parse_field, required_text
 from psdb.dashboard.sessions import Session
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code

@@ -8,9 +8,9 @@ from typing import Any, Final
 from bson.timestamp import Timestamp
 from pymongo.errors import WriteError
 
-from psdb.dashboard.display import display_text
+from psdb.dashboard.data.display import display_text
+from psdb.dashboard.data.queries import Query, collection_of, exact, parse_field
 from psdb.dashboard.errors import BadRequestError
-from psdb.dashboard.queries import Query, collection_of, exact, parse_field
 from psdb.dashboard.sessions import Session
 from psdb.tools.transfer.importing.rejections import describe_rejection
 from psdb.tools.transfer.raw_documents import encode_document

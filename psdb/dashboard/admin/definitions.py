@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from psdb.dashboard.admin.namespaces import create
-from psdb.dashboard.collection_info import list_collections
-from psdb.dashboard.document_text import format_value
+from psdb.dashboard.data.collection_info import list_collections
+from psdb.dashboard.data.document_text import format_value
+from psdb.dashboard.data.queries import collection_of, exact, parse_field, required_text
 from psdb.dashboard.errors import BadRequestError
-from psdb.dashboard.queries import collection_of, exact, parse_field, required_text
 from psdb.dashboard.sessions import Session
 from psdb_base.documents.values import Document
 

@@ -11,10 +11,10 @@ from gridfs import GridFSBucket
 from gridfs.errors import CorruptGridFile, NoFile
 from pymongo.errors import PyMongoError
 
-from psdb.dashboard.document_text import format_value
-from psdb.dashboard.editing import document_key, id_of
+from psdb.dashboard.data.document_text import format_value
+from psdb.dashboard.data.editing import document_key, id_of
+from psdb.dashboard.data.queries import Query, database_of, required_text
 from psdb.dashboard.errors import BadRequestError
-from psdb.dashboard.queries import Query, database_of, required_text
 from psdb.dashboard.sessions import Session
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec

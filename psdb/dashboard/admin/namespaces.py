@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from psdb.dashboard.collection_info import list_collections, statistics
+from psdb.dashboard.data.collection_info import list_collections, statistics
+from psdb.dashboard.data.queries import collection_of, database_of, parse_field, required_text
 from psdb.dashboard.errors import BadRequestError
-from psdb.dashboard.queries import collection_of, database_of, parse_field, required_text
 from psdb.dashboard.sessions import Session
 from psdb_base.documents.values import Document
 

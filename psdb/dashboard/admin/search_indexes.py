@@ -5,9 +5,9 @@ from __future__ import annotations
 from pymongo.errors import OperationFailure
 
 from psdb.cli.messages import error_summary
-from psdb.dashboard.document_text import format_value
+from psdb.dashboard.data.document_text import format_value
+from psdb.dashboard.data.queries import QUERY_MS, collection_of, exact, parse_field, required_text
 from psdb.dashboard.errors import BadRequestError
-from psdb.dashboard.queries import QUERY_MS, collection_of, exact, parse_field, required_text
 from psdb.dashboard.sessions import Session
 from psdb_base.documents.values import Document
 

@@ -20,7 +20,7 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.identifiers import resume_tokens
 from psdb_base.scheduling.pausing import paced, pausable
-from psdb_query.stages.change_stream import ChangeStreamOptions
+from psdb_query.stages.events.change_stream import ChangeStreamOptions
 from psdb_server.arguments.namespaces import BUCKETS
 from psdb_shardsvr.change_streams import updates
 from psdb_shardsvr.replication.oplog.catalog_entries import state_before

@@ -5,7 +5,7 @@ from __future__ import annotations
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_query.event_pipeline import with_full_document
-from psdb_query.stages.change_stream import ChangeStreamOptions
+from psdb_query.stages.events.change_stream import ChangeStreamOptions
 from psdb_shardsvr.change_streams.events import Change
 
 

@@ -14,7 +14,7 @@ from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import Env
 from psdb_query.event_pipeline import EventPipeline, check_size, with_full_document
-from psdb_query.stages.change_stream import ChangeStreamOptions
+from psdb_query.stages.events.change_stream import ChangeStreamOptions
 from psdb_query.stages.model import Run
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog import compatibility

@@ -9,9 +9,9 @@ from msgspec import Struct
 from psdb_base.errors import Code, MongoError
 from psdb_query.context import Env
 from psdb_query.filters import Filter, tree
-from psdb_query.stages.match import MatchStage
 from psdb_query.stages.pipeline import Pipeline
-from psdb_query.stages.slicing import LimitStage
+from psdb_query.stages.streaming.match import MatchStage
+from psdb_query.stages.streaming.slicing import LimitStage
 from psdb_shardsvr.planning.indexes import ready_indexes
 from psdb_store.records.collection import Collection
 

@@ -10,8 +10,8 @@ from psdb_base.encoding import bson_codec
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import CompileContext
 from psdb_query.pipeline_compiler import compile_pipeline
-from psdb_query.stages.match import MatchStage, make_match
 from psdb_query.stages.pipeline import Pipeline
+from psdb_query.stages.streaming.match import MatchStage, make_match
 from psdb_server.optimizations import Optimizations
 from psdb_shardsvr.planning.lookups import filter_shape, has_only_constants
 

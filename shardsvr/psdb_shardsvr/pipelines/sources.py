@@ -10,7 +10,7 @@ from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query.context import DEFAULT_CONTEXT, Env
 from psdb_query.filters import Filter
 from psdb_query.projection import Projection, compile_projection
-from psdb_query.stages.group import GroupStage
+from psdb_query.stages.grouping.group import GroupStage
 from psdb_query.stages.pipeline import Pipeline, needed_paths
 from psdb_shardsvr.planning import Plan, Query, plan_query
 from psdb_shardsvr.planning.nodes import DistinctScan, Node

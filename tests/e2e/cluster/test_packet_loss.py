@@ -15,7 +15,7 @@ from e2e.cluster.namespaces import Network, why_not
 from psdb_base.errors import Code, MongoError
 from psdb_wire.handshake import client_handshake
 from psdb_wire.pool import ConnectionPool
-from psdb_world.keepalive import SILENT_SECONDS_MAX
+from psdb_world.network.keepalive import SILENT_SECONDS_MAX
 from psdb_world.real import RealNetwork
 
 SERVER = {

@@ -13,7 +13,7 @@ from pymongo.database import Database
 from e2e.dashboard.dashboards import Dashboard
 from e2e.dashboard.pages import Page
 from psdb.dashboard.api import DOWNLOADS, EDIT_CALLS, UPLOADS
-from psdb.dashboard.files import UPLOAD_BYTES_MAX
+from psdb.dashboard.data.files import UPLOAD_BYTES_MAX
 from support.servers import Server
 
 WHERE = {"db": "work", "collection": "c"}

@@ -12,7 +12,7 @@ from pymongo.database import Database
 
 from e2e.dashboard.dashboards import Dashboard
 from e2e.dashboard.pages import MARKUP, Page
-from psdb.dashboard.display import DOCUMENT_BYTES, display_text
+from psdb.dashboard.data.display import DOCUMENT_BYTES, display_text
 
 WHERE = {"db": "work", "collection": "c"}
 

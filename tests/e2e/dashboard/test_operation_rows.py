@@ -4,7 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from psdb.dashboard.operation_rows import is_user_operation, slow_row, without_router_copies
+from psdb.dashboard.monitoring.operation_rows import (
+    is_user_operation,
+    slow_row,
+    without_router_copies,
+)
 
 
 def row(second: float, **attr: Any) -> dict[str, Any]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from typing import Any
 
-from psdb.dashboard.timeline import ServerHistory
+from psdb.dashboard.monitoring.timeline import ServerHistory
 
 
 def status(pid: int, seconds: int, uptime: int) -> dict[str, Any]:

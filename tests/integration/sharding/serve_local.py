@@ -10,7 +10,7 @@ import sys
 
 from psdb.launch.cluster import LocalCluster
 from psdb_wire.server import Server
-from psdb_world.log_writer import Output, RealLog
+from psdb_world.logs.log_writer import Output, RealLog
 from psdb_world.real import RealClock, real_world
 
 

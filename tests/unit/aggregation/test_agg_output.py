@@ -13,11 +13,11 @@ from psdb_base.errors import MongoError
 from psdb_query.context import CompileContext, make_env
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.pipeline_split import split_pipeline
+from psdb_query.stages.events.split_event import SplitLargeEventStage
 from psdb_query.stages.meta import MetaBatch
 from psdb_query.stages.model import Run
 from psdb_query.stages.output_targets import MergeStatement, MergeTarget
 from psdb_query.stages.pipeline import Pipeline
-from psdb_query.stages.split_event import SplitLargeEventStage
 from psdb_query.stages.transactions import check_in_transaction
 from support.agg_kit import (
     Case,

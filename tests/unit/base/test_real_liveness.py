@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
-from psdb_world import liveness
-from psdb_world.liveness import RealLiveness
+from psdb_world.supervision import liveness
+from psdb_world.supervision.liveness import RealLiveness
 
 WAIT_SECONDS_MAX = 20.0
 

@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform != "linux", reas
 WAIT_SECONDS_MAX = 30.0
 SERVER = """
 import itertools, ssl, sys, time, types
-from psdb_world import liveness, standby
+from psdb_world.supervision import liveness, standby
 
 refill, refills = standby.Supply.refill, []
 standby.Supply.refill = lambda supply: (refill(supply), refills.append(1))[0]

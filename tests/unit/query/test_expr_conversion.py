@@ -18,7 +18,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from psdb_base.documents.values import UNDEFINED, DBPointer, Symbol
-from psdb_query.expressions.conversion import OPERATORS, TYPE_CODES
+from psdb_query.expressions.conversions.conversion import OPERATORS, TYPE_CODES
 from support.strategies import bson_values
 from unit.query.expression_cases import (
     DEC,

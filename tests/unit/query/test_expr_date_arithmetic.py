@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from psdb_query.dates.timezones import find_zone
-from psdb_query.expressions.date_arithmetic import add, difference, truncate
+from psdb_query.expressions.dates.date_arithmetic import add, difference, truncate
 from unit.query.expression_cases import DEC, Case, Fails, L, check, day, result_or_code, table
 
 NEW_YORK = "America/New_York"

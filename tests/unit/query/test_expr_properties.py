@@ -38,7 +38,7 @@ NAMES = sorted(
     for name, family in OPERATORS.items()
     if family is not None and _is_there(family) and name not in {"$rand", "$function"}
 )
-OWN_NAMES = sorted(name for name in NAMES if OPERATORS[name] in MINE)
+OWN_NAMES = sorted(name for name in NAMES if OPERATORS[name].rpartition(".")[2] in MINE)
 WORDS = [
     "as", "branches", "case", "chars", "cond", "default", "else", "find", "if", "in", "input",
     "method", "options", "p", "regex", "replacement", "then", "vars", "x",

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import pytest
 
 from psdb_world.ports import Stall
-from psdb_world.stalls import TICK_SECONDS, RealStallMonitor
+from psdb_world.supervision.stalls import TICK_SECONDS, RealStallMonitor
 
 Ticks = list[tuple[str, float]]
 

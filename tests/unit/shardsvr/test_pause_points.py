@@ -19,7 +19,7 @@ from psdb_base.limits import PIPELINE_STAGES_MAX
 from psdb_base.scheduling import paced_sort, pausing
 from psdb_base.scheduling.pausing import LargeDocuments
 from psdb_query.expressions import core
-from psdb_query.stages import lookup_plans
+from psdb_query.stages.joins import lookup_plans
 from psdb_shardsvr.planning.access_paths import text
 from psdb_shardsvr.planning.stages import column_scan
 from support.slices import sample

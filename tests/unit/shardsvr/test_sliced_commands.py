@@ -10,7 +10,7 @@ import pytest
 from psdb_base.encoding import bson_codec
 from psdb_base.scheduling import paced_sort, pausing
 from psdb_base.scheduling.pausing import LARGE_BYTES
-from psdb_query.stages.group import GroupTable
+from psdb_query.stages.grouping.group import GroupTable
 from psdb_router.commands.routed import bulk_write
 from psdb_router.writes import sharded_writes
 from psdb_server.sessions import cursors

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from psdb_world.descriptors import (
+from psdb_world.files.descriptors import (
     SPARE_DESCRIPTORS,
     Reserve,
     client_limit,

@@ -9,7 +9,7 @@ import pytest
 
 PROGRAM = """
 import asyncio, sys, time
-from psdb_world import lifeline
+from psdb_world.supervision import lifeline
 
 async def main():
     stopped = asyncio.Event()

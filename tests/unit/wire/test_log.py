@@ -13,9 +13,9 @@ from bson import ObjectId, Timestamp
 from hypothesis import given
 from hypothesis import strategies as st
 
-from psdb_world import log_writer
-from psdb_world.log_format import LINES_KEPT, STRING_BYTES_MAX
-from psdb_world.log_writer import Output, RealLog
+from psdb_world.logs import log_writer
+from psdb_world.logs.log_format import LINES_KEPT, STRING_BYTES_MAX
+from psdb_world.logs.log_writer import Output, RealLog
 from support.waiting import wait_until
 
 

@@ -9,7 +9,7 @@ from psdb_base.documents.values import Document
 from psdb_query.columnar.column import batch_of
 from psdb_query.columnar.pipeline import ColumnPipeline
 from psdb_query.columnar.stages.model import Batches, ColumnStage
-from psdb_query.stages.facet import FacetStage
+from psdb_query.stages.grouping.facet import FacetStage
 from psdb_query.stages.model import Run, Stage
 
 

@@ -20,8 +20,8 @@ from psdb_query.columnar.ordering import sort_keys
 from psdb_query.columnar.segments import factorize
 from psdb_query.columnar.stages.model import Batches, ColumnStage, Needs, materialized, stream_of
 from psdb_query.context import SCRIPT
-from psdb_query.stages.bucket import BucketKey
-from psdb_query.stages.group import GroupStage, GroupTable
+from psdb_query.stages.grouping.bucket import BucketKey
+from psdb_query.stages.grouping.group import GroupStage, GroupTable
 from psdb_query.stages.model import Run, close
 from psdb_query.stages.ports import Batch
 

@@ -10,8 +10,8 @@ from psdb_query.columnar.column import ELEMENTS_MAX, Column, batch_of
 from psdb_query.columnar.nested import arrays, distinct_rows, pruned, with_fields
 from psdb_query.columnar.stages.model import Batches, ColumnStage, Needs, materialized, stream_of
 from psdb_query.columnar.stages.unwind import Unwind
-from psdb_query.stages.lookup import LookupStage
-from psdb_query.stages.lookup_plans import Join, plan_join
+from psdb_query.stages.joins.lookup import LookupStage
+from psdb_query.stages.joins.lookup_plans import Join, plan_join
 from psdb_query.stages.model import Run
 from psdb_query.stages.ports import Batch
 

@@ -14,7 +14,7 @@ from psdb_query.columnar.stages.model import ColumnTransform
 from psdb_query.context import Env
 from psdb_query.projections import tree
 from psdb_query.projections.execute import has_computed
-from psdb_query.stages.projection import ProjectionStage, ReplaceRootStage
+from psdb_query.stages.streaming.projection import ProjectionStage, ReplaceRootStage
 
 
 class Project(ColumnTransform[ProjectionStage]):

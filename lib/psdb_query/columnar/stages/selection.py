@@ -22,10 +22,10 @@ from psdb_query.columnar.stages.model import (
 )
 from psdb_query.context import Env
 from psdb_query.filters import Filter
-from psdb_query.stages.match import MatchStage
 from psdb_query.stages.model import Run, Stage
 from psdb_query.stages.ports import Batch
-from psdb_query.stages.slicing import LimitStage, SampleStage, SkipStage
+from psdb_query.stages.streaming.match import MatchStage
+from psdb_query.stages.streaming.slicing import LimitStage, SampleStage, SkipStage
 
 
 class Match(ColumnTransform[MatchStage]):

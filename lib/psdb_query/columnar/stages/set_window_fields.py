@@ -22,7 +22,7 @@ from psdb_query.context import Env
 from psdb_query.expressions.core import Expr, compile_expression, constant
 from psdb_query.numeric import as_int32
 from psdb_query.stages.model import Run, Stage
-from psdb_query.stages.set_window_fields import SetWindowFieldsStage
+from psdb_query.stages.series.set_window_fields import SetWindowFieldsStage
 from psdb_query.windows.bounds import WHOLE_PARTITION, Bounds, parse_bounds
 from psdb_query.windows.table import VECTORIZED
 

@@ -14,7 +14,7 @@ from psdb_query.columnar.segments import bounded_slices, owners_of, ranges
 from psdb_query.columnar.stages.model import BATCH_ROWS_MAX, ColumnTransform
 from psdb_query.context import Env
 from psdb_query.expressions.core import PATH_PARTS_MAX
-from psdb_query.stages.unwind import UnwindStage
+from psdb_query.stages.streaming.unwind import UnwindStage
 
 
 class Unwind(ColumnTransform[UnwindStage]):

@@ -13,7 +13,12 @@ from bson.binary import Binary
 from bson.int64 import Int64
 
 from psdb_base.numpy_import import np
-from psdb_query.expressions.binary_vectors import FLOAT32, INT8, PACKED_BIT, VECTOR_SUBTYPE
+from psdb_query.expressions.conversions.binary_vectors import (
+    FLOAT32,
+    INT8,
+    PACKED_BIT,
+    VECTOR_SUBTYPE,
+)
 from psdb_query.search.arrays import Array
 from psdb_query.search.projection import ARRAY, BINARY
 

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.search.synonyms import uses_synonyms
-from psdb_query.stages.change_stream import is_change_stream
+from psdb_query.stages.events.change_stream import is_change_stream
 from psdb_query.stages.namespaces import foreign_names
 from psdb_query.stages.transactions import check_in_transaction
 from psdb_router.catalog.chunk_map import ChunkMap

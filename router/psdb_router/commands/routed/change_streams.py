@@ -12,7 +12,7 @@ from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError, without_traceback
 from psdb_base.identifiers import resume_tokens
 from psdb_query.event_pipeline import EventPipeline
-from psdb_query.stages.change_stream import NAME, check_stream_read_concern
+from psdb_query.stages.events.change_stream import NAME, check_stream_read_concern
 from psdb_router.change_streams.merged import MergedEvents, find_move, shards_changed_error
 from psdb_router.change_streams.shard_stream import ShardStream, token_of
 from psdb_router.foreign.change_streams import moved_error, truncate_batch

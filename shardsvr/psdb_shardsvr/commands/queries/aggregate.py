@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import pausable
-from psdb_query.stages.change_stream import is_change_stream
+from psdb_query.stages.events.change_stream import is_change_stream
 from psdb_query.stages.output import check_output_read_concern
 from psdb_query.stages.transactions import check_in_transaction
 from psdb_server.arguments.fields import is_number

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from psdb_base.errors import Code, MongoError
 from psdb_query.event_pipeline import EventPipeline
-from psdb_query.stages.change_stream import check_stream_read_concern
+from psdb_query.stages.events.change_stream import check_stream_read_concern
 from psdb_server.dispatch.command import RawReply, Request
 from psdb_server.dispatch.error_labels import with_stream_label
 from psdb_server.dispatch.replies import cursor_elements

@@ -1,0 +1,1 @@
+"""Operators on arrays, sets and objects."""

@@ -1,0 +1,1 @@
+"""Operators that convert between types, text and binary data."""

@@ -1,0 +1,1 @@
+"""The visible effects of MongoDB's execution engines on results and errors."""

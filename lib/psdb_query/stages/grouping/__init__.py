@@ -1,0 +1,1 @@
+"""Stages that combine many documents into one."""

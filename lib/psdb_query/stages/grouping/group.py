@@ -1,0 +1,479 @@
+"""The `$group` stage (hash aggregation), and `$count` and `$sortByCount`, which expand to it.
+
+Each group gets a sequence number, its slot, when it first appears. Groups are returned in slot
+order unless they were spilled to disk. In a sharded cluster, the shards return partial accumulator
+states (`$willBeMerged`) and the router merges them (`$doingMerge`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from functools import partial
+from typing import Any, Final, TypeVar
+
+from bson.decimal128 import Decimal128
+from bson.int64 import Int64
+
+from psdb_base.documents import order
+from psdb_base.documents.values import MISSING, Document
+from psdb_base.errors import Code, MongoError
+from psdb_base.scheduling.pausing import CHUNK, Pause, pace, paced
+from psdb_query.accumulators.core import (
+    COLUMNS,
+    Accumulator,
+    Column,
+    Values,
+    compile_accumulator,
+    null_if_missing,
+    values_of,
+)
+from psdb_query.accumulators.keys import keys_of
+from psdb_query.context import SLOT_BASED, CompileContext, Env
+from psdb_query.expressions.core import Expr, compile_expression
+from psdb_query.sizes import sizes_of
+from psdb_query.sorting import column_of
+from psdb_query.stages.meta import MetaBatch, envs
+from psdb_query.stages.model import (
+    BATCH_DOCUMENTS,
+    REPLACED,
+    ModifiedPaths,
+    Run,
+    Stage,
+    StageContext,
+)
+from psdb_query.stages.ports import Batch
+from psdb_query.stages.sort import parse_sort
+from psdb_query.stages.spilling import Record, SortedRuns
+from psdb_query.stages.streaming.projection import PARSERS as PROJECTIONS
+
+T = TypeVar("T")
+
+_SLOT_BYTES: Final = 200
+_COALESCED_DOCUMENTS: Final = 256
+_INCLUSIONS: Final = (Decimal128, Int64, bool, float, int)
+
+
+class GroupKey:
+    """The compiled `_id` expression of a `$group`, evaluated a batch at a time.
+
+    Attributes:
+        fields: The expression of each field, if `_id` is an object. A missing value becomes null if
+            the object has one field, and is omitted if it has several.
+        expressions: The expressions of the fields, or else that of the whole `_id`.
+        constant: The `_id` of the only group if the expression is constant, otherwise MISSING.
+    """
+
+    def __init__(self, spec: Any, ctx: CompileContext) -> None:
+        self.spec = spec
+        self.fields: dict[str, Expr] = {}
+        self.constant: Any = MISSING
+        self._collation = ctx.collation
+        named = type(spec) is dict and not next(iter(spec), "$").startswith("$")
+        if named and any(type(value) in _INCLUSIONS for value in spec.values()):
+            raise MongoError(17390, "$group does not support inclusion-style expressions")
+        whole = compile_expression(spec, ctx)
+        self.reads = whole.paths
+        self.path = whole.path
+        if named:
+            # Constant folding leaves no operands.
+            operands = whole.operands or [compile_expression(value, ctx) for value in spec.values()]
+            self.fields = dict(zip(spec, operands, strict=True))
+        if whole.is_constant:
+            value = null_if_missing(whole.value)
+            self.constant = {**dict.fromkeys(spec), **value} if len(self.fields) == 1 else value
+        self.expressions = list(self.fields.values()) or [whole]
+        self._columns: list[Values] = list(map(values_of, paced(self.expressions, 2)))
+
+    def columns(self, batch: Batch, env: Env) -> list[list[Any]]:
+        """Evaluate `_id` for a batch, returning one column per component."""
+        if len(self.fields) > 1:
+            return [values(batch, env) for values in paced(self._columns, len(batch))]
+        path = self.path
+        if path is not None and "." not in path:
+            return [column_of(batch, path, None)]
+        return [[null_if_missing(value) for value in self._columns[0](batch, env)]]
+
+    def keys(self, columns: list[list[Any]]) -> Iterable[Any]:
+        """Return hashable keys that are equal exactly when the `_id` values are."""
+        if len(columns) == 1:
+            return keys_of(columns[0], self._collation)
+        return zip(*[keys_of(column, self._collation) for column in paced(columns, 5)], strict=True)
+
+    def id_at(self, columns: list[list[Any]], at: int) -> Any:
+        """Assemble the `_id` of the document at position `at`."""
+        if not self.fields:
+            return columns[0][at]
+        return {
+            name: column[at]
+            for name, column in zip(paced(self.fields), columns, strict=True)
+            if column[at] is not MISSING
+        }
+
+
+class _Slots(dict[Any, int]):
+    """Maps group keys to slots, assigning the next slot to a new key."""
+
+    def __missing__(self, key: Any) -> int:
+        slot = self[key] = len(self)
+        return slot
+
+
+class GroupStage(Stage):
+    """Outputs one document per group.
+
+    Attributes:
+        accumulators: The accumulator of each output field.
+        partial: Whether to output accumulator states instead of results, as a shard does.
+        merging: Whether the input consists of such states, as on the router.
+        slot_based: Whether MongoDB would run the stage in its slot-based engine.
+        translate_error: Converts an error to the one that this engine raises.
+    """
+
+    name = "$group"
+    reads_exhaustive = True
+    slot_based = False
+    translate_error: Callable[[MongoError], MongoError] | None = None
+
+    def __init__(
+        self,
+        key: GroupKey,
+        accumulators: dict[str, Accumulator],
+        *,
+        partial: bool = False,
+        merging: bool = False,
+        collation: Any = None,
+    ) -> None:
+        self.key = key
+        self.accumulators = accumulators
+        self.partial = partial
+        self.merging = merging
+        self.collation = collation
+        paths = set(key.reads)
+        for accumulator in paced(accumulators.values()):
+            paths |= accumulator.reads
+        self.reads = frozenset(("",)) if merging else frozenset(paths)
+
+    def split_for_shards(self) -> tuple[GroupStage, GroupStage]:
+        """Return the shard stage and the merging stage."""
+        return (
+            GroupStage(self.key, self.accumulators, partial=True, collation=self.collation),
+            GroupStage(self.key, self.accumulators, merging=True, collation=self.collation),
+        )
+
+    def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
+        return self.aggregate(coalesce_batches(source, run), run, GroupTable.take)
+
+    async def aggregate(
+        self, source: AsyncIterator[T], run: Run, take: Callable[[GroupTable, T], Awaitable[None]]
+    ) -> AsyncIterator[Batch]:
+        """Group batches of any representation, which `take` adds to the hash table."""
+        groups = GroupTable(self, run.binding({SLOT_BASED: True}) if self.slot_based else run)
+        try:
+            async for batch in source:
+                await self._translating_errors(take(groups, batch))
+                if groups.is_full():
+                    await groups.spill()
+            async for result in groups.results():
+                yield result
+        finally:
+            await groups.runs.close()
+
+    async def _translating_errors(self, work: Awaitable[None]) -> None:
+        try:
+            await work
+        except MongoError as error:
+            if self.translate_error is None:
+                raise
+            raise self.translate_error(error) from error
+
+    def modified(self) -> ModifiedPaths:
+        """Report every field as replaced, and simple group keys as renamed to `_id`."""
+        if self.key.path is not None and "." not in self.key.path:
+            return ModifiedPaths(everything=True, renames={"_id": self.key.path})
+        renames = {
+            f"_id.{name}": expr.path
+            for name, expr in self.key.fields.items()
+            if expr.path is not None and "." not in expr.path
+        }
+        return ModifiedPaths(everything=True, renames=renames) if renames else REPLACED
+
+    def serialize(self) -> Document:
+        spec: Document = {"_id": self.key.spec}
+        for field, accumulator in self.accumulators.items():
+            spec[field] = {accumulator.name: accumulator.argument}
+        if self.partial:
+            spec["$willBeMerged"] = True
+        if self.merging:
+            spec["$doingMerge"] = True
+        return {"$group": spec}
+
+
+async def coalesce_batches(source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
+    """Combine small batches, for which the per-batch overhead of grouping would dominate.
+
+    Batches that took long enough to cause a pause are passed on, because freeing many at once
+    would stall the event loop.
+    """
+    pending: Batch = []
+    pauses = Pause.count
+    async for batch in source:
+        await run.ports.yield_point(len(batch))
+        if type(batch) is MetaBatch or (not pending and len(batch) >= _COALESCED_DOCUMENTS):
+            if pending:
+                yield pending
+                pending = []
+            yield batch
+            continue
+        pending = pending + batch
+        if len(pending) >= _COALESCED_DOCUMENTS or Pause.count != pauses:
+            yield pending
+            pending, pauses = [], Pause.count
+    if pending:
+        yield pending
+
+
+class GroupTable:
+    """The hash table and accumulator states of one execution."""
+
+    def __init__(self, stage: GroupStage, run: Run) -> None:
+        self.stage = stage
+        self.run = run
+        self.runs = SortedRuns(run)
+        self._since_check = 0
+        self._reset()
+
+    def _reset(self) -> None:
+        self.slots = _Slots()
+        self.ids: list[Any] = []
+        self.ids_bytes = 0
+        self.columns: list[Column] = [
+            accumulator.new_column() for accumulator in paced(self.stage.accumulators.values(), 3)
+        ]
+        if self.stage.slot_based:
+            for column in self.columns:
+                column.emulate_slot_based()
+
+    async def take(self, batch: Batch) -> None:
+        """Add a batch, off the event loop if JavaScript may run."""
+        if self.run.scripted:
+            await self.run.ports.apply(partial(self.add, batch))
+        else:
+            self.add(batch)
+
+    async def finish_slots(self, slots: range) -> Batch:
+        """Return the results of a range of slots, off the event loop if JavaScript may run."""
+        if self.run.scripted:
+            return await self.run.ports.apply(partial(self._finish, slots))
+        return self._finish(slots)
+
+    def add(self, batch: Batch) -> None:
+        if self.stage.merging:
+            self._since_check += len(batch)
+            self._merge(batch)
+        elif type(batch) is MetaBatch:
+            for doc, env in zip(batch, envs(batch, self.run.env), strict=True):
+                self._add([doc], env)
+        else:
+            self._add(batch, self.run.env)
+
+    def slots_of(self, parts: list[list[Any]], documents: int) -> list[int]:
+        """Return the slot of each `_id`, given by component, and open the groups that are new."""
+        self._since_check += documents
+        key = self.stage.key
+        if key.constant is not MISSING:
+            if not self.ids:
+                self._open([key.constant])
+                self.slots[None] = 0
+            return [0] * len(parts[0])
+        keys = key.keys(parts)
+        if len(parts) > CHUNK:  # hashing even one such key takes long
+            keys = paced(keys, len(parts))
+        slots = list(map(self.slots.__getitem__, keys))
+        if len(self.slots) > len(self.ids):
+            self._open([key.id_at(parts, at) for at in self._first_positions(slots)])
+        return slots
+
+    def _add(self, batch: Batch, env: Env) -> None:
+        key = self.stage.key
+        parts = key.columns(batch, env) if key.constant is MISSING else [batch]
+        slots = self.slots_of(parts, len(batch))
+        if len(self.columns) > 1:
+            env = {**env, COLUMNS: (batch, {})}
+        for column in paced(self.columns, len(batch)):
+            column.take(slots, batch, env)
+
+    def _first_positions(self, slots: Sequence[int]) -> Iterable[int]:
+        """Yield the position at which each new slot first occurs. New slots occur in order."""
+        following, end = len(self.ids), len(self.slots)
+        for at, slot in enumerate(slots):
+            if slot == following:
+                yield at
+                following += 1
+                if following == end:
+                    return
+
+    def _open(self, ids: list[Any]) -> None:
+        self.ids += ids
+        self.ids_bytes += sizes_of(ids)
+        for column in paced(self.columns, len(ids)):
+            column.open(ids)
+
+    def _merge(self, batch: Batch) -> None:
+        ids = [doc["_id"] for doc in batch]
+        slots = list(map(self.slots.__getitem__, keys_of(ids, self.stage.collation)))
+        if len(self.slots) > len(self.ids):
+            self._open([ids[at] for at in self._first_positions(slots)])
+        for field, column in zip(self.stage.accumulators, self.columns, strict=True):
+            pace(len(batch))
+            for slot, doc in zip(slots, batch, strict=True):
+                column.merge(slot, doc[field])
+
+    def is_full(self) -> bool:
+        """Return whether the memory limit is exceeded. The estimate is made only periodically."""
+        count = len(self.ids)
+        if self._since_check < 256 + count // 8:
+            return False
+        self._since_check = 0
+        used = self.ids_bytes + count * _SLOT_BYTES
+        for column in self.columns:
+            used += count * column.bytes_per_slot + column.bytes_kept()
+        return used > self.run.memory_bytes
+
+    async def spill(self) -> None:
+        """Write all groups to disk as one run, sorted by `_id`."""
+        if not self.run.allow_disk_use:
+            raise MongoError(
+                Code.QUERY_EXCEEDED_MEMORY_LIMIT_NO_DISK_USE_ALLOWED,
+                "Exceeded memory limit for $group, but didn't allow external sort. Pass "
+                "allowDiskUse:true to opt in.",
+            )
+        await self.runs.write(self._records())
+        self._reset()
+
+    def _records(self) -> Iterable[Record]:
+        keys = [order.key(id_, self.stage.collation) for id_ in self.ids]
+        for slot in sorted(range(len(keys)), key=keys.__getitem__):
+            states = [column.partial(slot) for column in self.columns]
+            yield keys[slot], {"_id": self.ids[slot], "s": states}
+
+    async def results(self) -> AsyncIterator[Batch]:
+        if not self.runs:
+            for start in range(0, len(self.ids), BATCH_DOCUMENTS):
+                await self.run.ports.yield_point(1)
+                yield await self.finish_slots(
+                    range(start, min(start + BATCH_DOCUMENTS, len(self.ids)))
+                )
+            return
+        if self.ids:
+            await self.spill()
+        last: bytes | None = None
+        async for records in self.runs.merged():
+            for key, record in records:
+                if key != last:
+                    if len(self.ids) >= BATCH_DOCUMENTS:
+                        yield await self.finish_slots(range(len(self.ids)))
+                        self._reset()
+                    self._open([record["_id"]])
+                    last = key
+                for column, state in zip(self.columns, record["s"], strict=True):
+                    column.merge(len(self.ids) - 1, state)
+        if self.ids:
+            yield await self.finish_slots(range(len(self.ids)))
+
+    def _finish(self, slots: range) -> Batch:
+        finish: list[Callable[[int], Any]] = [
+            column.partial if self.stage.partial else column.finish for column in self.columns
+        ]
+        results = [list(map(finish_slot, slots)) for finish_slot in paced(finish, len(slots))]
+        names = ("_id", *self.stage.accumulators)
+        ids = self.ids[slots.start : slots.stop]
+        rows = paced(list(zip(ids, *results, strict=True)), len(names))
+        return [dict(zip(names, values, strict=True)) for values in rows]
+
+
+def make_group(spec: Document, context: StageContext) -> GroupStage:
+    if type(spec) is not dict:
+        raise MongoError(15947, "a group's fields must be specified in an object")
+    key: GroupKey | None = None
+    accumulators: dict[str, Accumulator] = {}
+    marks = {"$willBeMerged": False, "$doingMerge": False}
+    ctx = context.expressions
+    for name, value in paced(spec.items(), 20):
+        if name == "_id":
+            key = GroupKey(value, ctx)
+        elif name in marks and context.place == "internal":
+            marks[name] = value is True
+        else:
+            accumulators[name] = compile_accumulator(name, value, ctx)
+    if key is None:
+        raise MongoError(15955, "a group specification must include an _id")
+    return GroupStage(
+        key,
+        _with_shared_sorts_last(accumulators),
+        partial=marks["$willBeMerged"],
+        merging=marks["$doingMerge"],
+        collation=ctx.collation,
+    )
+
+
+def _with_shared_sorts_last(accumulators: dict[str, Accumulator]) -> dict[str, Accumulator]:
+    """Order the fields as MongoDB does after it combines `$top` or `$bottom` with equal sorts."""
+    by_sort: dict[str, list[str]] = {}
+    for field, accumulator in paced(accumulators.items()):
+        if accumulator.name in ("$bottom", "$bottomN", "$top", "$topN"):
+            spec = accumulator.argument
+            signature = repr((accumulator.name, spec["sortBy"], spec.get("n")))
+            by_sort.setdefault(signature, []).append(field)
+    if all(len(fields) == 1 for fields in by_sort.values()):
+        return accumulators
+    ordered = dict(accumulators)
+    for fields in sorted(by_sort.values(), key=lambda fields: len(fields) > 1):
+        for field in fields:
+            ordered[field] = ordered.pop(field)
+    return ordered
+
+
+def _parse_group(spec: Any, context: StageContext) -> list[Stage]:
+    return [make_group(spec, context)]
+
+
+def _parse_count(spec: Any, context: StageContext) -> list[Stage]:
+    if type(spec) is not str:
+        raise MongoError(40156, "the count field must be a non-empty string")
+    if not spec:
+        raise MongoError(40157, "the count field must be a non-empty string")
+    if spec.startswith("$"):
+        raise MongoError(40158, "the count field cannot be a $-prefixed path")
+    if "\0" in spec:
+        raise MongoError(40159, "the count field cannot contain a null byte")
+    if "." in spec:
+        raise MongoError(40160, "the count field cannot contain '.'")
+    if spec == "_id":
+        raise MongoError(9039800, "the count field cannot be '_id'")
+    group = make_group({"_id": None, spec: {"$sum": 1}}, context)
+    return [group, *PROJECTIONS["$project"]({spec: True, "_id": False}, context)]
+
+
+def _parse_sort_by_count(spec: Any, context: StageContext) -> list[Stage]:
+    message = (
+        "the sortByCount field must be defined as a $-prefixed path or an expression inside an "
+        "object"
+    )
+    if type(spec) is dict:
+        if not next(iter(spec), "").startswith("$"):
+            raise MongoError(40147, message)
+    elif type(spec) is not str:
+        raise MongoError(
+            40149, "the sortByCount field must be specified as a string or as an object"
+        )
+    elif not spec.startswith("$"):
+        raise MongoError(40148, message)
+    group = make_group({"_id": spec, "count": {"$sum": 1}}, context)
+    return [group, *parse_sort({"count": -1}, context)]
+
+
+PARSERS: Final = {
+    "$count": _parse_count,
+    "$group": _parse_group,
+    "$sortByCount": _parse_sort_by_count,
+}

@@ -1,0 +1,1 @@
+"""Stages that read other collections, and their join algorithms."""

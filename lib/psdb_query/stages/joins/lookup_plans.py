@@ -1,0 +1,506 @@
+"""Join algorithms for `$lookup`: index lookup, hash join and block nested loop join.
+
+- An equality join uses batched index lookups. Without an index it builds one hash table. If the
+  table exceeds the memory limit, it scans the foreign collection once per block of local documents.
+- An equality join with a sub-pipeline then runs the sub-pipeline over each document's matches.
+- An equality join with `$documents` does the same with those documents as the foreign side.
+- An uncorrelated sub-pipeline, which uses no `let` variable, runs once.
+- For a correlated sub-pipeline, the result of the stages before the first use of a variable is
+  cached. If it exceeds the memory limit, the whole sub-pipeline runs for each document.
+- A correlated search runs for each document, because a cache would lose its metadata.
+
+If the first correlated stage is a `$match` whose `$expr` equates a foreign path with a local value,
+the cached documents are hashed on that path, or an index on it is used.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import AsyncIterator
+from itertools import islice
+from typing import Any, Final, Protocol
+
+from psdb_base.documents import order, paths
+from psdb_base.documents.values import MISSING, Document
+from psdb_base.scheduling.paced_sort import paced_sorted
+from psdb_base.scheduling.pausing import paced
+from psdb_query.accumulators.keys import key_of, keys_of
+from psdb_query.context import Env
+from psdb_query.expressions.core import Expr, compile_expression
+from psdb_query.sizes import sizes_of
+from psdb_query.sorting import column_of
+from psdb_query.stages.joins.hash_join import HashTable, local_values
+from psdb_query.stages.model import Run, StageContext, close, empty, rechunk
+from psdb_query.stages.pipeline import Pipeline
+from psdb_query.stages.ports import Batch, ForeignSource
+
+LOOKUP_VALUES: Final = 8192
+"""The most values in one index lookup, which is planned without pause points."""
+_SCAN_BLOCK: Final = 8192
+"""The number of local documents per scan of a foreign collection that does not fit in memory."""
+
+
+class JoinStage(Protocol):
+    """What the algorithms read of a `LookupStage`."""
+
+    database: str
+    collection: str
+    equality: tuple[str, str] | None
+    let: dict[str, Expr]
+    pipeline: Pipeline | None
+    context: StageContext
+
+    def bind(self, doc: Document, env: Env) -> Env: ...
+
+
+class Join(ABC):
+    """A join algorithm with the state of one execution.
+
+    Attributes:
+        block_documents: The preferred minimum number of documents per call of `matches`.
+    """
+
+    block_documents = 1
+
+    @abstractmethod
+    async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
+        """Return the foreign documents for each local document, whose environment is in `envs`."""
+
+
+def plan_join(stage: JoinStage, run: Run) -> Join:
+    if stage.pipeline is not None and stage.pipeline.is_search:
+        if stage.equality is not None or first_correlated(stage) is not None:
+            return SearchJoin(stage, run)
+    if stage.equality is not None:
+        if not stage.collection:
+            return DocumentsJoin(stage, run)
+        equality = EqualityJoin(stage, run)
+        if stage.pipeline is None or not stage.pipeline.stages:
+            return equality
+        return EqualityPipelineJoin(stage, run, equality)
+    assert stage.pipeline is not None
+    at = first_correlated(stage)
+    if at is None:
+        return UncorrelatedJoin(stage, run)
+    return CorrelatedJoin(stage, run, at)
+
+
+def first_correlated(stage: JoinStage) -> int | None:
+    """Return the position of the first stage that uses a `let` variable, or None."""
+    assert stage.pipeline is not None
+    for at, spec in enumerate(stage.pipeline.spec):
+        if references_variable(spec, stage.let):
+            return at
+    return None
+
+
+def references_variable(spec: Any, names: dict[str, Any]) -> bool:
+    """Return whether a specification may reference one of the variables."""
+    kind = type(spec)
+    if kind is str:
+        return spec.startswith("$$") and spec[2:].partition(".")[0] in names
+    if kind is dict:
+        return any(references_variable(value, names) for value in spec.values())
+    if kind is list:
+        return any(references_variable(value, names) for value in paced(spec))
+    return False
+
+
+def compile_slice(stage: JoinStage, spec: list[Document]) -> Pipeline:
+    """Compile a slice of the stage's sub-pipeline."""
+    context = stage.context
+    part: Pipeline = context.compile(
+        spec,
+        context.expressions.binding(*stage.let),
+        database=stage.database,
+        collection=stage.collection,
+        place="$lookup",
+        depth=context.depth + 1,
+    )
+    return part
+
+
+def open_foreign(stage: JoinStage, run: Run) -> ForeignSource:
+    return run.ports.foreign(stage.database, stage.collection)
+
+
+def run_foreign(stage: JoinStage, run: Run, pipeline: Pipeline, env: Env) -> AsyncIterator[Batch]:
+    """Run a pipeline over the foreign collection, or without input if there is none."""
+    if not stage.collection:
+        return pipeline.run(empty(), Run(run.ports, env, run.allow_disk_use, run.memory_bytes))
+    return open_foreign(stage, run).run(pipeline, env)
+
+
+async def collect(source: AsyncIterator[Batch], limit_bytes: int | None = None) -> Batch | None:
+    """Collect all documents of a stream. Return None if they exceed `limit_bytes`."""
+    found: Batch = []
+    size = 0
+    try:
+        async for batch in source:
+            found += batch
+            size += sizes_of(batch)
+            if limit_bytes is not None and size > limit_bytes:
+                return None
+    finally:
+        await close(source)
+    return found
+
+
+class EqualityJoin(Join):
+    """Joins on `localField` and `foreignField`."""
+
+    def __init__(self, stage: JoinStage, run: Run) -> None:
+        assert stage.equality is not None
+        local, self._path = stage.equality
+        self._parts = paths.split(local)
+        self._stage = stage
+        self._run = run
+        self._collation = stage.context.expressions.collation
+        self._foreign = open_foreign(stage, run)
+        self._full_scan = stage.context.compile(
+            [], stage.context.expressions, place="$lookup", depth=stage.context.depth + 1
+        )
+        self._mode = "index"
+        self._table: HashTable | None = None
+        self._cache: dict[Any, Batch] = {}
+        self._cache_bytes = 0
+
+    async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:  # noqa: ARG002
+        """Use an index if there is one, otherwise a hash table, otherwise a scan."""
+        if self._table is not None and len(self._parts) == 1:
+            column = column_of(batch, self._parts[0], None)
+            if list not in set(map(type, column)):
+                return self._table.find_each(keys_of(column, self._collation))
+        values = [local_values(doc, self._parts) for doc in batch]
+        wanted = [
+            [key_of(value, self._collation) for value in paced(doc_values)] for doc_values in values
+        ]
+        if self._mode == "index":
+            found = await self._by_index(values, wanted)
+            if found is not None:
+                return found
+            self._mode = "hash"
+        if self._mode == "hash":
+            if self._table is None:
+                self._table = await self._build()
+            if self._table is not None:
+                table = self._table
+                return [table.find(keys) for keys in wanted]
+            self._mode = "scan"
+            self.block_documents = _SCAN_BLOCK
+        return await self._by_scan(wanted)
+
+    async def _by_index(
+        self, values: list[list[Any]], wanted: list[list[Any]]
+    ) -> list[Batch] | None:
+        """Fetch the values that are not cached, then join from the cache. None means no index."""
+        missing = {
+            key: value
+            for doc_values, keys in zip(values, wanted, strict=True)
+            for value, key in zip(paced(doc_values), keys, strict=True)
+            if key not in self._cache
+        }
+        if missing and self._cache_bytes > self._run.memory_bytes:
+            self._cache, self._cache_bytes = {}, 0
+            return await self._by_index(values, wanted)
+        rest = iter(missing.items())
+        while part := dict(islice(rest, LOOKUP_VALUES)):
+            found = await self._foreign.lookup(self._path, list(part.values()), self._collation)
+            if found is None:
+                return None
+            table = HashTable(self._path, self._collation)
+            table.add(found)
+            self._cache_bytes += sizes_of(found)
+            for key in paced(part, 2):
+                self._cache[key] = table.find([key])
+        return [
+            self._cached_matches(doc_values, keys)
+            for doc_values, keys in zip(values, wanted, strict=True)
+        ]
+
+    def _cached_matches(self, values: list[Any], keys: list[Any]) -> Batch:
+        """Return the cached matches of one document's values, in ascending order of value."""
+        if len(keys) == 1:
+            return list(self._cache[keys[0]])
+        ranks = [order.key(value, self._collation) for value in paced(values, 2)]
+        found: Batch = []
+        for at in paced(paced_sorted(range(len(keys)), ranks.__getitem__)):
+            found += self._cache[keys[at]]
+        return _deduplicate(found)
+
+    async def _build(self) -> HashTable | None:
+        """Build a hash table of the foreign collection. Return None if it exceeds the limit."""
+        source = run_foreign(self._stage, self._run, self._full_scan, self._run.env)
+        table = HashTable(self._path, self._collation)
+        size = 0
+        try:
+            async for batch in source:
+                await self._run.ports.yield_point(len(batch))
+                table.add(batch)
+                size += sizes_of(batch)
+                if size > self._run.memory_bytes:
+                    return None
+        finally:
+            await close(source)
+        return table
+
+    async def _by_scan(self, wanted: list[list[Any]]) -> list[Batch]:
+        """Scan the foreign collection, keeping only the documents that match this block."""
+        needed = {key: None for keys in wanted for key in keys}
+        kept = HashTable(self._path, self._collation)
+        source = run_foreign(self._stage, self._run, self._full_scan, self._run.env)
+        try:
+            async for batch in source:
+                await self._run.ports.yield_point(len(batch))
+                table = HashTable(self._path, self._collation)
+                table.add(batch)
+                kept.add(table.find(list(needed)))
+        finally:
+            await close(source)
+        return [kept.find(keys) for keys in wanted]
+
+
+def _deduplicate(documents: Batch) -> Batch:
+    """Drop repeated `_id`s, which occur when a document matches several values."""
+    seen: dict[Any, None] = {}
+    result = []
+    for doc in paced(documents):
+        key = key_of(doc["_id"]) if "_id" in doc else id(doc)
+        if key not in seen:
+            seen[key] = None
+            result.append(doc)
+    return result
+
+
+class EqualityPipelineJoin(Join):
+    """An equality join that runs the sub-pipeline over the matches of each local document."""
+
+    def __init__(self, stage: JoinStage, run: Run, equality: EqualityJoin) -> None:
+        self._stage = stage
+        self._run = run
+        self._equality = equality
+
+    async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
+        assert self._stage.pipeline is not None
+        found = await self._equality.matches(batch, envs)
+        self.block_documents = self._equality.block_documents
+        results = []
+        for doc, env, documents in zip(batch, envs, found, strict=True):
+            bound = self._stage.bind(doc, env)
+            results.append(await run_over(self._stage.pipeline, documents, self._run, bound))
+        return results
+
+
+class DocumentsJoin(Join):
+    """An equality join with the output of `$documents`, followed by the remaining stages."""
+
+    def __init__(self, stage: JoinStage, run: Run) -> None:
+        assert stage.pipeline is not None
+        assert stage.equality is not None
+        local, self._path = stage.equality
+        self._parts = paths.split(local)
+        self._stage = stage
+        self._run = run
+        self._collation = stage.context.expressions.collation
+        spec = list(stage.pipeline.spec)
+        self._generator = compile_slice(stage, spec[:1])
+        self._rest = compile_slice(stage, spec[1:])
+        self._is_correlated = references_variable(spec[0], stage.let)
+        self._generated: HashTable | None = None
+
+    async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
+        results = []
+        for doc, env in zip(batch, envs, strict=True):
+            await self._run.ports.yield_point(1)
+            bound = self._stage.bind(doc, env)
+            table = await self._table(bound)
+            keys = [key_of(value, self._collation) for value in local_values(doc, self._parts)]
+            results.append(await run_over(self._rest, table.find(keys), self._run, bound))
+        return results
+
+    async def _table(self, env: Env) -> HashTable:
+        if self._generated is None or self._is_correlated:
+            self._generated = HashTable(self._path, self._collation)
+            self._generated.add(
+                await collect(run_foreign(self._stage, self._run, self._generator, env)) or []
+            )
+        return self._generated
+
+
+async def run_over(pipeline: Pipeline, documents: Batch, run: Run, env: Env) -> Batch:
+    """Run a pipeline over a list of documents."""
+    bound_run = Run(run.ports, env, run.allow_disk_use, run.memory_bytes)
+    return await collect(pipeline.run(rechunk(documents), bound_run)) or []
+
+
+class UncorrelatedJoin(Join):
+    """Runs an uncorrelated sub-pipeline once and reuses its result for every document."""
+
+    def __init__(self, stage: JoinStage, run: Run) -> None:
+        self._stage = stage
+        self._run = run
+        self._found: Batch | None = None
+
+    async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
+        assert self._stage.pipeline is not None
+        if self._found is None:
+            source = run_foreign(self._stage, self._run, self._stage.pipeline, envs[0])
+            self._found = await collect(source) or []
+        return [self._found for _ in batch]
+
+
+class SearchJoin(Join):
+    """Runs a sub-pipeline that begins with a search. An equality condition filters the hits."""
+
+    def __init__(self, stage: JoinStage, run: Run) -> None:
+        self._stage = stage
+        self._run = run
+
+    async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
+        results = []
+        for doc, env in zip(batch, envs, strict=True):
+            await self._run.ports.yield_point(1)
+            bound = self._stage.bind(doc, env)
+            source = run_foreign(self._stage, self._run, self._pipeline_for(doc), bound)
+            results.append(await collect(source) or [])
+        return results
+
+    def _pipeline_for(self, doc: Document) -> Pipeline:
+        stage = self._stage
+        assert stage.pipeline is not None
+        if stage.equality is None:
+            return stage.pipeline
+        local, foreign = stage.equality
+        equal = [{foreign: {"$eq": value}} for value in local_values(doc, paths.split(local))]
+        search, *rest = stage.pipeline.spec
+        return compile_slice(stage, [search, {"$match": {"$or": equal}}, *rest])
+
+
+class CorrelatedJoin(Join):
+    """Runs a sub-pipeline whose first use of a `let` variable is in stage `at`."""
+
+    def __init__(self, stage: JoinStage, run: Run, at: int) -> None:
+        assert stage.pipeline is not None
+        self._stage = stage
+        self._run = run
+        whole = stage.pipeline
+        self._prefix = compile_slice(stage, list(whole.spec[:at]))
+        self._suffix = compile_slice(stage, list(whole.spec[at:]))
+        self._key = find_equality(whole.spec[at], stage)
+        self._indexed = at == 0 and bool(stage.collection) and self._key is not None
+        self._cached: Batch | None = None
+        # `$geoNear` needs the collection's index, so it cannot run over cached documents.
+        self._cache_attempted = "$geoNear" in whole.spec[at]
+        self._by_key: dict[Any, Batch] | None = None
+
+    async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
+        bound_envs = [self._stage.bind(doc, env) for doc, env in zip(batch, envs, strict=True)]
+        if self._indexed:
+            found = await self._by_index(bound_envs)
+            if found is not None:
+                return found
+            self._indexed = False
+        if not self._cache_attempted:
+            self._cache_attempted = True
+            source = run_foreign(self._stage, self._run, self._prefix, envs[0])
+            self._cached = await collect(source, self._run.memory_bytes)
+            self._hash()
+        return [await self._join_document(bound) for bound in bound_envs]
+
+    async def _join_document(self, env: Env) -> Batch:
+        await self._run.ports.yield_point(1)
+        if self._cached is None:
+            assert self._stage.pipeline is not None
+            source = run_foreign(self._stage, self._run, self._stage.pipeline, env)
+            return await collect(source) or []
+        documents = self._cached
+        if self._by_key is not None and self._key is not None:
+            key = self._key.key(env)
+            documents = self._by_key.get(key, [])
+        return await run_over(self._suffix, documents, self._run, env)
+
+    def _hash(self) -> None:
+        """Hash the cached documents on the foreign path of the equality condition."""
+        if self._cached is None or self._key is None:
+            return
+        evaluate, collation = self._key.foreign.evaluate, self._key.collation
+        self._by_key = {}
+        for doc in self._cached:
+            key = key_of(evaluate(doc, self._run.env), collation)
+            self._by_key.setdefault(key, []).append(doc)
+
+    async def _by_index(self, bound_envs: list[Env]) -> list[Batch] | None:
+        key = self._key
+        assert key is not None
+        assert key.foreign.path is not None
+        values = [key.value(env) for env in bound_envs]
+        if "." in key.foreign.path and any(type(value) is list for value in values):
+            return None
+        distinct = {key_of(value, key.collation): value for value in values}
+        foreign = open_foreign(self._stage, self._run)
+        found = await foreign.lookup(key.foreign.path, list(distinct.values()), key.collation)
+        if found is None:
+            return None
+        self._cached = found
+        self._hash()
+        result = [await self._join_document(env) for env in bound_envs]
+        self._cached, self._by_key = None, None
+        return result
+
+
+class EqualityKey:
+    """The condition `$expr: {$eq: [foreign path, local value]}` of a correlated `$match`."""
+
+    def __init__(self, foreign: Expr, local: Expr, collation: Any) -> None:
+        self.foreign = foreign
+        self.collation = collation
+        self._local = local
+
+    def key(self, env: Env) -> Any:
+        """Return the hash key of the local value."""
+        return key_of(self._local.evaluate({}, env), self.collation)
+
+    def value(self, env: Env) -> Any:
+        """Return the local value, with null for a missing one."""
+        value = self._local.evaluate({}, env)
+        return None if value is MISSING else value
+
+
+def find_equality(spec: Document, stage: JoinStage) -> EqualityKey | None:
+    """Find an equality conjunct of a `$match` that can serve as a hash join key."""
+    ctx = stage.context.expressions.binding(*stage.let)
+    for conjunct in _expr_conjuncts(spec.get("$match")):
+        operands = conjunct.get("$eq") if type(conjunct) is dict else None
+        if type(operands) is not list or len(operands) != 2:
+            continue
+        for first, second in (operands, operands[::-1]):
+            if not (_is_path(first) and references_variable(second, stage.let)):
+                continue
+            local = compile_expression(second, ctx)
+            if not local.paths:
+                return EqualityKey(compile_expression(first, ctx), local, ctx.collation)
+    return None
+
+
+def _is_path(spec: Any) -> bool:
+    return type(spec) is str and spec.startswith("$") and not spec.startswith("$$")
+
+
+def _expr_conjuncts(match: Any) -> list[Any]:
+    """Return the conjuncts of a filter's `$expr` conditions, flattening nested `$and`s."""
+    if type(match) is not dict:
+        return []
+    found: list[Any] = []
+    for name, value in match.items():
+        if name == "$and" and type(value) is list:
+            for part in value:
+                found += _expr_conjuncts(part)
+        elif name == "$expr":
+            found += _conjuncts(value)
+    return found
+
+
+def _conjuncts(expression: Any) -> list[Any]:
+    if type(expression) is dict and len(expression) == 1 and type(expression.get("$and")) is list:
+        return [conjunct for part in expression["$and"] for conjunct in _conjuncts(part)]
+    return [expression]

@@ -1,0 +1,1 @@
+"""Stages over sorted partitions: window functions and the filling of gaps."""

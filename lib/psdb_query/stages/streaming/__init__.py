@@ -1,0 +1,1 @@
+"""Stages that select or reshape documents as they pass."""

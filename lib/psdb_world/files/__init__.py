@@ -1,0 +1,1 @@
+"""Locks, ownership and descriptors of real files."""

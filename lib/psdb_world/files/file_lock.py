@@ -1,0 +1,95 @@
+"""Exclusive locks on files, which the operating system releases when their process exits."""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import Callable
+
+from psdb_world.files import ownership
+from psdb_world.platforms import system
+
+
+def lock_file(path: str) -> Callable[[], None]:
+    """Lock a file, creating it if necessary, and return the function that unlocks it.
+
+    The file contains the id of the process that holds the lock, unless the disk is full. Raises
+    BlockingIOError if the lock is held, even by this process.
+    """
+    descriptor = system.open_file(
+        path, os.O_RDWR | os.O_CREAT | os.O_APPEND | system.NO_FOLLOW, 0o600
+    )
+    try:
+        system.lock_file(descriptor)
+        os.ftruncate(descriptor, 0)
+        ownership.hand_over(path)
+        _write_process_id(descriptor)
+    except BaseException:
+        os.close(descriptor)
+        raise
+    held = [descriptor]
+
+    def release() -> None:
+        if held:
+            os.ftruncate(held[0], 0)
+            system.unlock_file(held[0])  # a forked process may share the descriptor
+            os.close(held.pop())
+
+    return release
+
+
+def _write_process_id(descriptor: int) -> None:
+    try:
+        os.write(descriptor, b"%d\n" % os.getpid())
+    except OSError as error:
+        if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+            raise
+
+
+def share_lock(path: str) -> Callable[[], None]:
+    """Keep other processes from locking a file, without creating or changing it.
+
+    Returns the function that ends this. Raises BlockingIOError if the lock is held.
+    """
+    try:
+        descriptor = system.open_file(path, os.O_RDONLY | system.NO_FOLLOW, 0o600)
+    except (FileNotFoundError, NotADirectoryError):
+        return lambda: None
+    try:
+        system.lock_file(descriptor, shared=True)
+    except BaseException:
+        os.close(descriptor)
+        raise
+    return lambda: os.close(descriptor)
+
+
+def is_locked(path: str) -> bool:
+    """Return whether a process holds the lock of `lock_file`."""
+    try:
+        share_lock(path)()
+    except BlockingIOError:
+        return True
+    return False
+
+
+class FileIdentity:
+    """The file that a path names now, which the caller keeps open so that it is not reused."""
+
+    __slots__ = ("_path", "_status")
+
+    def __init__(self, path: str) -> None:
+        self._path = path
+        self._status = os.stat(path)  # noqa: PTH116 -- paths are strings here
+
+    @property
+    def is_current(self) -> bool:
+        """Whether the path still names the same file."""
+        try:
+            return os.path.samestat(self._status, os.stat(self._path))  # noqa: PTH116
+        except (FileNotFoundError, NotADirectoryError):
+            return False
+
+    def check(self) -> None:
+        """Raise OSError unless the path still names the same file."""
+        if not self.is_current:
+            raise OSError(errno.ESTALE, "removed or replaced while in use", self._path)

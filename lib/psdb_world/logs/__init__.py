@@ -1,0 +1,1 @@
+"""The formats and the writer behind `psdb_world.log`."""

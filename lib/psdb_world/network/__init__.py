@@ -1,0 +1,1 @@
+"""TLS and the settings of TCP connections."""

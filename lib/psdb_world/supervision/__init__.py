@@ -1,0 +1,1 @@
+"""Detection of dead, stalled and orphaned processes."""

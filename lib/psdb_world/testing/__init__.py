@@ -1,0 +1,1 @@
+"""What tests control in a real server: faults and the application clock."""

@@ -1,0 +1,1 @@
+"""The dashboard's API calls that read, analyze and edit documents."""

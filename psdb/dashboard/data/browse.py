@@ -1,0 +1,105 @@
+"""API calls that read data: databases, documents, match counts and query plans.
+
+Documents are returned as canonical Extended JSON, so that the page can show exact BSON types.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from bson import json_util
+
+from psdb.dashboard.data.display import display_text
+from psdb.dashboard.data.editing import document_key
+from psdb.dashboard.data.index_advice import suggest_indexes
+from psdb.dashboard.data.queries import QUERY_MS, Query, query_of
+from psdb.dashboard.sessions import Session
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
+
+PAGE_DOCUMENTS: Final = 25
+PAGE_DOCUMENTS_MAX: Final = 100
+PAGE_BYTES: Final = 2_000_000
+
+
+def databases(session: Session, _request: Document) -> Document:
+    """List the databases and collections that the user may access."""
+    results = []
+    for row in session.monitor.client.list_databases():
+        entries = session.monitor.client[row["name"]].list_collections(
+            filter={"name": {"$not": {"$regex": r"^system\."}}},
+            nameOnly=True,
+            authorizedCollections=True,
+        )
+        kinds = {entry["name"]: entry["type"] for entry in entries}
+        names = sorted(kinds, key=str.lower)
+        results.append(
+            {
+                "name": row["name"],
+                "bytes": int(row.get("sizeOnDisk", 0)),
+                "collections": names,
+                "kinds": [kinds[name] for name in names],
+            }
+        )
+    return {"databases": results}
+
+
+def documents(session: Session, request: Document) -> Document:
+    """Return one page of results, with `count` if the total is known without another scan.
+
+    The page sets `readOnly` unless the user pressed Run, so that opening a link never writes.
+    """
+    query = query_of(session, request, writes=not request.get("readOnly"))
+    skip = max(0, int(request.get("skip") or 0))
+    size = min(max(1, int(request.get("limit") or PAGE_DOCUMENTS)), PAGE_DOCUMENTS_MAX)
+    texts: list[str] = []
+    keys: list[str | None] = []
+    total, more = 0, False
+    for raw in query.results(skip, size + 1):
+        if len(texts) == size or total > PAGE_BYTES:
+            more = True
+            break
+        document = bson_codec.decode(raw)
+        texts.append(display_text(document))
+        keys.append(document_key(document) if _preserves_id(query) else None)
+        total += len(texts[-1])
+    page = {"documents": texts, "keys": keys, "skip": skip, "more": more, "wrote": query.writes}
+    if not more and (texts or not skip):
+        page["count"] = skip + len(texts)
+    elif query.pipeline is None and not query.filter:
+        page["count"] = query.collection.estimated_document_count()
+    return page
+
+
+def _preserves_id(query: Query) -> bool:
+    """Return whether a result's `_id` is that of a stored document."""
+    return query.pipeline is None and all(
+        name == "_id" and value == 1
+        for name, value in query.projection.items()
+        if name.partition(".")[0] == "_id"
+    )
+
+
+def count(session: Session, request: Document) -> Document:
+    """Count the results. This is a separate call because it may be much slower than one page."""
+    return {"count": query_of(session, request).count()}
+
+
+def explain(session: Session, request: Document) -> Document:
+    """Return the plan and execution statistics, and the indexes that would avoid a scan."""
+    query = query_of(session, request)
+    name = query.collection.name
+    if query.pipeline is not None:
+        command: Document = {"aggregate": name, "pipeline": query.pipeline, "cursor": {}}
+    else:
+        parts = {"filter": query.filter, "sort": query.sort, "projection": query.projection}
+        command = {"find": name} | {part: value for part, value in parts.items() if value}
+    reply = query.collection.database.command(
+        {"explain": command, "verbosity": "executionStats", "maxTimeMS": QUERY_MS}
+    )
+    for field in ("$clusterTime", "operationTime", "ok", "serverParameters", "serverInfo"):
+        reply.pop(field, None)
+    return {
+        "plan": json_util.dumps(reply, json_options=json_util.RELAXED_JSON_OPTIONS),
+        "suggestedIndexes": suggest_indexes(command),
+    }

@@ -1,0 +1,135 @@
+"""API calls for a collection's metadata: its kind, size, options and indexes.
+
+Statistics need more privileges than reading does, so those that the user lacks are omitted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Any, Final
+
+from pymongo.collection import Collection
+from pymongo.database import Database
+from pymongo.errors import OperationFailure
+
+from psdb.dashboard.data.document_text import format_value
+from psdb.dashboard.data.queries import QUERY_MS, collection_of, exact, parse_field, required_text
+from psdb.dashboard.errors import BadRequestError
+from psdb.dashboard.sessions import Session
+from psdb_base.documents.values import Document
+from psdb_base.errors import Code
+
+_SIZES: Final = ("count", "size", "avgObjSize", "storageSize", "nindexes", "totalIndexSize")
+_UNAVAILABLE: Final = (
+    Code.COMMAND_NOT_SUPPORTED_ON_VIEW,
+    Code.NAMESPACE_NOT_FOUND,
+    Code.UNAUTHORIZED,
+)
+
+
+def describe(session: Session, request: Document) -> Document:
+    """Return a collection's kind, options, sizes and shard key. A missing one has no kind."""
+    collection = collection_of(session, request)
+    entries = list_collections(collection.database, {"name": collection.name})
+    if not entries:
+        return {"kind": None}
+    kind, options = entries[0]["type"], entries[0].get("options", {})
+    catalog = session.monitor.client["config"]["collections"]
+    placement = _if_available(lambda: catalog.find({"_id": collection.full_name}))
+    return {
+        "kind": "capped" if options.get("capped") else kind,
+        "options": [[name, _format(value)] for name, value in options.items()],
+        "shardKey": next((_format(r["key"]) for r in placement if not r.get("unsplittable")), None),
+        **({} if kind == "view" else statistics(collection)),
+    }
+
+
+def list_collections(database: Database[Document], condition: Document) -> list[Document]:
+    """List collections with their options or, if the user may not, only with names and kinds."""
+    return _if_available(lambda: database.list_collections(filter=condition)) or list(
+        database.list_collections(filter=condition, nameOnly=True, authorizedCollections=True)
+    )
+
+
+def statistics(collection: Collection[Document]) -> Document:
+    stats = _stats(collection)
+    return {name: int(stats[name]) for name in _SIZES if name in stats}
+
+
+def indexes(session: Session, request: Document) -> Document:
+    """List the indexes with their sizes, and their use summed over the shards."""
+    collection = collection_of(session, request)
+    sizes = _stats(collection).get("indexSizes", {})
+    usage = _if_available(lambda: collection.aggregate([{"$indexStats": {}}], maxTimeMS=QUERY_MS))
+    rows = []
+    for spec in collection.list_indexes():
+        accesses = [row["accesses"] for row in usage if row["name"] == spec["name"]]
+        rows.append(
+            {
+                "name": spec["name"],
+                "keys": _format(spec["key"]),
+                "properties": [
+                    name if value is True else f"{name}: {_format(value)}"
+                    for name, value in spec.items()
+                    if name not in ("key", "name", "ns", "v")
+                ],
+                "hidden": bool(spec.get("hidden")),
+                "bytes": sizes.get(spec["name"]),
+                "uses": sum(row["ops"] for row in accesses) if accesses else None,
+                "since": min((int(row["since"]) for row in accesses), default=None),
+            }
+        )
+    return {"indexes": rows}
+
+
+def create_index(session: Session, request: Document) -> Document:
+    """Build an index and return its name. The call lasts as long as the build."""
+    keys = parse_field(request, "keys", dict, None)
+    if not keys:
+        raise BadRequestError("keys: name at least one field, as in { price: 1 }")
+    options = parse_field(request, "options", dict, {})
+    if "key" in options:
+        raise BadRequestError("options: the fields belong in Keys")
+    if request.get("name"):
+        options["name"] = str(request["name"])
+    if request.get("unique"):
+        options["unique"] = True
+    name = "_".join(f"{field}_{order}" for field, order in keys.items())
+    spec = {"key": keys, "name": name, **options}
+    collection = collection_of(session, request)
+    collection.database.command({"createIndexes": collection.name, "indexes": [spec]})
+    return {"name": spec["name"]}
+
+
+def drop_index(session: Session, request: Document) -> Document:
+    name = required_text(request, "name")
+    if name == "*":  # the server would drop every index
+        raise BadRequestError("name one index")
+    collection_of(session, request).drop_index(name)
+    return {}
+
+
+def hide_index(session: Session, request: Document) -> Document:
+    """Hide an index from the query planner, or unhide it."""
+    collection = collection_of(session, request)
+    index = {"name": required_text(request, "name"), "hidden": bool(request.get("hidden"))}
+    collection.database.command({"collMod": collection.name, "index": index})
+    return {}
+
+
+def _stats(collection: Collection[Document]) -> Document:
+    replies = _if_available(lambda: [collection.database.command("collStats", collection.name)])
+    return replies[0] if replies else {}
+
+
+def _if_available(read: Callable[[], Iterable[Any]]) -> list[Any]:
+    try:
+        return list(read())
+    except OperationFailure as error:
+        if error.code not in _UNAVAILABLE:
+            raise
+        return []
+
+
+def _format(value: Any) -> str:
+    return format_value(exact(value))

@@ -1,0 +1,144 @@
+"""API calls that transfer files, using the engine of `psdb import` and `psdb export`."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any, BinaryIO, Final
+
+from pymongo.errors import PyMongoError
+
+from psdb.cli.messages import error_summary
+from psdb.dashboard.data.display import display_text
+from psdb.dashboard.data.queries import collection_of, query_of
+from psdb.dashboard.errors import BadRequestError
+from psdb.dashboard.sessions import Session
+from psdb.tools.transfer.errors import Problem
+from psdb.tools.transfer.exporting.exporter import export_documents
+from psdb.tools.transfer.importing.loader import LoadResult, load
+from psdb.tools.transfer.importing.reader import read_input
+from psdb.tools.transfer.options import ExportOptions, ReadOptions, WriteOptions, split_names
+from psdb_base.documents.values import Document
+
+UPLOAD_BYTES_MAX: Final = 256 * 2**20
+"""The limit of an uploaded file, before and after decompression."""
+_DOWNLOAD_MS: Final = 300_000
+_PREVIEW_DOCUMENTS: Final = 5
+_PROBLEMS_MAX: Final = 10
+_COLUMN_TYPE: Final = "columnType."
+"""The prefix of the parameters that declare a type, as in `columnType.day=date`."""
+_SWITCHES: Final = {
+    "ignoreBlanks": "ignore_blanks",
+    "legacy": "legacy",
+    "literalNames": "literal_names",
+    "unescapeFormulas": "unescape_formulas",
+    "useArrayIndexFields": "array_index_fields",
+}
+_DOWNLOADS: Final = {
+    "canonical": ExportOptions(canonical=True, json_array=True, pretty=True),
+    "csv": ExportOptions(format="csv", escape_formulas=True),
+    "json": ExportOptions(json_array=True, pretty=True),
+    "xlsx": ExportOptions(format="xlsx"),
+}
+
+
+def download(session: Session, request: Document, out: BinaryIO) -> None:
+    """Write all results of a query to `out` in the request's `format`."""
+    options = _DOWNLOADS.get(str(request.get("format")))
+    if options is None:
+        raise BadRequestError(f"format: expected one of {', '.join(_DOWNLOADS)}")
+    export_documents(query_of(session, request).results(time_ms=_DOWNLOAD_MS), out, options)
+
+
+def import_file(session: Session, request: Document, file: BinaryIO) -> Document:
+    """Check a whole file, then write its documents unless `preview` is set."""
+    collection = collection_of(session, request)
+    name, write_options = str(request.get("name") or ""), _write_options(request)
+    keep_cells = write_options.mode != "insert"
+    read_options = replace(_read_options(request), keep_cells=keep_cells)
+    with read_input(file, read_options, name=name, size_limit=UPLOAD_BYTES_MAX) as checked:
+        reply = {
+            "summary": checked.summary,
+            "count": checked.count,
+            "warnings": _texts(checked.warnings),
+            "columns": list(checked.column_types.items()),
+        }
+        if request.get("preview"):
+            documents = list(map(display_text, checked.preview(_PREVIEW_DOCUMENTS)))
+            return reply | {"documents": documents, "errors": _texts(checked.errors)}
+        result = LoadResult()
+        try:
+            load(collection, checked, write_options, result)
+        except PyMongoError as error:
+            if not result.written:
+                raise
+            message = f"{error_summary(error)} (after {result.written} documents were imported)"
+            raise BadRequestError(message) from None
+    return reply | {
+        "written": result.written,
+        "unchanged": result.unchanged,
+        "failed": result.failed,
+        "errors": _texts(result.errors),
+        "writeWarnings": _texts(result.warnings),
+    }
+
+
+def _texts(problems: list[Problem]) -> list[str]:
+    texts = [str(problem) for problem in problems[:_PROBLEMS_MAX]]
+    return texts + [f"and {len(problems) - len(texts)} more"] * (len(problems) > len(texts))
+
+
+def _choice(request: Document, name: str, choices: tuple[str, ...]) -> Any:
+    """Return a parameter that must be one of the choices. The first is the default."""
+    value = request.get(name) or choices[0]
+    if value not in choices:
+        raise BadRequestError(f"{name}: expected one of {', '.join(choices)}")
+    return value
+
+
+def _names(request: Document, name: str) -> tuple[str, ...]:
+    return split_names(str(request.get(name) or ""))
+
+
+def _write_options(request: Document) -> WriteOptions:
+    mode, keys = (
+        _choice(request, "mode", ("insert", "merge", "upsert")),
+        _names(request, "upsertFields"),
+    )
+    if keys and mode == "insert":
+        raise BadRequestError("upsertFields: documents are matched only by merge and upsert")
+    return WriteOptions(mode=mode, upsert_fields=keys or ("_id",))
+
+
+def _read_options(request: Document) -> ReadOptions:
+    """Return the options that override detection. They are named as the flags of `psdb import`."""
+    given: dict[str, Any] = {
+        name: str(request[name])
+        for name in ("decimal", "delimiter", "encoding", "sheet")
+        if request.get(name)
+    }
+    if given.get("decimal", ".") not in (".", ","):
+        raise BadRequestError("decimal: expected a period or a comma")
+    if "encoding" in given:
+        try:
+            "a".encode(given["encoding"])
+        except LookupError:
+            raise BadRequestError(f"encoding: {given['encoding']} is unknown") from None
+    if skip_lines := str(request.get("skipLines") or ""):
+        if not skip_lines.isdecimal():
+            raise BadRequestError("skipLines: expected a number of lines")
+        given["skip_lines"] = int(skip_lines)
+    if len(given.get("delimiter", ",")) != 1:
+        if given["delimiter"] not in ("tab", "\\t"):
+            raise BadRequestError("delimiter: expected one character or tab")
+        given["delimiter"] = "\t"
+    given |= {option: bool(request.get(flag)) for flag, option in _SWITCHES.items()}
+    return ReadOptions(
+        **given,
+        fields=_names(request, "fields"),
+        column_types={
+            name.removeprefix(_COLUMN_TYPE): str(value)
+            for name, value in request.items()
+            if name.startswith(_COLUMN_TYPE)
+        },
+        parse_grace=_choice(request, "parseGrace", ("stop", "autoCast", "skipField", "skipRow")),
+    )

@@ -1,0 +1,279 @@
+"""The state of the whole cluster, rebuilt every second from the servers' monitors."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections import deque
+from itertools import islice
+from typing import Any, Final
+
+from pymongo import MongoClient
+from pymongo.errors import PyMongoError
+
+from psdb.cli.messages import error_summary
+from psdb.dashboard.monitoring.catalog import Catalog
+from psdb.dashboard.monitoring.operation_rows import APP_NAME, without_router_copies
+from psdb.dashboard.monitoring.server_monitor import (
+    KINDS,
+    POLL_SECONDS,
+    OwnReadCounter,
+    ServerMonitor,
+)
+from psdb.dashboard.monitoring.timeline import EVENTS_KEPT
+from psdb.tools import topology
+from psdb_base.documents.values import Document
+
+POINTS_KEPT: Final = 300
+"""The number of chart points kept, one per second."""
+SILENT_SECONDS: Final = 4.0
+_TIMEOUT_MS: Final = 3000
+_RATE_MIN: Final = 0.5
+"""The lowest rate of operations per second for which a mean latency is shown."""
+_SUMMED: Final = (*KINDS, "command", "reads", "writes", "readMicros", "writeMicros")
+_VIEWER_TIMEOUT_SECONDS: Final = 15.0
+
+
+class ClusterMonitor:
+    """Discovers and monitors the servers of a cluster with one user's credentials.
+
+    Args:
+        seeds: The addresses given on the command line.
+        login: The `MongoClient` arguments for authentication and TLS.
+
+    Attributes:
+        client: The client for the page's queries.
+    """
+
+    def __init__(self, seeds: list[str], login: Document) -> None:
+        self._login = login
+        self._seeds = seeds
+        self.client = self._connect()
+        self._own_reads = OwnReadCounter()
+        self._servers = {seed: ServerMonitor(seed, login, self._own_reads) for seed in seeds}
+        self._catalog = Catalog()
+        self._lagging_at: dict[str, float | None] = {}
+        self._points: deque[Document] = deque(maxlen=POINTS_KEPT)
+        self._state: Document = {}
+        self._tick = 0
+        self._ticked = threading.Condition()
+        self._last_viewed = 0.0
+        self._stopping = threading.Event()
+        threading.Thread(target=self._read_catalog, name="catalog", daemon=True).start()
+        threading.Thread(target=self._run, name="ticks", daemon=True).start()
+
+    def _connect(self, **more: Any) -> MongoClient[Document]:
+        return MongoClient(
+            self._seeds,
+            appname=APP_NAME,
+            serverSelectionTimeoutMS=_TIMEOUT_MS,
+            **{**self._login, **more},
+        )
+
+    def _start_monitor(self, address: str) -> ServerMonitor:
+        return ServerMonitor(address, self._login, self._own_reads)
+
+    @property
+    def requires_login(self) -> bool:
+        """Whether a client-facing server denies access. Waits for the first poll."""
+        for seed in self._seeds:
+            self._servers[seed].polled.wait(_TIMEOUT_MS / 1000)
+        return any(server.requires_login for server in self._client_facing())
+
+    def stop(self) -> None:
+        self._stopping.set()
+        for server in list(self._servers.values()):
+            server.stop()
+        self.client.close()
+
+    def command_on(self, address: str, command: Document) -> None:
+        """Run an `admin` command directly on one of the monitored servers."""
+        if address not in self._servers:
+            raise ValueError(f"{address} is not a server of this cluster")
+        client: MongoClient[Document] = MongoClient(
+            f"mongodb://{address}/",
+            directConnection=True,
+            appname=APP_NAME,
+            serverSelectionTimeoutMS=_TIMEOUT_MS,
+            **self._login,
+        )
+        with client:
+            client.admin.command(command)
+
+    def wait_for_update(self, after: int, seconds: float) -> Document:
+        """Wait for a tick later than `after`. Return the state and the chart points added since."""
+        self._last_viewed = time.monotonic()
+        with self._ticked:
+            self._ticked.wait_for(lambda: self._tick > after, seconds)
+            missed = self._tick - after
+            if not 0 <= missed <= POINTS_KEPT:
+                missed = POINTS_KEPT
+            points = list(islice(reversed(self._points), missed))[::-1]
+            return {**self._state, "tick": self._tick, "points": points}
+
+    # -- every second ---------------------------------------------------------------------------
+
+    def _run(self) -> None:
+        while not self._stopping.wait(POLL_SECONDS / 2 if self._tick < 4 else POLL_SECONDS):
+            self._update_monitors()
+            has_viewer = time.monotonic() - self._last_viewed < _VIEWER_TIMEOUT_SECONDS
+            self._collect_operations(wanted=has_viewer)
+            state, point = self._build_state(), self._point()
+            with self._ticked:
+                self._state = state
+                self._points.append(point)
+                self._tick += 1
+                self._ticked.notify_all()
+
+    def _update_monitors(self) -> None:
+        """Start and stop monitors to match the topology, with one monitor per server."""
+        wanted = dict.fromkeys(self._catalog.addresses())
+        known = {server.name for server in self._servers.values() if server.last_response}
+        for seed in self._seeds:
+            server = self._servers[seed]
+            wanted.update(dict.fromkeys(server.hello.get("hosts", ())))
+        for router in self._catalog.routers:
+            if router not in known:
+                wanted[router] = None
+        seed_names = {self._servers[seed].hello.get("me", seed) for seed in self._seeds}
+        for address in wanted:
+            if address not in self._servers and address not in seed_names:
+                self._servers = {**self._servers, address: self._start_monitor(address)}
+        for address in [host for host in self._servers if host not in self._seeds]:
+            if address not in wanted and address not in self._catalog.routers:
+                self._servers[address].stop()
+                self._servers = {k: v for k, v in self._servers.items() if k != address}
+
+    def _client_facing(self) -> list[ServerMonitor]:
+        """Return the routers, or all servers if there is no router."""
+        servers = list(self._servers.values())
+        routers = [server for server in servers if topology.is_router(server.hello)]
+        return routers or servers
+
+    def _collect_operations(self, *, wanted: bool) -> None:
+        """Collect running operations from one router, which covers all shards, or every member."""
+        front = [server for server in self._client_facing() if server.state["role"] != "DOWN"]
+        if front and topology.is_router(front[0].hello):
+            front = front[:1]
+        for server in self._servers.values():
+            if not wanted or server not in front:
+                server.operations = None
+            elif server.operations is None:
+                server.operations = []
+
+    def _point(self) -> Document:
+        total = dict.fromkeys(_SUMMED, 0.0)
+        for server in self._client_facing():
+            for name, rate in server.rates.items():
+                total[name] += rate
+        point: Document = {name: round(total[name], 1) for name in (*KINDS, "command")}
+        point["readMs"] = _mean(total["readMicros"], total["reads"])
+        point["writeMs"] = _mean(total["writeMicros"], total["writes"])
+        return point
+
+    def _build_state(self) -> Document:
+        servers = self._servers.values()
+        slow = sorted(
+            without_router_copies(row for server in servers for row in tuple(server.slow)),
+            key=lambda row: str(row["at"]),
+        )
+        events = [row for server in servers for row in tuple(server.history.events)]
+        events = sorted([*events, *self._catalog.moves], key=lambda row: -row["at"])
+        return {
+            "sets": self._sets(),
+            "routers": [
+                self._row(server)
+                for server in servers
+                if topology.is_router(server.hello) or server.address in self._catalog.routers
+            ],
+            "chunks": self._catalog.chunks,
+            "shards": [row["name"] for row in self._catalog.shards],
+            "catalogError": self._catalog.error,
+            "unprotected": [server.address for server in servers if server.unprotected],
+            "events": events[:EVENTS_KEPT],
+            "slow": slow[-100:][::-1],
+            "operations": sorted(
+                (row for server in servers for row in server.operations or ()),
+                key=lambda row: -row["ms"],
+            )[:100],
+        }
+
+    def _row(self, server: ServerMonitor) -> Document:
+        """Return a server's row. The last known role of an unresponsive server is not shown."""
+        silent = time.monotonic() - server.last_response
+        if silent > SILENT_SECONDS and server.state["role"] != "DOWN":
+            return {
+                "address": server.address,
+                "role": "SILENT",
+                "reason": f"no response for {int(silent)} s",
+            }
+        return server.state
+
+    def _sets(self) -> list[Document]:
+        """Return the replica sets and single servers with the rows of their members."""
+        sets = []
+        for group in self._catalog.sets():
+            rows = [self._member(address) for address in group["addresses"]]
+            sets.append({**group, "members": self._with_lag(rows)})
+        if sets:
+            return sets
+        members = [
+            server for server in self._servers.values() if not topology.is_router(server.hello)
+        ]
+        if not members:
+            return []
+        name = next(
+            (server.hello["setName"] for server in members if "setName" in server.hello), ""
+        )
+        rows = [self._member(server.address) for server in members]
+        return [{"name": name or "server", "role": "", "members": self._with_lag(rows)}]
+
+    def _with_lag(self, rows: list[Document]) -> list[Document]:
+        """Add each secondary's replication lag.
+
+        A member counts as lagging only if it has not advanced since the last poll. Otherwise the
+        first write after an idle hour would briefly show a lag of one hour.
+        """
+        newest: Any = max(
+            (row["written"] for row in rows if row["role"] == "PRIMARY" and "written" in row),
+            default=None,
+        )
+        for row in rows:
+            written = row.pop("written", None)
+            if newest is not None and written is not None and row["role"] != "PRIMARY":
+                stalled = written < newest and self._lagging_at.get(row["address"]) == written
+                row["lagSeconds"] = round(newest - written, 1) if stalled else 0.0
+                self._lagging_at[row["address"]] = written if written < newest else None
+        return rows
+
+    def _member(self, address: str) -> Document:
+        server = self._servers.get(address)
+        if server is None:
+            inside = address.startswith(topology.IN_PROCESS)
+            if inside:
+                return {"address": "in the router's process", "role": "PRIMARY", "inside": True}
+            return {"address": address, "role": "CONNECTING"}
+        row = dict(self._row(server))
+        written = server.hello.get("lastWrite", {}).get("lastWriteDate")
+        if written is not None and row["role"] in ("PRIMARY", "SECONDARY", "RECOVERING"):
+            row["written"] = written.timestamp()
+        return row
+
+    # -- the catalog --------------------------------------------------------------------------
+
+    def _read_catalog(self) -> None:
+        """Refresh the catalog every second if the deployment has a router."""
+        client = self._connect(event_listeners=[self._own_reads])
+        while not self._stopping.wait(POLL_SECONDS):
+            if not any(topology.is_router(server.hello) for server in self._servers.values()):
+                continue
+            try:
+                self._catalog.refresh(client)
+                self._catalog.error = ""
+            except PyMongoError as error:
+                self._catalog.error = error_summary(error)
+        client.close()
+
+
+def _mean(total_micros: float, count: float) -> float | None:
+    return round(total_micros / count / 1000, 3) if count > _RATE_MIN else None

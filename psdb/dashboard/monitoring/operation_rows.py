@@ -1,0 +1,141 @@
+"""Table rows for slow operations and running operations."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from datetime import datetime
+from typing import Final
+
+from psdb.dashboard.data.document_text import format_value
+from psdb.dashboard.data.index_advice import suggest_indexes
+from psdb_base.documents.values import Document
+from psdb_base.encoding import extjson
+from psdb_base.errors import MongoError
+
+APP_NAME: Final = "psdb dashboard"
+MONITORING_COMMANDS: Final = frozenset(
+    {
+        "buildInfo",
+        "connectionStatus",
+        "currentOp",
+        "endSessions",
+        "getCmdLineOpts",
+        "getLog",
+        "getShardMap",
+        "hello",
+        "isMaster",
+        "ismaster",
+        "ping",
+        "replSetGetStatus",
+        "replSetHeartbeat",
+        "replSetUpdatePosition",
+        "saslContinue",
+        "saslStart",
+        "serverStatus",
+        "usersInfo",
+    }
+)
+_FILTER_FIELDS: Final = ("filter", "query", "q")
+
+
+def slow_row(line: Document, address: str) -> Document:
+    """Convert a "Slow query" entry to a row. It has no filter if it comes from PSDB's log."""
+    attr: Document = line["attr"]
+    command = attr.get("command", "")
+    query = _query(attr.get("query", command if isinstance(command, dict) else {}))
+    shown = query.get("pipeline", query.get("filter"))
+    plan = attr.get("planSummary", "")
+    return {
+        "at": line["t"]["$date"],
+        "server": address,
+        "ns": _namespace(attr.get("ns", "")),
+        "command": command if isinstance(command, str) else next(iter(command), ""),
+        "filter": "" if shown is None else format_value(shown),
+        "sort": format_value(query["sort"]) if query.get("sort") else "",
+        "truncated": "truncated" in query,
+        "suggestedIndexes": suggest_indexes(query) if "COLLSCAN" in plan else [],
+        "plan": plan,
+        "keys": attr.get("keysExamined"),
+        "docs": attr.get("docsExamined"),
+        "returned": attr.get("nreturned"),
+        "ms": attr.get("durationMillis", 0),
+        "error": attr.get("errName", ""),
+    }
+
+
+def _query(extended_json: Document) -> Document:
+    """Decode a logged query. Its filter is in `filter`, whatever the command calls it."""
+    try:
+        query = extjson.from_json(extended_json)
+    except MongoError:
+        return {}
+    filters = [query[name] for name in _FILTER_FIELDS if name in query]
+    return query | {"filter": filters[0]} if filters else query
+
+
+def _namespace(logged: str) -> str:
+    """Return the collection of a command. Those such as `moveChunk` run on `admin` and name it."""
+    database, _, target = logged.partition(".")
+    names_another = database == "admin" and "." in target
+    return target if names_another and not target.startswith(("system.", "$cmd")) else logged
+
+
+def without_router_copies(rows: Iterable[Document]) -> list[Document]:
+    """Remove a router's row if a shard's row, which has the plan, shows the same operation."""
+    rows = list(rows)
+    ends: dict[tuple[str, ...], list[float]] = {}
+    for row in rows:
+        if row["plan"]:
+            # A router forwards some writes without decoding them, so its row may lack the filter.
+            for identity in (_identity(row), _identity(row | {"filter": ""})):
+                ends.setdefault(identity, []).append(_end_ms(row))
+    return [
+        row
+        for row in rows
+        if row["plan"]
+        or not any(0 <= _end_ms(row) - end <= row["ms"] for end in ends.get(_identity(row), ()))
+    ]
+
+
+def _identity(row: Document) -> tuple[str, ...]:
+    return row["ns"], row["command"], row["filter"]
+
+
+def _end_ms(row: Document) -> float:
+    return datetime.fromisoformat(row["at"]).timestamp() * 1000
+
+
+def is_user_operation(row: Document) -> bool:
+    """Return whether a `currentOp` entry is an active operation of an application."""
+    command = row.get("command") or {}
+    name = next(iter(command), "")
+    if "opid" not in row:  # a DDL coordinator, which the router lists but cannot kill
+        return False
+    if not name or not row.get("active") or row.get("appName") == APP_NAME:
+        return False
+    return is_user_command(name) and not (name == "aggregate" and command[name] == 1)
+
+
+def is_user_command(command: str) -> bool:
+    """Return whether a command is neither internal nor used for monitoring."""
+    return command not in MONITORING_COMMANDS and not command.startswith("_")
+
+
+def operation_row(row: Document, address: str) -> Document:
+    """Convert a `currentOp` entry to a table row."""
+    command = {
+        name: value
+        for name, value in row["command"].items()
+        if not name.startswith("$") and name not in ("lsid", "txnNumber")
+    }
+    return {
+        "server": address,
+        "opid": row["opid"],
+        "ns": _namespace(row.get("ns", "")),
+        "command": command,
+        "client": row.get("client") or row.get("client_s") or "",
+        "app": row.get("appName", ""),
+        "plan": row.get("planSummary", ""),
+        "ms": int(row.get("microsecs_running", 0)) // 1000,
+        "killed": bool(row.get("killPending")),
+    }

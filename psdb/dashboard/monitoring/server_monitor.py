@@ -1,0 +1,263 @@
+"""Polling of one server, on its own thread so that a hung server does not delay the others.
+
+Operation rates are derived from `serverStatus` counters, and slow operations are read from the
+server's log. The dashboard's own commands are excluded from both.
+"""
+
+from __future__ import annotations
+
+import json
+import threading
+import time
+from collections import Counter, deque
+from itertools import takewhile
+from typing import Final
+
+from bson.errors import BSONError
+from pymongo import MongoClient
+from pymongo.errors import OperationFailure, PyMongoError
+from pymongo.monitoring import (
+    CommandFailedEvent,
+    CommandListener,
+    CommandStartedEvent,
+    CommandSucceededEvent,
+)
+
+from psdb.cli.messages import error_summary, print_error
+from psdb.dashboard.monitoring.operation_rows import (
+    APP_NAME,
+    MONITORING_COMMANDS,
+    is_user_command,
+    is_user_operation,
+    operation_row,
+    slow_row,
+)
+from psdb.dashboard.monitoring.timeline import ServerHistory
+from psdb.tools import topology
+from psdb_base.documents.values import Document
+from psdb_base.errors import Code
+
+POLL_SECONDS: Final = 1.0
+SLOW_KEPT: Final = 200
+_CONNECT_MS: Final = 1500
+_STATUS_MS: Final = 10_000
+_ACCESS_CHECK_EVERY: Final = 10
+_LOG_EVERY: Final = 5
+"""Reading the log is the most expensive step, so an idle server's is read every fifth poll."""
+KINDS: Final = ("insert", "query", "update", "delete", "getmore")
+_COUNTED: Final = MONITORING_COMMANDS | {
+    "aggregate",
+    "bulkWrite",
+    "delete",
+    "find",
+    "getMore",
+    "insert",
+    "update",
+}
+_SLOW_QUERY_ID: Final = '"id":51803,'
+
+
+class OwnReadCounter(CommandListener):
+    """Counts the dashboard's own catalog reads, so that they can be subtracted from the load."""
+
+    def __init__(self) -> None:
+        self._counts: dict[str, Counter[str]] = {}
+
+    def of(self, address: str) -> dict[str, int]:
+        """Return the reads sent to a server, keyed like the result of `counts_of`."""
+        return dict(self._counts.get(address, {}))
+
+    def started(self, event: CommandStartedEvent) -> None:
+        """Do nothing: the duration is known only when the command ends."""
+
+    def succeeded(self, event: CommandSucceededEvent | CommandFailedEvent) -> None:
+        if event.command_name in ("find", "getMore"):
+            host, port = event.connection_id
+            counts = self._counts.setdefault(f"{host}:{port}", Counter())
+            counts.update(
+                {
+                    "query" if event.command_name == "find" else "getmore": 1,
+                    "reads": 1,
+                    "readMicros": event.duration_micros,
+                }
+            )
+
+    def failed(self, event: CommandFailedEvent) -> None:
+        self.succeeded(event)
+
+
+class ServerMonitor:
+    """The latest known state of one server.
+
+    Attributes:
+        address: The address that is polled.
+        state: The row on the page: role, uptime, memory and connections, or the failure reason.
+        hello: The last `hello` response; empty before the first.
+        name: The host name that the server reports, which may differ from `address`.
+        rates: Per-second rates of the counters that `counts_of` returns.
+        slow: Recent slow operations, oldest first.
+        history: Its starts, outages and elections.
+        operations: Running operations, or None if they are not being collected.
+        requires_login: Whether the server denied access to the last poll.
+        unprotected: Whether the server has users but does not require authentication.
+        polled: Set when the first poll has succeeded or failed.
+        last_response: The monotonic time of the last response.
+    """
+
+    def __init__(self, address: str, login: Document, own_reads: OwnReadCounter) -> None:
+        self.address = address
+        self.state: Document = {"address": address, "role": "CONNECTING"}
+        self.hello: Document = {}
+        self.name = address
+        self.rates: dict[str, float] = {}
+        self.slow: deque[Document] = deque(maxlen=SLOW_KEPT)
+        self.history = ServerHistory(address)
+        self.operations: list[Document] | None = None
+        self.requires_login = False
+        self.unprotected = False
+        self.polled = threading.Event()
+        self.last_response = time.monotonic()
+        self._login = login
+        self._own_reads = own_reads
+        self._previous: tuple[float, dict[str, float]] | None = None
+        self._uptime = 0
+        self._log_name = "slowQueries"
+        self._last_line = ""
+        self._polls = 0
+        self._stopping = threading.Event()
+        threading.Thread(target=self._run, name=f"watch {address}", daemon=True).start()
+
+    def stop(self) -> None:
+        self._stopping.set()
+
+    def _run(self) -> None:
+        client: MongoClient[Document] = MongoClient(
+            f"mongodb://{self.address}/",
+            directConnection=True,
+            appname=APP_NAME,
+            serverSelectionTimeoutMS=_CONNECT_MS,
+            connectTimeoutMS=_CONNECT_MS,
+            socketTimeoutMS=_STATUS_MS,
+            heartbeatFrequencyMS=_STATUS_MS,
+            maxPoolSize=2,
+            datetime_conversion="DATETIME_AUTO",  # a running command may contain any date
+            serverMonitoringMode="poll",
+            **self._login,
+        )
+        with client:
+            while not self._stopping.is_set():
+                started = time.monotonic()
+                try:
+                    self._poll(client)
+                except PyMongoError as error:
+                    self._failed(error)
+                except (BSONError, LookupError, TypeError, ValueError) as error:
+                    # One unexpected reply must not end the monitoring of this server.
+                    print_error(f"{self.address}: cannot read a reply: {error!r}", APP_NAME)
+                self.polled.set()
+                self._stopping.wait(max(0.1, POLL_SECONDS - (time.monotonic() - started)))
+
+    def _failed(self, error: PyMongoError) -> None:
+        if isinstance(error, OperationFailure) and error.code in _NOT_ALLOWED:
+            self.requires_login, self.unprotected = True, False
+            self.last_response = time.monotonic()
+            self.state = {**self.state, "role": role_of(self.hello)}
+            return
+        self.history.failed(self.last_response)
+        reason = error_summary(error)
+        self.state = {"address": self.address, "role": "DOWN", "reason": reason}
+        self.rates, self._previous, self.operations = {}, None, self.operations and []
+
+    def _poll(self, client: MongoClient[Document]) -> None:
+        hello = client.admin.command("hello")
+        self.hello = hello
+        status = client.admin.command("serverStatus")
+        now = time.monotonic()
+        self.requires_login = False
+        self.name = status["host"]
+        self.history.responded(hello, status, now)
+        if self.history.is_newly_elected(hello):
+            self.history.elected(hello, client.admin.command("replSetGetStatus"))
+        self.state = {
+            "address": self.address,
+            "role": role_of(hello),
+            "uptimeSeconds": int(status["uptime"]),
+            "memoryMB": int(status["mem"].get("resident", 0)),
+            "connections": int(status["connections"]["current"]),
+        }
+        counts = counts_of(status)
+        uptime = status["uptimeMillis"]
+        for name, count in self._own_reads.of(self.address).items():
+            counts[name] -= count
+        busy = True
+        if self._previous is not None:
+            then, before = self._previous
+            if uptime < self._uptime:  # the server restarted, which reset its counters
+                before = dict.fromkeys(counts, 0.0)
+            self.rates = rates_of(before, counts, now - then)
+            busy = any(before[name] != counts[name] for name in _LATENCIES)
+        self._previous, self._uptime = (now, counts), uptime
+        if self._polls % _ACCESS_CHECK_EVERY == 0:
+            self.unprotected = topology.has_unenforced_users(client)
+        self._polls += 1
+        if busy or self._polls % _LOG_EVERY == 0:
+            self._read_log(client)
+        if self.operations is not None:
+            rows = client.admin.command("currentOp")["inprog"]
+            self.operations = [
+                operation_row(row, self.address) for row in rows if is_user_operation(row)
+            ]
+        self.last_response = now
+
+    def _read_log(self, client: MongoClient[Document]) -> None:
+        try:
+            lines = client.admin.command("getLog", self._log_name)["log"]
+        except OperationFailure as error:
+            if error.code in _NOT_ALLOWED or self._log_name == "global":
+                raise
+            self._log_name = "global"  # MongoDB, or an earlier version of PSDB
+            return
+        new_lines = takewhile(lambda line: line != self._last_line, reversed(lines))
+        slow_lines = [line for line in new_lines if _SLOW_QUERY_ID in line]
+        if lines:
+            self._last_line = lines[-1]
+        rows = [slow_row(json.loads(line), self.address) for line in reversed(slow_lines)]
+        self.slow.extend(row for row in rows if is_user_command(row["command"]))
+
+
+_NOT_ALLOWED: Final = (Code.UNAUTHORIZED, Code.AUTHENTICATION_FAILED)
+_LATENCIES: Final = ("readMicros", "writeMicros")
+
+
+def role_of(hello: Document) -> str:
+    """Return a server's role, using the state names of `rs.status()`."""
+    if topology.is_router(hello):
+        return "ROUTER"
+    if "setName" not in hello:
+        return "STANDALONE" if not hello.get("isreplicaset") else "NOT INITIATED"
+    if hello.get("isWritablePrimary"):
+        return "PRIMARY"
+    return "SECONDARY" if hello.get("secondary") else "RECOVERING"
+
+
+def counts_of(status: Document) -> dict[str, float]:
+    """Extract the charted counters from a `serverStatus` reply."""
+    counts = {kind: float(status["opcounters"][kind]) for kind in KINDS}
+    commands = status.get("metrics", {}).get("commands", {})
+    counts["command"] = float(
+        sum(
+            row["total"]
+            for name, row in commands.items()
+            if isinstance(row, dict) and "total" in row and name not in _COUNTED
+        )
+    )
+    latencies = status.get("opLatencies", {})
+    for name in ("read", "write"):
+        row = latencies.get(f"{name}s", {"latency": 0, "ops": 0})
+        counts[f"{name}Micros"], counts[f"{name}s"] = float(row["latency"]), float(row["ops"])
+    return counts
+
+
+def rates_of(before: dict[str, float], after: dict[str, float], seconds: float) -> dict[str, float]:
+    """Return the increase of each counter per second."""
+    return {name: max(0.0, count - before[name]) / seconds for name, count in after.items()}
