@@ -49,10 +49,6 @@ class WritePlan:
         self._capped: dict[Collection, tuple[int, int, int]] = {}
         self._evicted: list[tuple[Collection, Record]] = []
 
-    def watch(self, c: Collection) -> None:
-        """Make the plan depend on a collection's options, before a check that uses them."""
-        self._shard_key(c)
-
     def key_fields(self, c: Collection) -> list[str]:
         """Return the fields that suffice for a document whose JSON is given as well.
 

@@ -20,9 +20,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.scheduling.pausing import LARGE_BYTES
 from psdb_base.sharding.shard_keys import KeyPattern
-from psdb_store.indexes.builds import keys_or_none
-from psdb_store.indexes.index import duplicate_key_error
-from psdb_store.indexes.maintenance import plan_change, plan_keys, reindex_batch
+from psdb_store.indexes.maintenance import change_keys, keys_or_none, plan_write, reindex_batch
 from psdb_store.log import effects
 from psdb_store.log.effects import key_line
 from psdb_store.log.entry import SessionPart
@@ -92,31 +90,20 @@ class WriteUnit:
             doc = decode(raw)
         rid = c.next_rid
         id_key = c.key_of(doc, rid)
-        if id_key in c.ids:
-            raise duplicate_key_error(c.ns, c.indexes["_id_"], doc)
-        intents = c.intents
-        if intents is not None:
-            intents.check_keys(c.indexes["_id_"], (id_key,), self._by)
-        planned = plan_keys(c, doc, rid) if c.secondary else None
-        if intents is not None:
-            for index, keys, _ in planned or ():
-                intents.check_keys(index, keys, self._by)
+        planned = plan_write(c, rid, None, doc, id_key, self._by)
         line = line or document_line(raw, doc)
         record = Record(rid, raw, self._at)
         if line.startswith(EXACT_PREFIX):
             record.doc = NOT_PLAIN
         c.put(record, id_key, line)
-        if planned is not None:
-            for index, keys, paths in planned:
-                index.note_paths(paths)
-                index.add(keys, rid)
+        change_keys(planned, rid)
         self._applied.append((c, record, None))
         pattern = self._shard_key(c)
         if (pattern is None and not upsert) or self._writer.entry_format == 1:
             self._effects.append(b'%b%d,"o":%b}' % (c.log_insert, rid, line))
         else:
             self._effects.append(effects.inserted(c, rid, line, pattern, doc, upsert=upsert))
-        if c.options and c.is_capped:
+        if c.is_capped:
             self._evict(c, rid)
         return record
 
@@ -176,29 +163,19 @@ class WriteUnit:
             doc = decode(raw)
         if old_doc is None:
             old_doc = record.document()
-        intents = c.intents
-        if intents is not None:
-            intents.check_record(rid, self._by)
-        planned = plan_change(c, old_doc, doc, rid) if c.secondary else None
-        if intents is not None:
-            for index, _, added, _ in planned or ():
-                intents.check_keys(index, added, self._by)
+        planned = plan_write(c, rid, old_doc, doc, by=self._by)
         if self._writer.entry_format == 1:
             line, effect = effects.updated_format_1(c, rid, raw, doc, old_doc)
         else:
             key = key_line(self._shard_key(c), old_doc)
             line, effect = effects.updated(c, rid, key, raw, doc, old_doc, kind, along)
-            if c.options and c.keeps_pre_images:
+            if c.keeps_pre_images:
                 effect = effects.with_pre_image(effect, record.raw, old_doc)
         # A plain diff applied to a plain document gives a plain document.
         plain = not line.startswith(EXACT_PREFIX) and (record.is_plain or is_plain(raw, doc))
         new = Record(rid, raw, self._at, record, doc=None if plain else NOT_PLAIN)
         c.replace(new, record)
-        if planned is not None:
-            for index, removed, added, paths in planned:
-                index.note_paths(paths)
-                index.discard(removed, rid)
-                index.add(added, rid)
+        change_keys(planned, rid)
         self._applied.append((c, new, record))
         self._effects.append(effect)
         return new
@@ -423,7 +400,7 @@ class WriteUnit:
 
     def _check(self, c: Collection) -> None:
         assert self._open, "the unit has ended"
-        if c.busy is not None or c.dropped or (c.options and c.is_view):
+        if c.busy is not None or c.dropped or c.is_view:
             raise MongoError(
                 Code.QUERY_PLAN_KILLED if c.dropped else Code.LOCK_BUSY,
                 f"collection {c.ns} {'was dropped' if c.dropped else 'is not writable now'}",
@@ -434,35 +411,3 @@ class WriteUnit:
 
     def __exit__(self, *_: object) -> None:
         self.abort()
-
-
-def try_direct_insert(
-    writer: LogWriter,
-    at: int,
-    wall_ms: int,
-    c: Collection,
-    raw: bytes,
-    id_key: bytes,
-    line: bytes,
-    session: SessionPart | None,
-    acknowledge: Acknowledge,
-) -> bool:
-    """Insert one plain document into an unsharded collection, bypassing `WriteUnit`.
-
-    This applies only if a duplicate `_id` is the only possible failure, so that no undo information
-    is needed. Otherwise it returns False and changes nothing.
-    """
-    if (
-        c.secondary
-        or c.options
-        or c.intents is not None
-        or c.busy is not None
-        or c.dropped
-        or id_key in c.ids
-    ):
-        return False
-    record = Record(c.next_rid, raw, at)
-    effect, applied = b'%b%d,"o":%b}' % (c.log_insert, record.rid, line), (c, record, None)
-    writer.append_statement(at, wall_ms, effect, [applied], session, "insert", acknowledge)
-    c.put(record, id_key, line)
-    return True

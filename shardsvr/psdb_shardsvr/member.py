@@ -65,8 +65,8 @@ from psdb_shardsvr.transactions import reporting
 from psdb_shardsvr.transactions.sessions import Transactions
 from psdb_shardsvr.transactions.snapshot_reads import WINDOW, History, SnapshotReads
 from psdb_shardsvr.transactions.two_phase_commit import CommitCoordinators
-from psdb_shardsvr.writes.documents import DocumentPreparer
 from psdb_shardsvr.writes.inserts import InsertExecutor
+from psdb_shardsvr.writes.new_documents import DocumentPreparer
 from psdb_shardsvr.writes.validation import Validators
 from psdb_shardsvr.writes.writer import WriterFactory
 from psdb_store.engine import Engine
@@ -83,20 +83,11 @@ if TYPE_CHECKING:
     from psdb_shardsvr.pipelines.ports import PipelineRunner
     from psdb_shardsvr.replication.replica_set import ReplicaSet
     from psdb_shardsvr.replication.service import ReplicationService
-    from psdb_shardsvr.writes.deletes import DeleteExecutor
     from psdb_shardsvr.writes.selections import DocumentSelector
     from psdb_shardsvr.writes.statement_batches import StatementBatches
     from psdb_shardsvr.writes.updates import UpdateExecutor
-    from psdb_shardsvr.writes.wide_replacements import WideReplacements
 
-_PLANNING_COMPONENTS: Final = (
-    "deletes",
-    "pipelines",
-    "selector",
-    "statement_batches",
-    "updates",
-    "wide_replacements",
-)
+_PLANNING_COMPONENTS: Final = ("pipelines", "selector", "statement_batches", "updates")
 """These are built on first use, so that a server can listen before it has imported the planner."""
 
 
@@ -144,7 +135,7 @@ class Member(Node):
             world.scan_report,
         )
         self.catalog = LocalCatalog(self.storage, self.tasks)
-        self.validators = Validators(world.log)
+        self.validators = Validators(world.log, self.contexts.env)
         self.fsync_lock = FsyncLock()
         profiling: Document = options.get("operationProfiling", {})
         self.profiler = Profiler(PROFILING_MODES.index(profiling.get("mode", "off")))
@@ -256,15 +247,10 @@ class Member(Node):
             SnapshotCatalog(self.storage, self.identity, self.sharding, self.versions),
             self.world.log,
         )
-        self.preparer = DocumentPreparer(self.clock, self.world.random)
+        self.preparer = DocumentPreparer(self.clock, self.world.random, self.optimizations)
         self.writers = WriterFactory(self.storage, self.transactions)
         self.inserts = InsertExecutor(
-            self.storage,
-            self.collections,
-            self.contexts,
-            self.versions,
-            self.validators,
-            self.preparer,
+            self.storage, self.collections, self.versions, self.validators, self.preparer
         )
         for name in _PLANNING_COMPONENTS:  # a copy of this member builds its own
             vars(self).pop(name, None)
@@ -273,37 +259,21 @@ class Member(Node):
     def selector(self) -> DocumentSelector:
         from psdb_shardsvr.writes.selections import DocumentSelector
 
-        return DocumentSelector(self.collections, self.contexts, self.versions)
-
-    @cached_property
-    def wide_replacements(self) -> WideReplacements:
-        from psdb_shardsvr.writes.wide_replacements import WideReplacements
-
-        return WideReplacements(self.collections, self.selector, self.world.random)
+        return DocumentSelector(
+            self.collections, self.contexts, self.versions, self.sharding.sections
+        )
 
     @cached_property
     def updates(self) -> UpdateExecutor:
         from psdb_shardsvr.writes.updates import UpdateExecutor
 
-        return UpdateExecutor(
-            self.collections,
-            self.selector,
-            self.sharding.sections,
-            self.validators,
-            self.world.random,
-        )
+        return UpdateExecutor(self.collections, self.selector, self.validators, self.preparer)
 
     @cached_property
     def statement_batches(self) -> StatementBatches:
         from psdb_shardsvr.writes.statement_batches import StatementBatches
 
-        return StatementBatches(self.collections, self.versions, self.clock, self.world.random)
-
-    @cached_property
-    def deletes(self) -> DeleteExecutor:
-        from psdb_shardsvr.writes.deletes import DeleteExecutor
-
-        return DeleteExecutor(self.collections, self.selector, self.sharding.sections)
+        return StatementBatches(self.collections, self.versions, self.validators, self.preparer)
 
     @cached_property
     def pipelines(self) -> PipelineRunner:
@@ -338,8 +308,10 @@ class Member(Node):
 
         shared = self.collections, self.contexts, self.validators, self.preparer
         return (
-            OutExecutor(self.storage, self.catalog, *shared, self.world.random),
-            MergeExecutor(self.storage, *shared, self.clock, self.world.random),
+            OutExecutor(
+                self.storage, self.catalog, self.collections, self.inserts, self.world.random
+            ),
+            MergeExecutor(self.storage, *shared),
         )
 
     def _wire_middleware(self) -> None:
@@ -395,6 +367,7 @@ class Member(Node):
             self.transactions,
             self.fsync_lock,
             self.preparer,
+            self.validators,
         )
 
     @property

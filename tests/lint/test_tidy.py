@@ -297,3 +297,18 @@ def test_few_imports_are_inside_functions() -> None:
         if isinstance(node, ast.Import | ast.ImportFrom)
     }
     assert 0 < len(inside) < 80
+
+
+STORES_DOCUMENTS = re.compile(r"\b(unit|work|plan|transaction)\.(insert|update|replace)(_all)?\(")
+OWN_DOCUMENTS = ("catalog/compatibility.py", "maintenance/profiler.py", "migration/")
+"""They store the server's own documents, or copies of documents that are stored already."""
+
+
+def test_client_documents_are_stored_only_by_the_write_path() -> None:
+    writers = [
+        name
+        for name, text in sources()
+        if not name.startswith("lib/psdb_store/") and STORES_DOCUMENTS.search(text)
+    ]
+    others = [name for name in writers if not any(part in name for part in OWN_DOCUMENTS)]
+    assert others == ["shardsvr/psdb_shardsvr/writes/storing.py"]

@@ -91,10 +91,23 @@ def compare_reads(seed):
         pairs = zip(cases, answers[PLACEMENTS[one]], answers[PLACEMENTS[other]], strict=True)
         for case, expected, actual in pairs:
             difference = first_difference(case, expected, actual)
-            if difference and not _may_differ(case, difference, on_view=other == 2):
+            if difference is None or _is_null_from_index(batch.collections[0], case, difference):
+                continue
+            if not _may_differ(case, difference, on_view=other == 2):
                 title = f"{PLACEMENTS[one]} against {PLACEMENTS[other]}"
                 differences.append("\n".join([title, *describe(case, difference)]))
     return len(cases) * len(PLACEMENTS), differences
+
+
+def _is_null_from_index(collection, case, difference):
+    """As in MongoDB, `distinct` returns null for a missing field only if it reads an index."""
+    key = case.steps[0].command.get("key")
+    patterns = [collection.shard_key, *(spec["key"] for spec in collection.indexes)]
+    one, other = (
+        sorted(repr(value) for value in answer.get("values", ["no values"]) if value is not None)
+        for answer in (difference.expected, difference.actual)
+    )
+    return any(key in pattern for pattern in patterns) and one == other
 
 
 def _may_differ(case, difference, *, on_view):

@@ -9,40 +9,36 @@ from collections.abc import Iterator
 
 import pytest
 
-from psdb_base.encoding import bson_codec
 from psdb_base.scheduling import pausing
-from psdb_shardsvr.fast_path import commands
-from psdb_shardsvr.migration import copies, orphans, recipient
 from psdb_shardsvr.replication.consensus import storage_queue
-from psdb_shardsvr.writes import (
-    deletes,
-    inserts,
-    large_documents,
-    statement_batches,
-    units,
-    updates,
-)
+from psdb_shardsvr.writes import units
 from psdb_store.log import applier, log_writer, segment_reader
-from psdb_store.transactions import transaction
 from psdb_store.write_plan import WritePlan
 from psdb_store.write_unit import WriteUnit
 from sim import sharded
 from sim.replica_scenario import run_seed
 from sim.transaction_workload import TransactionScenario
 from support.slices import seeds
+from support.thresholds import holders
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 
 SEEDS = seeds("PSDB_PAUSE_SEEDS", 1, 2)
+_WRITERS = (
+    "psdb_base.encoding.bson_codec",
+    "psdb_shardsvr.fast_path.commands",
+    "psdb_shardsvr.migration",
+    "psdb_shardsvr.writes",
+    "psdb_store.log.applier",
+    "psdb_store.transactions",
+)
 
 
 @pytest.fixture(autouse=True)
 def _everything_is_large(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    writers = (commands, inserts, large_documents, statement_batches, transaction, updates)
-    for module in (applier, bson_codec, *writers):
-        monkeypatch.setattr(module, "LARGE_BYTES", 1)
-    for module in (copies, deletes, orphans, recipient):
-        monkeypatch.setattr(module, "LARGE_BYTES", 1)
+    for module in holders("psdb_base.scheduling.pausing.LARGE_BYTES"):
+        if module.__name__.startswith(_WRITERS):
+            monkeypatch.setattr(module, "LARGE_BYTES", 1)
     monkeypatch.setattr(units, "fitting", lambda sizes: min(1, len(sizes)))
     for module in (log_writer, segment_reader, storage_queue):  # some lines, but not all
         monkeypatch.setattr(module, "LONG_LINE_BYTES", 150 if module is log_writer else 450)

@@ -15,7 +15,7 @@ from psdb_query.projection import compile_projection
 from psdb_query.sorting import compile_sort
 from psdb_shardsvr.planning import Plan, Query, plan_query
 from psdb_store.indexes.kinds import make_index
-from psdb_store.indexes.maintenance import plan_change, plan_keys
+from psdb_store.indexes.maintenance import change_keys, plan_write
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
 
@@ -53,25 +53,20 @@ class Kit:
         collection = self.collection
         rid = collection.next_rid
         document = {"_id": rid, **document}
-        planned = plan_keys(collection, document, rid)
+        planned = plan_write(collection, rid, None, document)
         record = Record(rid, bson_codec.encode(document), 0)
         collection.put(record, order.key(document["_id"]), None)
-        for index, keys, paths in planned:
-            index.note_paths(paths)
-            index.add(keys, rid)
+        change_keys(planned, rid)
         return record
 
     def update(self, record: Record, document: Document) -> Record:
         collection = self.collection
         old = record.document()
         document = {"_id": old["_id"], **document}
-        planned = plan_change(collection, old, document, record.rid)
+        planned = plan_write(collection, record.rid, old, document)
         new = Record(record.rid, bson_codec.encode(document), 0)
         collection.replace(new, record)
-        for index, removed, added, paths in planned:
-            index.note_paths(paths)
-            index.discard(removed, record.rid)
-            index.add(added, record.rid)
+        change_keys(planned, record.rid)
         return new
 
     def delete(self, record: Record) -> None:

@@ -168,7 +168,6 @@ _BY_MODULE = {
         "_ROWS_MIN": FEW,
     },
     "psdb_shardsvr.pipelines.merge": {"_TEMPLATE_FIELDS_MAX": FEW},
-    "psdb_shardsvr.pipelines.out": {"UNIT_DOCUMENTS": FEW},
     "psdb_shardsvr.pipelines.pipeline_cache": {"_BYTES_MAX": SIZES, "_ENTRIES_MAX": FEW},
     "psdb_shardsvr.planning.access_paths.enumeration": {
         "MERGED_SCANS_MAX": FEW,

@@ -13,7 +13,7 @@ from itertools import islice
 from typing import Final, TypeAlias
 
 from psdb_base.documents.values import Document
-from psdb_base.errors import Code, MongoError, is_interruption
+from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.scheduling.pausing import (
     LONG_SCAN_BYTES,
@@ -26,8 +26,7 @@ from psdb_base.scheduling.pausing import (
 )
 from psdb_store.indexes.btree import BTree, SortedRuns
 from psdb_store.indexes.index import Index, duplicate_key_error
-from psdb_store.indexes.keys import MultikeyPaths
-from psdb_store.indexes.restrictions import restriction_error
+from psdb_store.indexes.maintenance import checked_keys
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record, peek_all, pieces_of
 
@@ -174,7 +173,7 @@ def _has_long_documents(records: list[Record]) -> bool:
 @pausable
 def _entries_of(index: Index, doc: Document, rid: int) -> list[bytes]:
     try:
-        keys, paths = _new_keys(index, doc)
+        keys, paths = checked_keys(index, doc)
     except MongoError:
         assert index.skipped is not None
         index.skipped[rid] = None
@@ -193,44 +192,6 @@ def _record_conflicts(index: Index, entries: list[bytes]) -> None:
         index.conflicts.update(dict.fromkeys(index.duplicate_keys(unchecked[0], unchecked[-1])))
 
 
-@pausable
-def _new_keys(index: Index, doc: Document) -> tuple[list[bytes], MultikeyPaths | None]:
-    """Return a document's keys and multikey paths. Raises if the index rejects it."""
-    keys, paths = index.keys_and_paths(doc)
-    error = restriction_error(index, doc, paths)
-    if error is not None:
-        raise error
-    return keys, paths
-
-
-def keys_during_build(
-    index: Index, doc: Document, rid: int
-) -> tuple[list[bytes], MultikeyPaths | None]:
-    """Return the keys for an index being built, deferring any violation to the end of the build."""
-    try:
-        keys, paths = _new_keys(index, doc)
-    except MongoError as error:
-        if is_interruption(error):
-            raise
-        if index.skipped is not None:
-            index.skipped[rid] = None
-        return [], None
-    if index.conflicts is not None and index.unique:
-        index.conflicts.update(dict.fromkeys(index.conflicts_of(keys, rid)))
-    return keys, paths
-
-
-@pausable
-def keys_or_none(index: Index, doc: Document) -> list[bytes]:
-    """Return a document's keys; none if the index is being built and cannot index it."""
-    try:
-        return index.keys_of(doc)
-    except MongoError as error:
-        if index.ready or is_interruption(error):
-            raise
-        return []
-
-
 def check_finished(c: Collection, index: Index) -> None:
     """Recheck the deferred violations. The caller has exclusive access to the collection.
 
@@ -239,7 +200,7 @@ def check_finished(c: Collection, index: Index) -> None:
     for rid in index.skipped or ():
         record = c.records.get(rid)
         if record is not None:
-            keys, paths = _new_keys(index, record.document())
+            keys, paths = checked_keys(index, record.document())
             index.note_paths(paths)
             index.add(keys, rid)
     for key in index.conflicts or ():

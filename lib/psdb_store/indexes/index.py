@@ -136,6 +136,11 @@ class Index:
         expiry = spec.get("expireAfterSeconds", None)
         self.expire_after_seconds: float | None = None if expiry is None else float(str(expiry))
 
+    @property
+    def rejects_duplicates(self) -> bool:
+        """Whether a write may not add a key that another record has."""
+        return self.unique or self.prepare_unique
+
     # -- planner interface -----------------------------------------------------------------------
 
     @property

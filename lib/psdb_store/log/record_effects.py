@@ -11,10 +11,10 @@ from psdb_base.encoding.bson_codec import encode, encode_plain
 from psdb_base.encoding.extjson import EXACT, from_json
 from psdb_base.scheduling.pausing import pausable
 from psdb_store.files.document_json import read_all_plain, read_document
-from psdb_store.indexes.builds import keys_during_build, keys_or_none
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import MultikeyPaths
 from psdb_store.indexes.kinds import make_index
+from psdb_store.indexes.maintenance import keys_during_build, keys_or_none
 from psdb_store.records.bulk_insert import insert_batch, supports_batch_insert
 from psdb_store.records.catalog import Catalog, attach_index, make_collection
 from psdb_store.records.change_set import ChangeSet, NotPlannableError, Version

@@ -15,7 +15,7 @@ from psdb_store.records.record import Record
 def supports_batch_insert(c: Collection) -> bool:
     """Return whether `insert_batch` checks every constraint that this collection has."""
     return (
-        not c.options
+        c.is_ordinary
         and c.intents is None
         and all(index.ready and index.is_ordinary for index in c.secondary)
     )

@@ -16,10 +16,9 @@ from psdb_base.errors import MongoError, is_interruption
 from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_base.scheduling.pausing import chunks, pace, paced, pausable
 from psdb_store.indexes.btree import BTree
-from psdb_store.indexes.builds import keys_or_none
 from psdb_store.indexes.index import Index, duplicate_key_error
 from psdb_store.indexes.keys import MultikeyPaths
-from psdb_store.indexes.restrictions import restriction_error
+from psdb_store.indexes.maintenance import RestrictionError, checked_keys, keys_or_none
 from psdb_store.records.collection import Collection
 from psdb_store.records.mvcc import Applied, PlannedEffects
 from psdb_store.records.record import NOT_PLAIN, Record
@@ -57,9 +56,7 @@ class _IndexChanges:
         for key in paced(() if old is None else keys_or_none(index, old)):
             counts[key + suffix] = counts.get(key + suffix, 0) - 1
         if new is not None:
-            keys, paths = index.keys_and_paths(new)
-            if restriction_error(index, new, paths) is not None:
-                raise NotPlannableError
+            keys, paths = checked_keys(index, new, old)
             if paths is not None:
                 self._paths[paths] = None
             for key in paced(keys):
@@ -81,22 +78,18 @@ class _IndexChanges:
                 tree.merge(chunk)
 
     @property
-    def is_unique(self) -> bool:
-        return self.index.unique or self.index.prepare_unique
-
-    @property
     def unique_count(self) -> int:
-        return self._added.count if self.is_unique else 0
+        return self._added.count if self.index.rejects_duplicates else 0
 
     def unique_keys(self) -> Iterator[bytes]:
         """Iterate over the added keys if the index requires them to be unique."""
-        return (entry[:-8] for entry in (self._added if self.is_unique else ()))
+        return (entry[:-8] for entry in (self._added if self.index.rejects_duplicates else ()))
 
     @pausable
     def duplicate(self) -> bytes | None:
         """Return an added unique key that is taken. A repeated call checks only newer entries."""
         index, checked = self.index, self._checked
-        if not (self.is_unique and index.ready):
+        if not (index.rejects_duplicates and index.ready):
             return None
         recent = index.recent = [] if index.recent is None else index.recent
         end, keys = len(recent), self.unique_keys()
@@ -194,8 +187,9 @@ class CollectionChanges:
                 changes.note(rid, old, new)
             except MongoError as error:
                 is_id_taken = old is None and new is not None and c.key_of(new, rid) in c.ids
-                may_be_duplicate = is_id_taken or any(e.is_unique for e in self._indexes[:at])
-                if may_be_duplicate and not is_interruption(error):
+                has_rival = is_id_taken or any(e.rejects_duplicates for e in self._known[:at])
+                may_be_accepted = not changes.index.ready or type(error) is RestrictionError
+                if (has_rival or may_be_accepted) and not is_interruption(error):
                     raise NotPlannableError from error
                 raise
 

@@ -36,6 +36,16 @@ __all__ = ["Collection", "IdIndex", "Index", "Record"]
 _ORDER_SLACK = 1024
 SEARCH_OPTION: Final = "searchIndexes"
 """The stored option that holds the definitions of a collection's search indexes."""
+_ORDINARY_OPTIONS: Final = frozenset(
+    {
+        "changeStreamPreAndPostImages",
+        "indexOptionDefaults",
+        "storageEngine",
+        "validationAction",
+        "validationLevel",
+        "validator",
+    }
+)
 
 Observer: TypeAlias = Callable[[int, Record | None], None]
 """Receives the id and the new version of each changed record; None marks a deletion."""
@@ -145,6 +155,15 @@ class Collection:
     @property
     def is_view(self) -> bool:
         return "viewOn" in self.options
+
+    @property
+    def has_validator(self) -> bool:
+        return bool(self.options.get("validator"))
+
+    @property
+    def is_ordinary(self) -> bool:
+        """Whether no option changes how documents are compared, ordered or evicted."""
+        return _ORDINARY_OPTIONS.issuperset(self.options)
 
     @property
     def keeps_pre_images(self) -> bool:

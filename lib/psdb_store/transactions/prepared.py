@@ -167,7 +167,7 @@ class PreparedTransaction:
 def _unique_keys(c: Collection, document: Document, rid: int) -> list[tuple[str, bytes]]:
     keys = [("_id_", c.key_of(document, rid))]
     for index in c.secondary:
-        if index.ready and (index.unique or index.prepare_unique):
+        if index.ready and index.rejects_duplicates:
             keys += [(index.name, key) for key in index.keys_of(document)]
     return keys
 

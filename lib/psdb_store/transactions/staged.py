@@ -17,7 +17,7 @@ from psdb_base.documents.values import Document
 from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_base.scheduling.pausing import chunks, paced, pausable
 from psdb_store.indexes.index import Index, duplicate_key_error
-from psdb_store.indexes.restrictions import restriction_error
+from psdb_store.indexes.maintenance import checked_keys
 from psdb_store.records.collection import Collection
 from psdb_store.records.read_view import entry_of, up_to
 from psdb_store.records.record import Record
@@ -176,12 +176,9 @@ class StagedCollection(Snapshot):
             self._claim_id(id_key, doc)
         for index in c.secondary:
             if index.ready and doc is not None:
-                keys, paths = index.keys_and_paths(doc)
-                error = restriction_error(index, doc, paths)
-                if error is not None:
-                    raise error
+                keys, paths = checked_keys(index, doc, None if old is None else old.document())
                 index.note_paths(paths)
-                if index.unique or index.prepare_unique:
+                if index.rejects_duplicates:
                     self._claim_keys(index, keys, rid, old, doc)
 
     def _claim_id(self, id_key: bytes, doc: Document) -> None:

@@ -32,11 +32,17 @@ class StagingPlan:
         self._steps = len(transaction.steps)
         self._settings: object = None
 
-    def watch(self, c: Collection) -> None:
-        self.collections, self._settings = [c], (c.secondary, c.options)
-
     @pausable
-    def insert(self, c: Collection, raw: bytes, doc: Document, *, upsert: bool = False) -> None:
+    def insert(
+        self,
+        c: Collection,
+        raw: bytes,
+        doc: Document,
+        *,
+        upsert: bool = False,
+        line: bytes | None = None,
+    ) -> None:
+        del line
         new = self._transaction.version(self._transaction.next_rid, raw, doc)
         self._claim(Step(c, new, None, "upsert" if upsert else ""), new.rid, doc)
 
@@ -65,8 +71,7 @@ class StagingPlan:
     @pausable
     def _claim(self, step: Step, rid: int, doc: Document | None) -> None:
         c = step.collection
-        if not self.collections:
-            self.watch(c)
+        self.collections, self._settings = [c], (c.secondary, c.options)
         state = self._transaction.writable(c)
         state.claim(rid, step.old, doc, b"" if doc is None else c.key_of(doc, rid))
         self.write = step, doc, state.entries_after(rid, doc)

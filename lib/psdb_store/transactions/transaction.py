@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from contextlib import nullcontext
-from typing import Any, Final, Self
+from typing import Final, Self
 
 from bson.timestamp import Timestamp
 
@@ -124,9 +124,16 @@ class Transaction:
     # -- the `WriteUnit` interface ---------------------------------------------------------------
 
     def insert(
-        self, c: Collection, raw: bytes, doc: Document | None = None, *, upsert: bool = False
+        self,
+        c: Collection,
+        raw: bytes,
+        doc: Document | None = None,
+        *,
+        upsert: bool = False,
+        line: bytes | None = None,
     ) -> Record:
         """Stage an insert; see `WriteUnit.insert`."""
+        del line
         state = self.writable(c)
         if doc is None:
             doc = decode(raw)
@@ -217,16 +224,6 @@ class Transaction:
                 "please retry the operation :: Please retry your operation or multi-document "
                 "transaction.",
             )
-
-    def statement(self, stmt_id: int, result: Document) -> None:
-        """Do nothing: statements in a transaction are not retried individually."""
-
-    def savepoint(self) -> tuple[int, dict[int, Document]]:
-        """Return a dummy savepoint: a failed statement aborts the whole transaction."""
-        return 0, {}
-
-    def rollback_to(self, mark: Any) -> None:
-        """Do nothing; see `savepoint`."""
 
     def __enter__(self) -> Self:
         return self

@@ -82,7 +82,7 @@ class WriteIntents:
 
     def check_keys(self, index: Index, keys: Iterable[bytes], by: str) -> None:
         """Like `check_record`, for the unique keys that a write would add."""
-        if not index.unique:
+        if not index.rejects_duplicates:
             return
         for key in keys:
             holder = self.keys.get((index.name, key))

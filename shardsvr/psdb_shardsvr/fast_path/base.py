@@ -1,7 +1,7 @@
 """Fast path: the conditions for taking it, and the accounting and reply around its commands.
 
 See `psdb_server.dispatch.templates`. A request takes the fast path when no admission or middleware
-has work to do and the collection has no options. It is then executed in the loop iteration in which
+has work to do and the collection is ordinary. It is then executed in the loop iteration in which
 it arrived, through the same write unit as on the general path, and its reply waits for the same
 commit. The reply is sent as early as possible; the counters are updated afterward in the same
 iteration, before any other request is read.
@@ -38,7 +38,9 @@ from psdb_shardsvr.replication.replica_set import ReplicaSet
 from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_shardsvr.sharding.state import ShardingState
 from psdb_shardsvr.transactions.sessions import Transactions
-from psdb_shardsvr.writes.documents import DocumentPreparer
+from psdb_shardsvr.writes.documents import Target
+from psdb_shardsvr.writes.new_documents import DocumentPreparer
+from psdb_shardsvr.writes.validation import Validators
 from psdb_store.engine import Engine
 from psdb_store.records.collection import Collection
 from psdb_wire.connection import SENT, Connection
@@ -69,6 +71,7 @@ class FastPathContext(Struct, frozen=True):
     transactions: Transactions
     fsync_lock: FsyncLock
     preparer: DocumentPreparer
+    validators: Validators
 
 
 def varying_fields(template: RequestTemplate) -> Document:
@@ -127,6 +130,9 @@ class FastPathCommand:
 
     def count_result(self, counters: Counters) -> None:
         """Count the documents that the latest request wrote."""
+
+    def target(self, collection: Collection) -> Target:
+        return Target(collection, self.context.validators, None, self.ownership)
 
     def lookup(self, collection: Collection, spec: Any, wanted: Order = ()) -> BoundLookup | None:
         """Return a filter's index lookup, unless the log is likely to need its plan."""
@@ -256,7 +262,7 @@ class FastPathCommand:
                     template.fast_path = None
                 return False
         collection = context.storage.engine.collection(template.db, template.target)
-        if collection is None or collection.options or collection.virtual:
+        if collection is None or not collection.is_ordinary or collection.virtual:
             return False
         self.is_unsharded = self.writes and context.sharding.shard_key(collection) is None
         self.ownership = None if routed is None else context.sharding.ownership(template.ns)

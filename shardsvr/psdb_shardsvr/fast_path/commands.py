@@ -18,12 +18,13 @@ from psdb_shardsvr.fast_path.base import FastPathCommand, FastPathContext, varyi
 from psdb_shardsvr.fast_path.reads import Aggregate, Find, order_of
 from psdb_shardsvr.fast_path.transactions import Commit, Decide, Prepare, StagedInsert
 from psdb_shardsvr.planning.lookups import KEYS_MAX, Order, is_by_id
-from psdb_shardsvr.writes import documents
-from psdb_shardsvr.writes.units import DOCUMENTS_MAX
+from psdb_shardsvr.writes.batch import Batch
+from psdb_shardsvr.writes.documents import Target
+from psdb_shardsvr.writes.storing import store_now
+from psdb_shardsvr.writes.units import DOCUMENTS_MAX, fitting
 from psdb_store.log.entry import SessionPart
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
-from psdb_store.write_unit import try_direct_insert
 from psdb_wire.frames import parse
 
 _ONE: Final = bson_codec.encode({"n": 1})
@@ -42,8 +43,31 @@ def _session(template: RequestTemplate, result: bytes) -> SessionPart | None:
     return SessionPart(template.lsid, template.txn_number, [(0, 0, result)])
 
 
-class Insert(FastPathCommand):
-    """`insert` of one document, or of a few that need no changes."""
+class _Write(FastPathCommand):
+    """A command that stores one batch."""
+
+    def store(
+        self, template: RequestTemplate, target: Target, batch: Batch, result: bytes, reply: bytes
+    ) -> bytes | None:
+        """Store and commit a batch. Return the `reply` elements, or None to use the general path.
+
+        `result` is what a retry of a single statement returns.
+        """
+        context, c = self.context, target.collection
+        with context.storage.engine.unit(template.name, c if self.is_unsharded else None) as unit:
+            if not store_now(unit, target, batch, context.node.optimizations):
+                return None
+            if batch.count == 1:
+                acknowledge = partial(self.acknowledge, template, reply)
+                unit.commit_statement(_session(template, result), self.wall_ms(), acknowledge)
+            else:
+                unit.statements(range(len(batch.raws)), {"n": 1})
+                unit.commit(template.lsid, template.txn_number)
+        return reply
+
+
+class Insert(_Write):
+    """`insert` of a few documents."""
 
     looks_up = False
     is_statement = True
@@ -53,56 +77,18 @@ class Insert(FastPathCommand):
 
     def execute(self, collection: Collection, template: RequestTemplate) -> bytes | None:
         if template.is_batch:
-            return self._insert_batch(collection, template)
-        raw, self.statements = template.statement or template.only_element(), 1
-        if raw is None:
-            return None
-        engine, session, wall_ms = (
-            self.context.storage.engine,
-            _session(template, _ONE),
-            self.wall_ms(),
-        )
-        acknowledge = partial(self.acknowledge, template, _N_IS_ONE)
-        document, line = documents.try_plain_document(raw) or (None, b"")
-        if document is None:
-            raw, document = self.context.preparer.prepare_insert(raw)
-        elif self.is_unsharded and try_direct_insert(
-            engine.writer,
-            engine.clock.next(wall_ms),
-            wall_ms,
-            collection,
-            raw,
-            order.key(document["_id"]),
-            line,
-            session,
-            acknowledge,
-        ):
-            return _N_IS_ONE
-        unit = engine.unit("insert", collection if self.is_unsharded else None)
-        try:
-            unit.insert(collection, raw, document, line=line)
-            unit.commit_statement(session, wall_ms, acknowledge)
-        except BaseException:
-            unit.abort()
-            raise
-        return _N_IS_ONE
-
-    def _insert_batch(self, collection: Collection, template: RequestTemplate) -> bytes | None:
-        optimizations = self.context.node.optimizations
-        if not optimizations.allows("bulkInsert"):
-            return None
-        ((_, raws),) = parse(template.raw).sequences
-        plain = documents.try_plain_documents(raws) if len(raws) <= DOCUMENTS_MAX else None
-        if plain is None or not self.is_unsharded:
-            return None
-        with self.context.storage.engine.unit("insert", collection) as unit:
-            if not unit.insert_all(collection, raws, *plain):
+            ((_, raws),) = parse(template.raw).sequences
+            if len(raws) > fitting(list(map(len, raws[:DOCUMENTS_MAX]))) or not self.is_unsharded:
                 return None
-            unit.statements(range(len(raws)), {"n": 1})
-            unit.commit(template.lsid, template.txn_number)
-        optimizations.count("bulkInsert")
-        self.statements = len(raws)
-        return document_elements({"n": len(raws)})
+            reply = document_elements({"n": len(raws)})
+        elif raw := template.statement or template.only_element():
+            raws, reply = [raw], _N_IS_ONE
+        else:
+            return None
+        target, self.statements = self.target(collection), len(raws)
+        return self.store(
+            template, target, self.context.preparer.inserts(target, raws), _ONE, reply
+        )
 
 
 def _single_update(rest: bytes) -> Any:
@@ -113,7 +99,7 @@ def _single_update(rest: bytes) -> Any:
     return options.get("u") if len(options) == 1 else None
 
 
-class UpdateOne(FastPathCommand):
+class UpdateOne(_Write):
     """`update` that modifies one existing document, selected by `_id` or by an index lookup."""
 
     is_statement = True
@@ -164,32 +150,21 @@ class UpdateOne(FastPathCommand):
         else:
             lookup = self.lookup(collection, query, wanted)
             record = None if lookup is None else next(iter(lookup.records(1) or ()), None)
-        if record is None or not record.is_plain or len(record.raw) >= LARGE_BYTES:
+        if record is None or len(record.raw) >= LARGE_BYTES:
             return None
-        before, old = record.raw, record.peek()
-        raw, new = documents.prepare_update(update.apply(old, {}), update.kind)
-        if raw == before:
+        target, before, old = self.target(collection), record.raw, record.peek()
+        batch = Batch(update.kind, along=update.along)
+        (raw,) = batch.add(record, old, update.apply(old, target.update_env)).raws
+        if not raw:
             return None
         result, elements = _MODIFIED, _MODIFIED[4:-1]
         if not self.is_statement:
             result = close_body(b"%b\x03before\0%b\x03after\0%b" % (elements, before, raw))
             elements = b"%b\x03value\0%b" % (_FOUND, raw if wants_new else before)
-        unit = self.context.storage.engine.unit(
-            template.name, collection if self.is_unsharded else None
-        )
-        try:
-            unit.update(collection, record, raw, new, old, kind=update.kind, along=update.along)
-            unit.commit_statement(
-                _session(template, result),
-                self.wall_ms(),
-                partial(self.acknowledge, template, elements),
-            )
-        except BaseException:
-            unit.abort()
-            raise
-        if lookup is not None or not self.looks_up:
+        reply = self.store(template, target, batch, result, elements)
+        if reply is not None and (lookup is not None or not self.looks_up):
             self.used(lookup)
-        return elements
+        return reply
 
 
 class FindAndModify(UpdateOne):
@@ -213,7 +188,7 @@ class FindAndModify(UpdateOne):
         return self.modify(collection, template, query, wants_new=wants_new, wanted=wanted)
 
 
-class Delete(FastPathCommand):
+class Delete(_Write):
     """`delete` of a few documents, selected by `_id`, by an index lookup or by an empty filter."""
 
     is_statement = True
@@ -242,35 +217,19 @@ class Delete(FastPathCommand):
         else:
             lookup = self.lookup(collection, query)
             records = None if lookup is None else lookup.records(limit or KEYS_MAX + 1)
-        if records is None or not self._delete(collection, template, records):
+        if records is None or sum([len(record.raw) for record in records]) >= LARGE_BYTES:
+            return None
+        reply, batch = document_elements({"n": len(records)}), Batch("delete", records=records)
+        if collection.busy is not None or (
+            records and not self.store(template, self.target(collection), batch, _ONE, reply)
+        ):
             return None
         self._deleted = len(records)
         if is_scan:
             self.scanned(collection, len(records))
         else:
             self.used(lookup)
-        return document_elements({"n": len(records)})
-
-    def _delete(
-        self, collection: Collection, template: RequestTemplate, records: list[Record]
-    ) -> bool:
-        """Delete records in one log entry, or return False to use the general path."""
-        if collection.busy is not None or sum([len(each.raw) for each in records]) >= LARGE_BYTES:
-            return False
-        if not records:
-            return True
-        with self.context.storage.engine.unit("delete", collection) as unit:
-            if len(records) == 1:
-                unit.delete(collection, records[0])
-                acknowledge = partial(self.acknowledge, template, _N_IS_ONE)
-                unit.commit_statement(_session(template, _ONE), self.wall_ms(), acknowledge)
-            elif self.context.node.optimizations.allows("updateBatches") and unit.delete_all(
-                collection, records
-            ):
-                unit.commit()
-            else:
-                return False
-        return True
+        return reply
 
 
 _FAST_PATHS: Final[dict[str, type[FastPathCommand]]] = {

@@ -5,6 +5,8 @@ A transaction may have written to any collection, so its log entries end the met
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from psdb_base.errors import MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_server.diagnostics.counters import Counters
@@ -13,7 +15,7 @@ from psdb_server.dispatch.templates import Answer, RequestTemplate
 from psdb_shardsvr.fast_path.base import FastPathCommand
 from psdb_shardsvr.transactions.session_transaction import SessionTransaction
 from psdb_shardsvr.transactions.two_phase_commit import vote_of
-from psdb_shardsvr.writes import documents
+from psdb_shardsvr.writes.storing import store_now
 from psdb_store.records.collection import Collection
 from psdb_wire.connection import Connection
 from psdb_world.hybrid_clock import int_to_timestamp
@@ -56,29 +58,26 @@ class StagedInsert(FastPathCommand):
         )
         if lsid is None or number is None:
             return None
-        document, _ = documents.try_plain_document(raw) or (None, None)
-        if document is None or collection.busy is not None:
+        if not raw or collection.busy is not None:
             return None
-        if not (self.ownership is None or self.ownership.owns(document)):
-            return None
+        target, optimizations = self.target(collection), context.node.optimizations
+        batch = context.preparer.inserts(target, [raw])
         if not template.generic.start_transaction:
             transaction = _open(self, lsid, number)
             if transaction is None or "atClusterTime" in transaction.read_concern:
                 return None
             if self._routed is not None and collection not in transaction.work.touched:
                 return None  # it may have moved here since the snapshot
-            transaction.work.insert(collection, raw, document)
-            return _ONE
+            return _ONE if store_now(transaction.work, target, batch, optimizations) else None
         transactions, earlier = context.transactions, context.transactions.latest.get(lsid)
         if transactions.active(lsid) >= number or (earlier is not None and earlier.is_open):
             return None
         begun = transactions.begin(lsid, number, template.read_concern)
-        try:
-            begun.work.insert(collection, raw, document)
-        except MongoError:
-            transactions.rollback(begun, earlier)
-            raise
-        return _ONE
+        with suppress(MongoError):
+            if store_now(begun.work, target, batch, optimizations):
+                return _ONE
+        transactions.rollback(begun, earlier)
+        return None
 
 
 class Ending(FastPathCommand):

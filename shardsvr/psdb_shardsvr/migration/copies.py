@@ -17,7 +17,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import LARGE_BYTES, yield_point
 from psdb_shardsvr.migration.large_copies import PlannedCopy, decoded, plan_copy
 from psdb_shardsvr.writes import units
-from psdb_shardsvr.writes.documents import try_plain_documents
+from psdb_shardsvr.writes.new_documents import try_plain_documents
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
 
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 def insert_copies(unit: WriteUnit, collection: Collection, raws: list[bytes]) -> bool:
     """Bulk-insert under consecutive record ids. Return False if per-document checks are needed."""
-    found = None if collection.options else try_plain_documents(raws)
+    found = try_plain_documents(raws) if collection.is_ordinary else None
     return found is not None and unit.insert_all(collection, raws, *found)
 
 
@@ -56,6 +56,8 @@ class Copies:
             origin, raw = rows[span.start]
             large = await self._plan(origin, raw) if sizes[span.start] >= LARGE_BYTES else None
             await self._engine.throttle()
+            while self._collection.busy is not None:
+                await self._collection.busy
             check()
             with self._engine.unit("migration") as unit:
                 if large is not None and large.apply(unit, self._old(origin)):

@@ -268,7 +268,7 @@ class Foreign:
                 return None
             return await self._planned_lookup(path, values, collation)
         spec, state = {path: {"$in": values}}, self._ports.state_of(collection)
-        if state is collection and collation is None and not collection.options:
+        if state is collection and collation is None and collection.is_ordinary:
             optimizations = self._ports.op.optimizations
             lookup = (
                 bind_lookup(optimizations, collection, spec) if len(values) <= KEYS_MAX else None

@@ -207,7 +207,7 @@ def bind_lookup(
 ) -> BoundLookup | None:
     """Return the cached lookup for a filter with its constants, or None if there is none.
 
-    The collection must have no options. Raises MongoError if a residual condition is invalid.
+    The collection must be ordinary. Raises MongoError if a residual condition is invalid.
     """
     is_allowed = type(spec) is dict and optimizations.allows("indexLookups")
     lookup = _lookup_for(collection, spec, wanted) if is_allowed else None
@@ -276,7 +276,7 @@ def _has_no_options(query: Query) -> bool:
     """Return whether only the filter, the sort and the indexes have determined the plan."""
     options = (query.hint, query.collation, query.min, query.max, query.distinct, query.allowed)
     return (
-        not query.collection.options
+        query.collection.is_ordinary
         and query.settings is None
         and options.count(None) == len(options)
     )

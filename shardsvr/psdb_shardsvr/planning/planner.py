@@ -130,7 +130,7 @@ _NON_POINT_TYPES: Final = (list, type(None))
 def _deciding_conjunct(query: Query) -> tree.Node | None:
     """Return an equality on `_id` that makes the other conditions irrelevant to the plan."""
     chosen = query.filter
-    if type(chosen.tree) is not tree.And or query.count or query.collection.options:
+    if type(chosen.tree) is not tree.And or query.count or not query.collection.is_ordinary:
         return None
     options = (query.hint, query.min, query.max, query.allowed, query.collation, query.distinct)
     if chosen.text or chosen.near or options.count(None) < len(options):

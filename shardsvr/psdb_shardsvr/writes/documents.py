@@ -1,38 +1,115 @@
-"""Validation and preparation of documents for storage: `_id`, size, depth and timestamps."""
+"""The first stage of a write: the rules for stored documents, which `Target.check` enforces.
+
+The stage is pure, so it may pause. Its result holds while the collection's options are unchanged.
+"""
 
 from __future__ import annotations
 
-import struct
+from collections.abc import Callable
 from typing import Any, Final
 
-from bson.objectid import ObjectId
 from bson.regex import Regex
+from msgspec import Struct
 
-from psdb_base.documents.values import MISSING, UNDEFINED, Document, RawRegex
-from psdb_base.encoding import bson_codec, extjson
+from psdb_base.documents.values import SCALAR_TYPES, UNDEFINED, Document, RawRegex
+from psdb_base.encoding import bson_codec
 from psdb_base.encoding.exact_codec import NESTED_LEVEL_BYTES_MIN
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import DOCUMENT_BYTES_MAX, NESTING_STORED_MAX
-from psdb_base.scheduling.pausing import LARGE_BYTES, pausable
+from psdb_base.scheduling.pausing import pausable
+from psdb_query.context import Env
 from psdb_query.describe import type_name
-from psdb_query.updates.update import Kind
-from psdb_server.arguments.empty_timestamps import with_current_time
-from psdb_world.hybrid_clock import HybridClock
-from psdb_world.ports import Random
+from psdb_query.updates import check_id
+from psdb_query.updates.state import HAS_VALIDATOR
+from psdb_shardsvr.sharding.ownership import Ownership
+from psdb_shardsvr.writes.batch import Batch
+from psdb_shardsvr.writes.validation import Validators
+from psdb_store.records.collection import Collection
 
-_INT32 = struct.Struct("<i")
-_ID_ELEMENT: Final = b"\x07_id\x00"
-_PLAIN_IDS: Final = frozenset(b"%c_id\x00" % kind for kind in b"\x01\x02\x05\x07\x09\x10\x12")
-"""The first bytes of documents whose `_id` is a number, string, binary, ObjectId or date."""
 _SHALLOW_BYTES: Final = NESTED_LEVEL_BYTES_MIN * NESTING_STORED_MAX
-_EMPTY_TIMESTAMP: Final = b'{"t":0,"i":0}'
+"""A smaller document cannot exceed the nesting limit."""
 
 
-def check_id(value: Any) -> None:
+class Target(Struct):
+    """The collection that a statement writes to, and what else the rules depend on.
+
+    Attributes:
+        validators: None with `bypassDocumentValidation`.
+        env: The statement's variables, if it has any.
+        ownership: The key ranges of a sharded collection that inserts must fall into.
+        leaves_shard: For an update or upsert that may set the shard key; see `shard_key_change`.
+    """
+
+    collection: Collection
+    validators: Validators | None
+    env: Env | None = None
+    ownership: Ownership | None = None
+    leaves_shard: Callable[[Document | None, Document], bool] | None = None
+
+    @pausable
+    def check(self, batch: Batch) -> Batch:
+        """Enforce every rule for stored documents, and note the violations in the batch.
+
+        Each `raw` is whole, but a codec may have decoded only `_id` and the shard key. A rule that
+        reads other fields of `document` calls `batch.decode()` before the loop.
+        """
+        collection, owned, leaves_shard = self.collection, self.ownership, self.leaves_shard
+        validators = self.validators if collection.has_validator else None
+        if validators is not None:
+            batch.decode()
+        olds = batch.olds
+        for at, raw in enumerate(batch.raws):
+            if not raw:
+                continue
+            document, old = batch.documents[at], olds[at] if olds else None
+            try:
+                if len(raw) > _SHALLOW_BYTES:
+                    _check_limits(raw, batch)
+                if old is None and type(document["_id"]) not in SCALAR_TYPES:
+                    (_check_id if batch.kind == "insert" else check_id)(document["_id"])
+                if leaves_shard is not None:
+                    batch.leaves = leaves_shard(old, document)
+                elif owned is not None and old is None and not owned.owns(document):
+                    raise MongoError(
+                        Code.STALE_CONFIG,
+                        f"a document of {owned.ns} was sent to a shard that does not own it",
+                    )
+                if validators is not None:
+                    # A move is an insert on the new shard, which level `moderate` does not exempt.
+                    validators.check(collection, document, self.env, None if batch.leaves else old)
+            except MongoError as error:
+                batch.reject(at, error)
+        return batch
+
+    @property
+    def update_env(self) -> Env:
+        """The environment in which to apply an update."""
+        env = self.env or {}
+        return {**env, HAS_VALIDATOR: True} if self.collection.has_validator else env
+
+    @property
+    def key_fields(self) -> list[str]:
+        """The top-level fields that `check` needs decoded."""
+        paths = () if self.ownership is None else self.ownership.pattern.names
+        return ["_id", *(path.partition(".")[0] for path in paths)]
+
+
+@pausable
+def _check_limits(raw: bytes, batch: Batch) -> None:
+    if len(raw) > DOCUMENT_BYTES_MAX:
+        raise MongoError(
+            Code.BSON_OBJECT_TOO_LARGE,
+            f"object to insert too large. size in bytes: {len(raw)}, max size: {DOCUMENT_BYTES_MAX}"
+            if batch.kind == "insert"
+            else f"Resulting document after update is larger than {DOCUMENT_BYTES_MAX}",
+        )
+    if batch.lines is None:
+        bson_codec.check_depth(raw, NESTING_STORED_MAX)
+
+
+def _check_id(value: Any) -> None:
     """Raise for an `_id` that may not be stored."""
     kind = type(value)
-    if kind is ObjectId or kind is int or kind is str:
-        return
     if kind in (list, Regex, RawRegex) or value is UNDEFINED:
         raise MongoError(
             Code.INVALID_ID_FIELD, f"The '_id' value cannot be of type {type_name(value)}"
@@ -64,122 +141,3 @@ def _dollar_name(value: Any) -> str | None:
         if found is not None:
             return found
     return None
-
-
-def may_have_empty_timestamp(raw: bytes, line: bytes) -> bool:
-    """Return whether `Timestamp(0, 0)` occurs at any depth, given a document's BSON and JSON."""
-    return 0x11 in raw and _EMPTY_TIMESTAMP in line
-
-
-def try_plain_document(raw: bytes) -> tuple[Document, bytes] | None:
-    """Return a document and its JSON line, if `prepare_insert` would not change it."""
-    if raw[4:9] not in _PLAIN_IDS:
-        return None
-    if len(raw) > _SHALLOW_BYTES:
-        bson_codec.check_depth(raw, NESTING_STORED_MAX)
-    document = bson_codec.try_decode_fast(raw)
-    line = None if document is None else extjson.try_plain_line(raw, document)
-    if document is None or line is None or may_have_empty_timestamp(raw, line):
-        return None
-    return document, line
-
-
-def try_plain_documents(
-    raws: list[bytes], decoded: list[Document] | None = None
-) -> tuple[list[Document], list[bytes]] | None:
-    """Return documents and their JSON lines, if `prepare_insert` would change none of them."""
-    joined = b"".join(raws)
-    if len(joined) > DOCUMENT_BYTES_MAX or not _PLAIN_IDS.issuperset([raw[4:9] for raw in raws]):
-        return None
-    found = extjson.plain_lines(raws, joined, NESTING_STORED_MAX, decoded)
-    if found is None or (b"\x11" in joined and _EMPTY_TIMESTAMP in b"".join(found[1])):
-        return None
-    return found
-
-
-def too_large(size: int, what: str) -> MongoError:
-    """Return the error for a document over 16 MiB."""
-    return MongoError(
-        Code.BSON_OBJECT_TOO_LARGE, f"{what}. size in bytes: {size}, max size: {DOCUMENT_BYTES_MAX}"
-    )
-
-
-@pausable
-def check_updated(raw: bytes) -> None:
-    """Raise if an updated document exceeds the size or nesting limit."""
-    if len(raw) > DOCUMENT_BYTES_MAX:
-        raise MongoError(
-            Code.BSON_OBJECT_TOO_LARGE,
-            f"Resulting document after update is larger than {DOCUMENT_BYTES_MAX}",
-        )
-    if len(raw) > _SHALLOW_BYTES:
-        bson_codec.check_depth(raw, NESTING_STORED_MAX)
-
-
-@pausable
-def prepare_update(
-    document: Document, kind: Kind = "pipeline", old: Document | None = None
-) -> tuple[bytes, Document]:
-    """Encode an updated document and check the storage limits.
-
-    Only the values that a pipeline has computed are decoded again, to give them their stored types.
-    The others remain shared with the `old` version, which makes the diff cheap.
-    """
-    raw = bson_codec.encode(document)
-    check_updated(raw)
-    if kind != "pipeline":
-        return raw, document
-    if old is None or len(raw) >= LARGE_BYTES:
-        return raw, bson_codec.decode(raw)
-    changed = {
-        name: value for name, value in document.items() if value is not old.get(name, MISSING)
-    }
-    return raw, document | bson_codec.decode(bson_codec.encode(changed))
-
-
-class DocumentPreparer:
-    """Completes new documents with generated `_id` values and server timestamps."""
-
-    def __init__(self, clock: HybridClock, random: Random) -> None:
-        self._clock = clock
-        self._random = random
-
-    def new_id(self) -> ObjectId:
-        return self._random.object_id()
-
-    @pausable
-    def prepare_insert(self, raw: bytes, *, fills: bool = True) -> tuple[bytes, Document]:
-        """Validate a document for insertion, and move or generate its `_id` as the first field.
-
-        Return the bytes to store and the decoded document. With `fills`, empty timestamps are
-        replaced by the current cluster time. Raises MongoError if the document cannot be stored.
-        """
-        if len(raw) > DOCUMENT_BYTES_MAX:
-            raise too_large(len(raw), "object to insert too large")
-        document = bson_codec.decode(raw)
-        bson_codec.check_depth(raw, NESTING_STORED_MAX)
-        first = next(iter(document), None)
-        if first != "_id":
-            raw = self._with_id_first(raw, document)
-            document = bson_codec.decode(raw)
-        check_id(document["_id"])
-        if fills and b"\x11" in raw:
-            whole = with_current_time(document, self._clock)
-            if whole is not document:
-                raw, document = bson_codec.encode(whole), whole
-        if len(raw) > DOCUMENT_BYTES_MAX:
-            raise too_large(len(raw), "object to insert too large")
-        return raw, document
-
-    def _with_id_first(self, raw: bytes, document: Document) -> bytes:
-        """Move `_id` to the front, or generate one, leaving all other bytes unchanged."""
-        if "_id" not in document:
-            elements = _ID_ELEMENT + self.new_id().binary + raw[4:-1]
-        else:
-            elements = b""
-            for name, _kind, value_start, end in bson_codec.iterate(raw):
-                if name == "_id":
-                    start = value_start - len(_ID_ELEMENT)
-                    elements = raw[start:end] + raw[4:start] + raw[end:-1]
-                    break
-        return _INT32.pack(len(elements) + 5) + elements + b"\x00"

@@ -6,6 +6,7 @@ collection are checked again, since the collection may have been dropped or rena
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
 from bson.regex import Regex
@@ -20,7 +21,6 @@ from psdb_query.filters import Filter, compile_filter
 from psdb_query.sorting import compile_sort
 from psdb_server.arguments.natural_order import split_natural
 from psdb_server.dispatch.command import Request
-from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.catalog.collections import (
     check_no_text,
@@ -30,6 +30,7 @@ from psdb_shardsvr.catalog.collections import (
 )
 from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.planning import AnyExecution, Query, next_records, plan_query
+from psdb_shardsvr.sharding.critical_sections import CriticalSections
 from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
 from psdb_shardsvr.writes import units
@@ -69,12 +70,6 @@ class Selection(Struct):
 
 @pausable
 async def planned(state: State, selection: Selection, *, limit: int | None) -> AnyExecution:
-    """Like `matching`, but planning a large filter can pause."""
-    return matching(state, selection, limit=limit)
-
-
-@pausable
-def matching(state: State, selection: Selection, *, limit: int | None) -> AnyExecution:
     """Open an execution over the documents a statement selects."""
     plan = plan_query(
         Query(
@@ -90,35 +85,14 @@ def matching(state: State, selection: Selection, *, limit: int | None) -> AnyExe
     return plan.open()
 
 
-class Matches:
-    """The records that a multi-document write selects, which it takes one write unit at a time.
-
-    Attributes:
-        held: The records that the execution has returned, but that did not fit into a unit.
-    """
-
-    def __init__(self, execution: AnyExecution) -> None:
-        self.execution = execution
-        self.held: list[Record] = []
-
-    @property
-    def done(self) -> bool:
-        return self.execution.done and not self.held
-
-    async def take(self, op: Operation) -> list[Record]:
-        """Return the records of the next unit, whose versions may be out of date."""
-        records = self.held or await next_records(self.execution, op, units.DOCUMENTS_MAX)
-        count = units.fitting([len(record.raw) for record in records])
-        self.held = records[count:]
-        return records[:count]
-
-
-def still_matching(
-    collection: Collection, execution: AnyExecution, records: list[Record]
-) -> list[Record]:
-    """Return the current versions of those records that still match after a wait."""
-    latest = [collection.get(record.rid) for record in records]
-    return [record for record in latest if record is not None and execution.matches(record)]
+def _still_matching(state: State, execution: AnyExecution, records: list[Record]) -> list[Record]:
+    """Return the latest versions of those records that still match."""
+    latest = [state.get(record.rid) for record in records]
+    return [
+        new
+        for old, new in zip(records, latest, strict=True)
+        if new is old or (new is not None and execution.matches(new))
+    ]
 
 
 def _is_as_good(execution: AnyExecution, selection: Selection, old: Record, new: Record) -> bool:
@@ -165,11 +139,16 @@ class DocumentSelector:
     """Finds the documents that an update or a delete applies to."""
 
     def __init__(
-        self, collections: CollectionAccess, contexts: QueryContexts, versions: ShardVersionCheck
+        self,
+        collections: CollectionAccess,
+        contexts: QueryContexts,
+        versions: ShardVersionCheck,
+        sections: CriticalSections,
     ) -> None:
         self._collections = collections
         self._contexts = contexts
         self._versions = versions
+        self._sections = sections
 
     @pausable
     def compile(
@@ -228,23 +207,60 @@ class DocumentSelector:
             raise not_on_view(collection)
         return collection
 
-    async def latest_matches(
-        self, request: Request, collection: Collection, selection: Selection, matches: Matches
-    ) -> list[Record]:
-        """Return the current versions of the next selected records that still match."""
-        found: list[Record] = []
-        records, execution = await matches.take(request.op), matches.execution
-        has_waited = selection.filter.is_scripted or request.op.has_paused
-        if has_waited:
-            await self.resume(request, collection, selection)
-        state = self._collections.state_of(request.op, collection)
-        if [state.get(record.rid) for record in records] == records:
-            return records
-        for record in records:
-            latest = state.get(record.rid)
-            if latest is record or (latest is not None and execution.matches(latest)):
-                found.append(latest)
-        return found
+    async def write(
+        self,
+        request: Request,
+        collection: Collection,
+        selection: Selection,
+        change: Callable[[list[Record]], Awaitable[int]],
+        *,
+        may_reappear: bool,
+    ) -> bool:
+        """Pass a statement's matches to `change`, which returns how many it has handled.
+
+        Return False if the first match has changed before a single write, which must then be
+        repeated. With `may_reappear`, the scan can meet a document again after its change.
+        """
+        if not selection.multi:
+            record = await self.first_match(request, collection, selection)
+            selection.scope.check()
+            return record is None or bool(await change([record]))
+
+        async def change_all() -> None:
+            op, seen = request.op, set[int]()
+            state = self._collections.state_of(op, collection)
+            execution = await planned(state, selection, limit=None)
+            op.ran(execution)
+            records: list[Record] = []
+            while records or not execution.done:
+                if not records:
+                    records = await next_records(execution, op, units.DOCUMENTS_MAX)
+                    if may_reappear:
+                        records = [record for record in records if record.rid not in seen]
+                        seen.update([record.rid for record in records])
+                    done = len(records)
+                await self.resume(request, collection, selection)
+                if not done:  # the previous attempt has met a newer version or a write intent
+                    records = _still_matching(state, execution, records)
+                if records:
+                    count = units.fitting([len(record.raw) for record in records])
+                    done = await change(records[:count])
+                    records = records[done:]
+                if records or not execution.done:
+                    await op.yield_point()
+
+        selection.scope.check()
+        await self._sections.multi_write(collection.ns, change_all)
+        return True
+
+    async def may_continue(
+        self, request: Request, collection: Collection, selection: Selection
+    ) -> bool:
+        """Repeat a statement's checks after a pause, for `storing.store`. Raises like `resume`."""
+        await self.resume(request, collection, selection)
+        if not selection.multi:  # a critical section waits for the other kind
+            selection.scope.check()
+        return True
 
     async def first_match(
         self, request: Request, collection: Collection, selection: Selection

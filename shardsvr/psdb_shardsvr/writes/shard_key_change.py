@@ -20,10 +20,10 @@ LEAVING: Final = "leaving"
 """The reply field that holds the documents that the router must insert on other shards."""
 
 
-def moves_to_other_shard(
-    scope: Scope, old: Document, new: Document, *, multi: bool, writer: Writer
+def leaves_shard(
+    scope: Scope, writer: Writer, old: Document | None, new: Document, *, multi: bool
 ) -> bool:
-    """Return whether an update moves a document to another shard.
+    """Return whether the result of an update, or of an upsert without `old`, belongs elsewhere.
 
     Raises:
         MongoError: InvalidOptions (72) for a multi-update, IllegalOperation (20) if the update is
@@ -31,47 +31,32 @@ def moves_to_other_shard(
             as a transaction, or NotSingleValueField (54) for an array in the new key.
     """
     owned = scope.ownership
-    if owned is None:
+    assert owned is not None, "the collection is sharded"
+    stays = owned.ranges.contains(_new_key(owned.pattern, new))
+    if stays if old is None else owned.keeps_key(old, new):
         return False
-    key = _new_key(owned.pattern, new)
-    if owned.keeps_key(old, new):
-        return False
-    if multi:
+    if old is None:
+        if multi or scope.supplied is not None or scope.routed is None:
+            raise MongoError(
+                Code.WOULD_CHANGE_OWNING_SHARD,
+                f"the document that an upsert on {owned.ns} makes belongs to another shard",
+            )
+        if not _may_change_shard(writer):
+            raise cross_shard_upsert_error()
+    elif multi:
         raise MongoError(
             Code.INVALID_OPTIONS,
             "Multi-update operations are not allowed when updating the shard key field.",
         )
-    if not _may_change_shard(writer):
+    elif not _may_change_shard(writer):
         raise MongoError(
             Code.ILLEGAL_OPERATION,
             "Must run update to shard key field in a multi-statement transaction or with "
             "retryWrites: true.",
         )
-    if owned.ranges.contains(key):
-        return False
-    _require_transaction(scope, writer)
-    return True
-
-
-def upserts_on_other_shard(
-    scope: Scope, document: Document, *, multi: bool, writer: Writer
-) -> bool:
-    """Return whether the document that an upsert has built must be inserted on another shard.
-
-    Raises the errors of `moves_to_other_shard`.
-    """
-    owned = scope.ownership
-    if owned is None or owned.ranges.contains(_new_key(owned.pattern, document)):
-        return False
-    if multi or scope.supplied is not None or scope.routed is None:
-        raise MongoError(
-            Code.WOULD_CHANGE_OWNING_SHARD,
-            f"the document that an upsert on {owned.ns} makes belongs to another shard",
-        )
-    if not _may_change_shard(writer):
-        raise cross_shard_upsert_error()
-    _require_transaction(scope, writer)
-    return True
+    if not stays:
+        _require_transaction(scope, writer)
+    return not stays
 
 
 def _new_key(pattern: KeyPattern, document: Document) -> bytes:

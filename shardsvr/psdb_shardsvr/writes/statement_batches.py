@@ -12,12 +12,15 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, TypeAlias
 
+from msgspec import Struct
+
 from psdb_base.documents import order
 from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import LARGE_BYTES
 from psdb_query.context import DEFAULT_CONTEXT
-from psdb_query.updates import Update, check_id, compile_update
+from psdb_query.updates import Update, compile_update
 from psdb_query.updates.templates import UpdateTemplates
 from psdb_server.arguments.empty_timestamps import update_with_current_time
 from psdb_server.auth.grants import Access
@@ -26,15 +29,17 @@ from psdb_server.optimizations import Optimizations
 from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.catalog.collections import check_writable_name
 from psdb_shardsvr.planning.lookups import BoundLookup, bind_lookup, is_by_id
-from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
-from psdb_shardsvr.writes import documents, units
-from psdb_shardsvr.writes.large_documents import has_large_statements
+from psdb_shardsvr.writes import units
+from psdb_shardsvr.writes.batch import Batch
+from psdb_shardsvr.writes.documents import Target
+from psdb_shardsvr.writes.new_documents import DocumentPreparer
+from psdb_shardsvr.writes.shard_key_change import leaves_shard
+from psdb_shardsvr.writes.storing import store_now
+from psdb_shardsvr.writes.validation import Validators
 from psdb_shardsvr.writes.writer import Unit, Writer
-from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
-from psdb_world.hybrid_clock import HybridClock
-from psdb_world.ports import Random
+from psdb_store.records.states import State
 
 _UPDATE_FIELDS: Final = frozenset(("multi", "q", "u", "upsert"))
 _DELETE_FIELDS: Final = frozenset(("limit", "q"))
@@ -58,35 +63,33 @@ class _Run:
     """
 
     def __init__(
-        self,
-        unit: Unit,
-        collection: Collection,
-        owned: Ownership | None,
-        optimizations: Optimizations,
+        self, unit: Unit, target: Target, state: State, optimizations: Optimizations
     ) -> None:
         self._optimizations = optimizations
-        self.unit = unit
-        self.collection = collection
-        self.owned = owned
+        self._unit = unit
+        self._state = state
+        self.target = target
         self.size = self.keys_examined = self.docs_examined = 0
         self._lookup: BoundLookup | None = None
         self._record: Record | None = None
         self._written: set[int] = set()
+        self._first_new = target.collection.next_rid
 
     def select(self, spec: Document) -> Record | None:
         """Return the first match of a filter."""
-        lookup = None
+        c, lookup, record = self.target.collection, None, None
         if is_by_id(spec):
-            record = self.collection.by_id(order.key(spec["_id"]))
+            record = self._state.by_id(order.key(spec["_id"]))
         else:
-            lookup = bind_lookup(self._optimizations, self.collection, spec)
-            records = None if lookup is None else lookup.records(1)
-            if lookup is None or records is None:
+            lookup = bind_lookup(self._optimizations, c, spec) if self._state is c else None
+            if lookup is None or (records := lookup.records(1)) is None:
                 raise _NotSimpleError
             record = records[0] if records else None
         # All versions that a unit creates have one timestamp, so it writes each record only once.
         if record is not None and (
-            record.rid in self._written or not record.is_plain or len(record.raw) >= LARGE_BYTES
+            record.rid in self._written
+            or record.rid >= self._first_new
+            or len(record.raw) >= LARGE_BYTES
         ):
             raise _NotSimpleError
         self._lookup, self._record = lookup, record
@@ -103,9 +106,12 @@ class _Run:
             self.keys_examined += lookup.keys_examined
             self.docs_examined += lookup.docs_examined
 
-    def wrote(self, record: Record) -> None:
-        self._written.add(record.rid)
-        self.size += len(record.raw)
+    def store(self, batch: Batch) -> None:
+        if not store_now(self._unit, self.target, batch, self._optimizations):
+            raise _NotSimpleError
+        if batch.records:
+            self._written.add(batch.records[0].rid)
+        self.size += len(batch.raws[0] if batch.raws else batch.records[0].raw)
 
 
 _Execute: TypeAlias = Callable[[_Run, Document], Document]
@@ -129,20 +135,13 @@ class RunAhead:
         return self._results[index - self._start] if self._results else None
 
 
-class StatementBatches:
+class StatementBatches(Struct):
     """Executes runs of simple update and delete statements."""
 
-    def __init__(
-        self,
-        collections: CollectionAccess,
-        versions: ShardVersionCheck,
-        clock: HybridClock,
-        random: Random,
-    ) -> None:
-        self._collections = collections
-        self._versions = versions
-        self._clock = clock
-        self._random = random
+    _collections: CollectionAccess
+    _versions: ShardVersionCheck
+    _validators: Validators
+    _preparer: DocumentPreparer
 
     def begin(
         self,
@@ -155,7 +154,7 @@ class StatementBatches:
         """Prepare to run update or delete statements. `first` is the index of the first one."""
         is_update = "u" in statements[0]
         is_single = _is_single_update if is_update else _is_single_delete
-        execute = partial(self._update, request.args, UpdateTemplates()) if is_update else _delete
+        execute = partial(self._update, request, UpdateTemplates()) if is_update else _delete
 
         def run_from(index: int) -> list[Document]:
             start = index - first
@@ -176,30 +175,28 @@ class StatementBatches:
         execute: _Execute,
     ) -> list[Document]:
         op, args = request.op, request.args
-        if op.snapshot is not None or op.profiled or "let" in args or "collectionUUID" in args:
+        if op.profiled or "let" in args or "collectionUUID" in args or _are_large(request):
             return []
-        numbers = writer.fresh_numbers(first, len(statements))
-        if (
-            numbers is None
-            or has_large_statements(request)
-            or not op.optimizations.allows("statementBatches")
-        ):
+        if not writer.is_first_attempt(first + len(statements)) or request.node.fail_points.active:
+            return []
+        if not op.optimizations.allows("statementBatches"):
             return []
         results: list[Document] = []
         op.write_time = None
         try:
-            collection, owned = self._open(request, name)
+            target = self._open(request, name, writer)
+            state = self._collections.state_of(op, target.collection)
             with writer.unit() as unit:
-                run = _Run(unit, collection, owned, op.optimizations)
-                for at, statement in enumerate(statements):
+                run = _Run(unit, target, state, op.optimizations)
+                for index, statement in enumerate(statements, first):
                     try:
                         result = execute(run, statement)
                     except (MongoError, _NotSimpleError):
                         break
                     results.append(result)
                     run.count_selection()
-                    if numbers and result["n"]:
-                        unit.statement(numbers[at], result)
+                    if result["n"]:
+                        writer.record(unit, (index,), result)
                     if run.size >= units.BYTES_MAX:
                         break
                 writer.commit(unit)
@@ -210,61 +207,55 @@ class StatementBatches:
         op.add_examined(run.keys_examined, run.docs_examined)
         return results
 
-    def _open(self, request: Request, name: str) -> tuple[Collection, Ownership | None]:
-        """Return the collection and, if it is sharded, the ranges that this shard owns."""
+    def _open(self, request: Request, name: str, writer: Writer) -> Target:
         op, db = request.op, request.db
         check_writable_name(db, name)
         self._collections.check_granted(op, db, name, Access.WRITE)
         collection = self._collections.get(op, db, name)
-        if collection is None or collection.options or collection.virtual or collection.busy:
+        if not collection or not collection.is_ordinary or collection.virtual or collection.busy:
             raise _NotSimpleError
         scope = self._versions.scope(request, name)
         scope.check()
-        is_latest = self._collections.state_of(op, collection) is collection
-        if not is_latest or not scope.shows_all or scope.supplied is not None:
+        if not scope.shows_all or scope.supplied is not None:
             raise _NotSimpleError
-        return collection, scope.ownership
+        validators = None if request.args.get("bypassDocumentValidation") else self._validators
+        target = Target(collection, validators, ownership=scope.ownership)
+        if scope.ownership is not None:
+            target.leaves_shard = partial(leaves_shard, scope, writer, multi=False)
+        return target
 
     def _update(
-        self, args: Document, templates: UpdateTemplates, run: _Run, statement: Document
+        self, request: Request, templates: UpdateTemplates, run: _Run, statement: Document
     ) -> Document:
         if not _is_single_update(statement):
             raise _NotSimpleError
+        if request.op.snapshot is not None:  # a transaction keeps each update until its commit
+            templates = UpdateTemplates()
         record = run.select(statement["q"])
-        update = templates.bind(statement["u"]) or self._replacement(args, statement)
-        if record is None:
-            is_upsert = statement.get("upsert")
-            return self._upsert(run, statement["q"], update) if is_upsert else _NOTHING_UPDATED
-        old = record.peek()
-        new = update.apply(old, {})
-        if new is old:
-            return _UNCHANGED
-        raw, new = documents.prepare_update(new, update.kind)
-        owned = run.owned
-        if raw == record.raw or (owned and owned.pattern.key(new) != owned.pattern.key(old)):
-            raise _NotSimpleError
-        run.wrote(
-            run.unit.update(
-                run.collection, record, raw, new, old, kind=update.kind, along=update.along
-            )
-        )
-        return _MODIFIED
+        update = templates.bind(statement["u"]) or self._replacement(request.args, statement)
+        if record is not None:
+            old = record.peek()
+            new = update.apply(old, run.target.update_env)
+            run.store(Batch(update.kind, along=update.along).add(record, old, new))
+            return _UNCHANGED if new is old else _MODIFIED
+        if not statement.get("upsert"):
+            return _NOTHING_UPDATED
+        new = update.upsert(statement["q"], {}, self._preparer.new_id)
+        run.store(Batch("upsert", [bson_codec.encode(new)], [new]))
+        return {"n": 1, "nModified": 0, "upserted": new["_id"]}
 
     def _replacement(self, args: Document, statement: Document) -> Update:
         spec = statement["u"]
         if type(spec) is not dict or next(iter(spec), "").startswith("$"):
             raise _NotSimpleError
-        spec = update_with_current_time(statement, args, self._clock)["u"]
+        spec = update_with_current_time(statement, args, self._preparer.clock)["u"]
         return compile_update(spec, DEFAULT_CONTEXT)
 
-    def _upsert(self, run: _Run, spec: Document, update: Update) -> Document:
-        document = update.upsert(spec, {}, self._random.object_id)
-        check_id(document["_id"])
-        raw, document = documents.prepare_update(document, update.kind)
-        if run.owned is not None and not run.owned.owns(document):
-            raise _NotSimpleError
-        run.wrote(run.unit.insert(run.collection, raw, document, upsert=True))
-        return {"n": 1, "nModified": 0, "upserted": document["_id"]}
+
+def _are_large(request: Request) -> bool:
+    """Return whether the statements of a command are large on average."""
+    count = len(request.args.get("updates") or request.args.get("ops") or "1")
+    return len(request.message.raw) >= LARGE_BYTES * count
 
 
 def _is_single_update(statement: Document) -> bool:
@@ -281,6 +272,5 @@ def _delete(run: _Run, statement: Document) -> Document:
     record = run.select(statement["q"])
     if record is None:
         return _NOTHING_DELETED
-    run.unit.delete(run.collection, record)
-    run.wrote(record)
+    run.store(Batch("delete", records=[record]))
     return _DELETED

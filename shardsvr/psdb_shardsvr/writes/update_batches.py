@@ -1,74 +1,59 @@
-"""Application of one operator-style update to a batch of documents.
+"""A codec that applies one operator-style update to a batch of plain documents.
 
-Only the common case is handled here. If any document fails, or needs a check that depends on the
-others, nothing is changed and the caller updates the batch one document at a time.
+Of large documents it decodes only the fields that the update and the indexes read, and copies the
+others as bytes.
 """
 
 from __future__ import annotations
 
-from itertools import compress
-from operator import is_not
-
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec, raw_fields
 from psdb_base.encoding.raw_fields import FieldSelector
-from psdb_base.errors import MongoError
+from psdb_base.errors import MongoError, is_interruption
+from psdb_base.scheduling.pausing import LARGE_BYTES, pausable
 from psdb_query.context import Env
 from psdb_query.updates import Update
-from psdb_shardsvr.writes import documents, units
-from psdb_shardsvr.writes.selections import Selection
-from psdb_store.records.collection import Collection
+from psdb_shardsvr.writes import units
+from psdb_shardsvr.writes.batch import Batch
+from psdb_shardsvr.writes.documents import Target
 from psdb_store.records.record import NOT_PLAIN, Record, peek_all
-from psdb_store.write_unit import WriteUnit
 
 
-def update_batch(
-    unit: WriteUnit,
-    collection: Collection,
-    records: list[Record],
-    update: Update,
-    selection: Selection,
-) -> int | None:
-    """Update distinct records and return how many were modified, or None if nothing was done."""
-    names, owned = update.names, selection.scope.ownership
-    if names is None or update.needs_position:
+@pausable
+def try_update_batch(target: Target, records: list[Record], update: Update) -> Batch | None:
+    """Return the updated documents, or None if they must be computed one at a time."""
+    names, env = update.names, target.update_env
+    if names is None or update.needs_position or any(r.doc is NOT_PLAIN for r in records):
         return None
-    if owned is not None and any(path.partition(".")[0] in names for path in owned.pattern.names):
-        return None
-    fields = unit.fields_for_update(collection, names)
-    if fields is None or any(record.doc is NOT_PLAIN for record in records):
-        return None
-    selector = FieldSelector(fields)
+    affected = [index for index in target.collection.secondary if index.depends_on(names)]
+    keys = [name for index in affected for name in index.key_fields or ()]
+    fields = [*target.key_fields, *keys, *sorted(names)]
+    selective = FieldSelector(fields)
+    selector = selective if selective.beats_decoding([record.raw for record in records]) else None
     try:
-        (sample,), _, _ = _apply(update, records[:1], selector, selection.env)
-        if len(sample) * len(records) > units.BYTES_MAX:
+        (sample,), _, _ = _apply(update, records[:1], selector, env)
+        if len(sample) >= LARGE_BYTES or len(sample) * len(records) > units.BYTES_MAX:
             return None
-        raws, docs, old_docs = _apply(update, records, selector, selection.env)
-        for raw in raws:
-            documents.check_updated(raw)
-    except MongoError:
+        raws, documents, olds = _apply(update, records, selector, env)
+    except MongoError as error:
+        if is_interruption(error):
+            raise
         return None
-    modified = list(map(is_not, docs, old_docs))
-    if not all(modified):
-        records, raws = list(compress(records, modified)), list(compress(raws, modified))
-        docs, old_docs = list(compress(docs, modified)), list(compress(old_docs, modified))
-    if not unit.update_all(collection, records, raws, docs, old_docs, names, update.along):
-        return None
-    return len(records)
+    raws = [b"" if new is old else raw for raw, new, old in zip(raws, documents, olds, strict=True)]
+    decoded = None if selector is None else frozenset(fields)
+    return Batch("operators", raws, documents, None, records, olds, update.along, names, decoded)
 
 
+@pausable
 def _apply(
-    update: Update, records: list[Record], selector: FieldSelector, env: Env
+    update: Update, records: list[Record], selector: FieldSelector | None, env: Env
 ) -> tuple[list[bytes], list[Document], list[Document]]:
-    """Return the new BSON, the new and the old document of each record.
-
-    Of large documents only the selected fields are decoded, and the others are copied as bytes.
-    """
-    old_raws = [record.raw for record in records]
-    if not selector.beats_decoding(old_raws):
+    """Return the new BSON, the new and the old document of each record."""
+    if selector is None:
         old_docs = peek_all(records)
         docs = [update.apply(doc, env) for doc in old_docs]
         return bson_codec.encode_plain(docs), docs, old_docs
+    old_raws = [record.raw for record in records]
     spans = list(map(selector.spans, old_raws))
     old_docs = bson_codec.decode_all_plain(map(raw_fields.excerpt, old_raws, spans))
     docs = [update.apply(doc, env) for doc in old_docs]

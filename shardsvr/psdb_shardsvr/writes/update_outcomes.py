@@ -38,12 +38,15 @@ class Outcomes:
             self._scripts = engine
         self._made: dict[int, tuple[Record, Document, Document | MongoError]] = {}
 
-    def lacks(self, record: Record) -> bool:
-        """Return whether a record must be passed to `prepare` before it can be written."""
+    @property
+    def is_scripted(self) -> bool:
+        return self._scripts is not None
+
+    def lacks(self, records: list[Record]) -> bool:
+        """Return whether records must be passed to `prepare` before they can be written."""
         if self._scripts is None:
             return False
-        made = self._made.get(record.rid)
-        return made is None or made[0] is not record
+        return any(self._made.get(record.rid, (None,))[0] is not record for record in records)
 
     async def prepare(self, op: Operation, records: list[Record]) -> None:
         """Precompute the results for records, stopping at the first that fails."""
@@ -76,13 +79,13 @@ class Outcomes:
         `position` finds the array element for the positional operator `$`, if the update uses it.
         Raises MongoError if the update fails.
         """
-        made = self._made.pop(record.rid, None)
+        made = self._made.get(record.rid)
         if made is None or made[0] is not record:
             old = record.document()
             at = None if position is None else position(old)
             return old, self._update.apply(old, self._env, position=at)
         if isinstance(made[2], MongoError):
-            raise made[2]
+            raise made[2].copy()
         return made[1], made[2]
 
     @pausable

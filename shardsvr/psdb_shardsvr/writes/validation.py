@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from weakref import WeakKeyDictionary
 
 from psdb_base.documents.values import Document
@@ -28,7 +29,8 @@ def complies(validator: Filter, document: Document, env: Env) -> bool:
 class Validators:
     """A cache of compiled validators, each valid until its collection's options change."""
 
-    def __init__(self, log: Logger) -> None:
+    def __init__(self, log: Logger, new_env: Callable[[], Env]) -> None:
+        self._new_env = new_env
         self.log = log.bind(component="STORAGE")
         self._compiled: WeakKeyDictionary[Collection, tuple[Document, Filter]] = WeakKeyDictionary()
 
@@ -46,14 +48,14 @@ class Validators:
 
     @pausable
     def check(
-        self, collection: Collection, document: Document, env: Env, old: Document | None = None
+        self, collection: Collection, document: Document, env: Env | None, old: Document | None
     ) -> None:
         """Raise DocumentValidationFailure (121) if a document fails the collection's validator.
 
         `old` is the document before an update. At level `moderate`, a document that was already
         invalid may stay invalid.
         """
-        options = collection.options
+        options, env = collection.options, env or self._new_env()
         level = options.get("validationLevel", "strict")
         validator = None if level == "off" else self.filter_of(collection)
         if validator is None or complies(validator, document, env):

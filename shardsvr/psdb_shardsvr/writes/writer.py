@@ -11,7 +11,7 @@ A statement never opens a write unit itself. It uses the writer chosen at the st
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from math import inf
 from typing import TypeAlias
 
@@ -22,10 +22,10 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
-from psdb_server.optimizations import Optimizations
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.transactions.sessions import Transactions
 from psdb_store.engine import Engine, WriteUnit
+from psdb_store.records.collection import Collection, Record
 from psdb_store.transactions.staging_plan import StagingPlan
 from psdb_store.transactions.transaction import Transaction
 from psdb_store.write_plan import WritePlan
@@ -48,22 +48,22 @@ class Writer:
         all_or_nothing: An error stops the remaining statements.
     """
 
-    __slots__ = ("_by", "_engine", "_op")
+    __slots__ = ("_by", "_engine", "op")
     retryable = False
     all_or_nothing = False
 
     def __init__(self, engine: Engine, op: Operation, by: str) -> None:
-        self._op = op
+        self.op = op
         self._engine = engine
         self._by = by
 
-    @property
-    def optimizations(self) -> Optimizations:
-        return self._op.optimizations
+    def latest_records(self, c: Collection) -> Callable[[int], Record | None]:
+        """Return the function that gives the version of a record that a write would replace."""
+        return c.records.get
 
     def unit(self) -> Unit:
         """Open a write unit. Do not await before `commit`."""
-        self._op.check_complete()
+        self.op.check_complete()
         return self._engine.unit(self._by)
 
     def plan(self) -> Plan:
@@ -78,12 +78,12 @@ class Writer:
         """Return the reply field that lists the statements answered from the session's record."""
         return {}
 
-    def record(self, unit: Unit, index: int, result: Document) -> None:
-        """Store a statement's result with its effects, if the write is retryable."""
+    def record(self, unit: Unit, indexes: Sequence[int], result: Document) -> None:
+        """Store the result of statements with their effects, if the write is retryable."""
 
-    def fresh_numbers(self, first: int, count: int) -> Sequence[int] | None:  # noqa: ARG002
-        """Return the ids to record for a bulk write, or None if each statement must be checked."""
-        return ()
+    def is_first_attempt(self, end: int) -> bool:  # noqa: ARG002
+        """Return whether `result` is certainly None for the statements before `end`."""
+        return True
 
     def commit(self, unit: Unit) -> None:
         assert type(unit) is WriteUnit, "made by `unit`"
@@ -94,11 +94,11 @@ class Writer:
     ) -> None:
         end = self._engine.log_end
         if unit.commit(lsid, txn_number) > end:
-            self._op.write_time = self._engine.state.last_at
+            self.op.write_time = self._engine.state.last_at
 
     def failed(self, error: MongoError) -> bool:  # noqa: ARG002 -- see `TransactionWriter`
         """Handle a statement's error, and return whether to skip the remaining statements."""
-        self._op.write_time = None  # the error can stem from a later write of another client
+        self.op.write_time = None  # the error can stem from a later write of another client
         return self.all_or_nothing
 
 
@@ -170,19 +170,15 @@ class RetryableWriter(Writer):
     def retried(self) -> Document:
         return {"retriedStmtIds": list(self._retried)} if self._retried else {}
 
-    def record(self, unit: Unit, index: int, result: Document) -> None:
-        """Put a statement's result into the entry that holds its effects."""
+    def record(self, unit: Unit, indexes: Sequence[int], result: Document) -> None:
+        assert type(unit) is WriteUnit, "made by `unit`"
         if self._request.args.get("new"):  # the oplog shows which image a findAndModify returned
             result = {**result, "new": True}
-        unit.statement(self._number(index), result)
-        self._fresh = True
+        unit.statements(indexes if self._numbers is None else map(self._number, indexes), result)
+        self._fresh = self._fresh or bool(indexes)
 
-    def fresh_numbers(self, first: int, count: int) -> Sequence[int] | None:
-        """Return the ids of a run of statements, or None if the command may be a retry."""
-        numbers = range(first + count) if self._numbers is None else self._numbers
-        if self._history or len(numbers) < first + count or self._request.node.fail_points.active:
-            return None
-        return numbers[first : first + count]
+    def is_first_attempt(self, end: int) -> bool:
+        return not self._history and (self._numbers is None or len(self._numbers) >= end)
 
     def commit(self, unit: Unit) -> None:
         """Log the unit together with the session id and transaction number."""
@@ -201,13 +197,16 @@ class TransactionWriter(Writer):
     all_or_nothing = True
 
     def __init__(self, op: Operation, transaction: Transaction) -> None:
-        self._op = op
+        self.op = op
         self._transaction = transaction
 
     def unit(self) -> Unit:
         """Return the transaction, which has the interface of a write unit."""
-        self._op.check_complete()
+        self.op.check_complete()
         return self._transaction
+
+    def latest_records(self, c: Collection) -> Callable[[int], Record | None]:
+        return self._transaction.state(c).get
 
     def plan(self) -> Plan:
         return StagingPlan(self._transaction)
@@ -243,8 +242,8 @@ class RefusingWriter(Writer):
             f"retryable writes is not supported for unreplicated ns: {self._ns}",
         )
 
-    def fresh_numbers(self, first: int, count: int) -> Sequence[int] | None:  # noqa: ARG002
-        return None
+    def is_first_attempt(self, end: int) -> bool:  # noqa: ARG002
+        return False
 
 
 class WriterFactory:

@@ -39,7 +39,7 @@ FAULTS = (
     _interleaved(
         "an index build records one duplicate key of a document",
         (
-            "psdb_store.indexes.builds",
+            "psdb_store.indexes.maintenance",
             "index.conflicts_of(keys, rid)",
             "sorted(index.conflicts_of(keys, rid))[:1]",
         ),
@@ -47,13 +47,12 @@ FAULTS = (
     _interleaved(
         "a write ends without an error after a drop or a rename",
         (
-            "psdb_shardsvr.writes.deletes",
-            "point()\n            await self._selector.resume(request, collection, selection)\n",
+            "psdb_shardsvr.writes.selections",
+            "await self.resume(request, collection, selection)\n                if not",
             (
-                "point()\n"
-                "            if await self._selector.writable(request, selection) "
-                "is not collection:\n"
-                "                return deleted\n"
+                "if await self.writable(request, selection) is not collection:\n"
+                "                    return\n"
+                "                if not"
             ),
         ),
     ),

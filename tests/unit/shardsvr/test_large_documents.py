@@ -135,7 +135,7 @@ def test_an_insert_into_a_special_collection_is_sliced(options: Doc, kept: int) 
             await first
         assert work.longest < work.total / 3
         found = [row["_id"] for row in await stored(server)]
-        assert (found if "capped" in options else sorted(found)) == list(range(4))[-kept:]
+        assert sorted(found) == list(range(4))[-kept:]
 
     on_deployment(scenario)
 

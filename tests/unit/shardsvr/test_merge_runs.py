@@ -7,7 +7,6 @@ import pytest
 
 from psdb_base.encoding import bson_codec
 from psdb_base.scheduling import pausing
-from psdb_shardsvr.pipelines import merge
 from support.stall_kit import on_deployment
 
 ADD = [{"$set": {"n": {"$add": ["$n", "$$new.n"]}}}]
@@ -59,7 +58,7 @@ def test_runs_agree_with_single_writes(monkeypatch, on):
 
     found = on_deployment(scenario)
     assert (None, None) in found
-    monkeypatch.setattr(merge, "_computed_run", lambda *_: [])
+    monkeypatch.setattr(units, "DOCUMENTS_MAX", 1)
     assert found == on_deployment(scenario)
 
 

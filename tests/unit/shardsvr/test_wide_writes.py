@@ -8,7 +8,6 @@ from bson import Int64, Timestamp
 from psdb_base.encoding import bson_codec
 from psdb_base.scheduling import pausing
 from psdb_base.scheduling.pausing import LARGE_BYTES
-from psdb_shardsvr.writes import wide_writes
 from support.stall_kit import IN_TRANSACTION, on_deployment
 
 FIELDS = {f"field{n}": "v" * 60 for n in range(LARGE_BYTES // 70)}

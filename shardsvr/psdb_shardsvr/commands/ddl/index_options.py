@@ -145,7 +145,7 @@ def _check_unique(index: Index, wanted: Document) -> None:
         len(wanted) > 1
     ):
         raise _refused("prepareUnique cannot be combined with any other modification.")
-    if wanted.get("unique") and not (index.unique or index.prepare_unique):
+    if wanted.get("unique") and not index.rejects_duplicates:
         raise _refused(
             "Cannot make index unique with 'prepareUnique=false'. Run collMod to set it first."
         )

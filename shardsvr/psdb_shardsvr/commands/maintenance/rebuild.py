@@ -7,7 +7,6 @@ from typing import Any, Final
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
-from psdb_base.scheduling.pausing import LARGE_BYTES
 from psdb_query.numeric import clamp_to_long
 from psdb_server.arguments.collection_options import CAPPED_BYTES_MAX
 from psdb_server.arguments.fields import Field, is_number
@@ -23,7 +22,7 @@ from psdb_shardsvr.commands.diagnostics.stats import free_bytes
 from psdb_shardsvr.commands.targets import existing_collection
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.writes import units
-from psdb_shardsvr.writes.large_documents import insert_unvalidated
+from psdb_shardsvr.writes.documents import Target
 from psdb_shardsvr.writes.writer import Writer
 from psdb_store.indexes.builds import scanned_tree
 from psdb_store.maintenance import compact as rewrite
@@ -99,15 +98,7 @@ async def _copy(request: Request[Member], source: Collection, target: Collection
         raws = [record.raw for record in records]
         del raws[units.fitting(list(map(len, raws))) :]
         after = records[len(raws) - 1].rid
-        await engine.throttle()
-        if len(raws[0]) < LARGE_BYTES or not await insert_unvalidated(
-            request.op, writer, target, raws[0], preparer=None
-        ):
-            with writer.unit() as unit:
-                for raw in raws:
-                    unit.insert(target, raw)
-                writer.commit(unit)
-        await request.op.yield_point()
+        await request.node.inserts.fill(writer, Target(target, None), raws, fills=False)
 
 
 def _capped(request: Request[Member]) -> Document:

@@ -64,7 +64,7 @@ class WritePlan:
         selection = self._selection
         outcomes = Outcomes(self._update, selection.context, selection.env)
         position = updates.position_finder(selection, self._update)
-        if any(map(outcomes.lacks, records)):
+        if outcomes.lacks(records):
             await outcomes.prepare(op, records)
         for record in records:
             old, new = outcomes.take(record, position)

@@ -22,6 +22,7 @@ from psdb_server.sessions.cursors import BatchSource, Cursor, batch_size_of
 from psdb_shardsvr.commands.writes import delete as delete_command
 from psdb_shardsvr.commands.writes import update as update_command
 from psdb_shardsvr.member import Member
+from psdb_shardsvr.writes.inserts import InsertRun
 from psdb_shardsvr.writes.statement_batches import RunAhead
 from psdb_shardsvr.writes.writer import Writer
 
@@ -130,14 +131,8 @@ async def _insert(bulk: _Bulk, first: int, operations: list[Document]) -> None:
     """Run a batch of inserts into one collection, and record their results."""
     request, name = bulk.on(operations[0]["insert"])
     args = bulk.request.args
-    run = request.node.inserts.begin(
-        request,
-        name,
-        bulk.writer,
-        ordered=args.get("ordered", True),
-        validate=not args.get("bypassDocumentValidation", False),
-        first=first,
-    )
+    ordered = args.get("ordered", True)
+    run = InsertRun(request.node.inserts, request, name, bulk.writer, ordered, first)
     documents = [operation["document"] for operation in operations]
     places = slice(first, first + len(operations))
     raws = request.sequences.get("ops")

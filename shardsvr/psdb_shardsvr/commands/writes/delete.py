@@ -18,6 +18,7 @@ from psdb_server.dispatch.replies import write_error
 from psdb_shardsvr.commands.targets import name_of
 from psdb_shardsvr.maintenance import profiler
 from psdb_shardsvr.member import Member
+from psdb_shardsvr.writes.deletes import DeleteStatement
 from psdb_shardsvr.writes.statement_batches import RunAhead
 from psdb_shardsvr.writes.writer import Writer
 
@@ -117,11 +118,10 @@ async def run_statement(
         let=request.args.get("let"),
         multi=limit == 0,
     )
-    deleted, _image = await request.node.deletes.execute(
-        request, selection, multi=limit == 0, writer=writer, index=index
-    )
-    request.node.operations.counters.deleted(deleted)
-    return deleted
+    deletion = DeleteStatement(selection, writer, index)
+    await deletion.run(request.node.selector, request)
+    request.node.operations.counters.deleted(deletion.count)
+    return deletion.count
 
 
 COMMANDS = (

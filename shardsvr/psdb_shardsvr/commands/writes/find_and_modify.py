@@ -16,9 +16,10 @@ from psdb_shardsvr.catalog import timeseries
 from psdb_shardsvr.commands.targets import name_of
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.writes import updates
+from psdb_shardsvr.writes.deletes import DeleteStatement
 from psdb_shardsvr.writes.selections import Selection
 from psdb_shardsvr.writes.shard_key_change import LEAVING
-from psdb_shardsvr.writes.updates import UpdateResult
+from psdb_shardsvr.writes.updates import UpdateResult, UpdateStatement
 from psdb_shardsvr.writes.writer import Writer
 
 _EXECUTION: Final = "Plan executor error during findAndModify"
@@ -73,19 +74,12 @@ async def find_and_modify(request: Request[Member]) -> Reply:
     if earlier is not None:
         result = updates.update_from_record(earlier)
     else:
+        upsert = args.get("upsert", False)
+        statement = UpdateStatement(
+            request, selection, update, writer, 0, upsert, keeps_images=True
+        )
         with error_context(_EXECUTION, but=INTERRUPTION_CODES):
-            result = await request.node.updates.execute(
-                request,
-                name,
-                selection,
-                update,
-                multi=False,
-                upsert=args.get("upsert", False),
-                writer=writer,
-                index=0,
-                validate=not args.get("bypassDocumentValidation", False),
-                keep_images=True,
-            )
+            result = await request.node.updates.execute(statement)
         upserted = result.upserted_id is not MISSING
         request.node.operations.counters.updated(result.modified, upserted=upserted)
     reply = _marked(_update_reply(result, project, want_new=args.get("new", False)), writer)
@@ -161,10 +155,10 @@ async def _remove(
     if earlier is not None:
         count, image = earlier["n"], earlier.get("before")
     else:
+        deletion = DeleteStatement(selection, writer, 0, keeps_image=True)
         with error_context(_EXECUTION, but=INTERRUPTION_CODES):
-            count, image = await request.node.deletes.execute(
-                request, selection, multi=False, writer=writer, index=0, keep_image=True
-            )
+            await deletion.run(request.node.selector, request)
+        count, image = deletion.count, deletion.image
         request.node.operations.counters.deleted(count)
     return {"lastErrorObject": {"n": count}, "value": project(image)}
 

@@ -10,6 +10,7 @@ from psdb_server.dispatch.replies import write_error
 from psdb_shardsvr.commands.targets import name_of
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.reads import buckets
+from psdb_shardsvr.writes.inserts import InsertRun
 from psdb_store.records.collection import Collection
 
 _NULL = 0x0A
@@ -35,13 +36,8 @@ async def insert(request: Request[Member]) -> Reply:
     args = request.args
     raws = raw_documents(request, "documents")
     check_batch_size(len(raws))
-    run = request.node.inserts.begin(
-        request,
-        name,
-        request.node.writers.for_request(request),
-        ordered=args.get("ordered", True),
-        validate=not args.get("bypassDocumentValidation", False),
-    )
+    writer = request.node.writers.for_request(request)
+    run = InsertRun(request.node.inserts, request, name, writer, args.get("ordered", True))
     await run.run(raws)
     request.node.operations.counters.attempted("insert", run.done)
     request.node.operations.counters.inserted(run.count)
@@ -57,13 +53,8 @@ async def _insert_buckets(request: Request[Member], collection: Collection) -> R
     check_batch_size(len(raws))
     options = collection.options["timeseries"]
     rows = [row for raw in raws for row in buckets.unpacked(raw, options)]
-    run = request.node.inserts.begin(
-        request,
-        collection.name,
-        request.node.writers.for_request(request),
-        ordered=True,
-        validate=True,
-    )
+    writer = request.node.writers.for_request(request)
+    run = InsertRun(request.node.inserts, request, collection.name, writer, ordered=True)
     await run.run(rows)
     request.node.operations.counters.attempted("insert", run.done)
     request.node.operations.counters.inserted(run.count)

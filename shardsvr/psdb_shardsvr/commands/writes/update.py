@@ -20,10 +20,9 @@ from psdb_shardsvr.commands.targets import name_of
 from psdb_shardsvr.maintenance import profiler
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.writes import updates
-from psdb_shardsvr.writes.selections import Selection
 from psdb_shardsvr.writes.shard_key_change import LEAVING
 from psdb_shardsvr.writes.statement_batches import RunAhead
-from psdb_shardsvr.writes.updates import UpdateResult
+from psdb_shardsvr.writes.updates import UpdateResult, UpdateStatement
 from psdb_shardsvr.writes.writer import Writer
 
 
@@ -145,30 +144,13 @@ async def run_statement(
         for_update=True,
     )
     selection.env.update(statement.get("c", {}))
-    result = None
-    if type(wide := statement["u"]) is WideDocument:
-        result = await request.node.wide_replacements.execute(
-            request, name, selection, statement, writer, index
-        )
-        if result is None:
-            statement = {**statement, "u": retain(wide.decode())}
-    if result is None:
-        result = await _execute(request, name, selection, statement, writer, index)
-    upserted = result.upserted_id is not MISSING
-    request.node.operations.counters.updated(result.modified, upserted=upserted)
-    return result
-
-
-@pausable
-async def _execute(
-    request: Request[Member],
-    name: str,
-    selection: Selection,
-    statement: Document,
-    writer: Writer,
-    index: int,
-) -> UpdateResult:
-    multi = statement.get("multi", False)
+    wide = statement["u"] if type(statement["u"]) is WideDocument else None
+    if wide is not None and (
+        "arrayFilters" in statement or not request.node.preparer.is_complete(wide)
+    ):
+        statement, wide = {**statement, "u": retain(wide.decode())}, None
+    elif wide is not None:  # replacing `_id` alone yields the same `_id`, and the same errors
+        statement = {**statement, "u": wide.id_field}
     compiled = updates.compile_update_statement(
         update_with_current_time(statement, request.args, request.node.clock), selection
     )
@@ -176,17 +158,13 @@ async def _execute(
         raise MongoError(
             Code.FAILED_TO_PARSE, "multi update is not supported for replacement-style update"
         )
-    return await request.node.updates.execute(
-        request,
-        name,
-        selection,
-        compiled,
-        multi=multi,
-        upsert=statement.get("upsert", False),
-        writer=writer,
-        index=index,
-        validate=not request.args.get("bypassDocumentValidation", False),
+    upsert = statement.get("upsert", False)
+    result = await request.node.updates.execute(
+        UpdateStatement(request, selection, compiled, writer, index, upsert, wide=wide)
     )
+    upserted = result.upserted_id is not MISSING
+    request.node.operations.counters.updated(result.modified, upserted=upserted)
+    return result
 
 
 COMMANDS = (

@@ -1,0 +1,104 @@
+"""The batch: the form in which every client write passes through the stages of the write path."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Literal, TypeAlias
+
+from msgspec import Struct
+
+from psdb_base.documents.diff import WrittenPathsGetter
+from psdb_base.documents.values import MISSING, Document
+from psdb_base.encoding import bson_codec
+from psdb_base.encoding.wide_documents import fields_of
+from psdb_base.errors import MongoError, is_interruption
+from psdb_base.scheduling.pausing import LARGE_BYTES, declare_pure
+from psdb_store.records.record import Record
+
+declare_pure(__name__)
+
+Kind: TypeAlias = Literal["delete", "insert", "operators", "pipeline", "replacement", "upsert"]
+
+
+class Batch(Struct):
+    """Writes of one kind to distinct documents of a collection. A single write is a batch of one.
+
+    Attributes:
+        raws, documents: The new versions. The BSON is empty where there is nothing to store.
+        lines: Their JSON, if a codec has produced it. It has then also checked their depth.
+        records, olds: The versions that are updated or deleted.
+        along: The paths that the update's operators write, for the log.
+        names: The top-level fields that the operators change, if all documents are plain.
+        fields: The top-level fields that are decoded, if a codec has omitted the others.
+        errors: The errors of the rejected documents, by position.
+        leaves: Its only document belongs on another shard from now on.
+    """
+
+    kind: Kind
+    raws: list[bytes] = []
+    documents: list[Document] = []
+    lines: list[bytes] | None = None
+    records: list[Record] = []
+    olds: list[Document] = []
+    along: WrittenPathsGetter | None = None
+    names: frozenset[str] | None = None
+    fields: frozenset[str] | None = None
+    errors: dict[int, MongoError] = {}
+    leaves: bool = False
+
+    @property
+    def count(self) -> int:
+        return len(self.records or self.raws)
+
+    @property
+    def is_large(self) -> bool:
+        """Whether it begins with a large document, which is then its only one."""
+        new, old = self.raws, self.records
+        return bool(new and len(new[0]) >= LARGE_BYTES) or bool(
+            old and len(old[0].raw) >= LARGE_BYTES
+        )
+
+    def add(self, record: Record | None, old: Document | None, new: Document) -> Batch:
+        """Add the result of an update, or of an upsert if there is no record. Returns the batch."""
+        raw = b"" if new is old else bson_codec.encode(new)
+        if raw and self.kind in ("pipeline", "upsert"):
+            new = _with_stored_types(new, raw, old)
+        if record is not None and old is not None:
+            self.records.append(record)
+            self.olds.append(old)
+        self.raws.append(raw)
+        self.documents.append(new)
+        return self
+
+    def reject(self, at: int, error: MongoError) -> None:
+        """Record a document's error, or raise it if it ends the operation."""
+        if is_interruption(error):
+            raise error.copy() from None
+        self.errors[at], self.raws[at] = error.copy(), b""
+
+    def decode(self, fields: Iterable[str] | None = None) -> None:
+        """Decode the fields that a codec has omitted: all, or some of a large document."""
+        if self.fields is None:
+            return
+        if fields is None:
+            self.olds = [record.peek() for record in self.records]
+            self.documents = [bson_codec.decode(raw) if raw else {} for raw in self.raws]
+            self.fields = None
+        elif missing := [name for name in fields if name not in self.fields]:
+            self.documents[0] |= fields_of(self.raws[0], missing)
+            for record, old in zip(self.records, self.olds, strict=True):
+                old.update(fields_of(record.raw, missing))
+            self.fields = self.fields.union(missing)
+
+
+def _with_stored_types(document: Document, raw: bytes, old: Document | None) -> Document:
+    """Decode the values that expressions have computed, which gives them their stored types.
+
+    The others remain shared with the `old` version, which makes the diff cheap.
+    """
+    if old is None or len(raw) >= LARGE_BYTES:
+        return bson_codec.decode(raw)
+    changed = {
+        name: value for name, value in document.items() if value is not old.get(name, MISSING)
+    }
+    return document | bson_codec.decode(bson_codec.encode(changed))

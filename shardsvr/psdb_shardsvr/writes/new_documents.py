@@ -1,0 +1,143 @@
+"""Decoding of the documents that clients insert, and their completion with `_id` and timestamps.
+
+Three codecs give the same batch: one for plain documents, one for a document with very many fields,
+and the exact one. The first two apply only if nothing but an `_id` needs completing.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from bson.objectid import ObjectId
+from msgspec import Struct
+
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec, extjson
+from psdb_base.encoding.wide_documents import WideDocument, try_wide_document
+from psdb_base.errors import MongoError
+from psdb_base.limits import DOCUMENT_BYTES_MAX, NESTING_STORED_MAX
+from psdb_base.scheduling.pausing import LARGE_BYTES, pausable
+from psdb_server.arguments.empty_timestamps import with_current_time
+from psdb_server.optimizations import Optimizations
+from psdb_shardsvr.catalog.timeseries import prepare_measurement
+from psdb_shardsvr.writes.batch import Batch, Kind
+from psdb_shardsvr.writes.documents import Target
+from psdb_store.records.record import Record
+from psdb_world.hybrid_clock import HybridClock
+from psdb_world.ports import Random
+
+_ID_ELEMENT: Final = b"\x07_id\x00"
+_PLAIN_IDS: Final = frozenset(b"%c_id\x00" % kind for kind in b"\x01\x02\x05\x07\x09\x10\x12")
+"""The first bytes of documents whose `_id` is a number, string, binary, ObjectId or date."""
+_EMPTY_TIMESTAMP: Final = b'{"t":0,"i":0}'
+
+
+def try_plain_documents(
+    raws: list[bytes], decoded: list[Document] | None = None
+) -> tuple[list[Document], list[bytes]] | None:
+    """Return documents and their JSON lines, if all are plain and complete."""
+    joined = b"".join(raws)
+    if len(joined) > DOCUMENT_BYTES_MAX or not _PLAIN_IDS.issuperset([raw[4:9] for raw in raws]):
+        return None
+    found = extjson.plain_lines(raws, joined, NESTING_STORED_MAX, decoded)
+    if found is None or (0x11 in joined and _EMPTY_TIMESTAMP in b"".join(found[1])):
+        return None
+    return found
+
+
+class DocumentPreparer(Struct):
+    """Turns new documents into batches."""
+
+    clock: HybridClock
+    random: Random
+    optimizations: Optimizations
+
+    def new_id(self) -> ObjectId:
+        return self.random.object_id()
+
+    @pausable
+    def inserts(
+        self,
+        target: Target,
+        raws: list[bytes],
+        decoded: list[Document] | None = None,
+        *,
+        fills: bool = True,
+    ) -> Batch:
+        """Return the batch that inserts documents, of which a large one must be alone.
+
+        Args:
+            decoded: The same documents, if the caller has decoded them.
+            fills: Replace empty timestamps by the current cluster time.
+        """
+        if target.collection.is_timeseries:
+            pass
+        elif len(raws[0]) < LARGE_BYTES:
+            if self.optimizations.allows("bulkInsert") and (
+                plain := try_plain_documents(raws, decoded)
+            ):
+                return Batch("insert", raws, *plain)
+        elif (wide := try_wide_document(raws[0])) is not None and self.is_complete(wide):
+            identifier = wide.id_field["_id"] if wide.id_field else self.new_id()
+            return self.wide(target, "insert", wide, identifier)
+        batch = Batch("insert", list(raws), [{}] * len(raws))
+        for at, raw in enumerate(raws):
+            try:
+                if len(raw) <= DOCUMENT_BYTES_MAX:  # or else `check` need not read it
+                    batch.raws[at], batch.documents[at] = self._completed(target, raw, fills=fills)
+            except MongoError as error:
+                batch.reject(at, error)
+        return batch
+
+    def is_complete(self, wide: WideDocument) -> bool:
+        """Return whether a document may be passed to `wide`."""
+        return self.optimizations.allows("wideDocuments") and not any(
+            _EMPTY_TIMESTAMP in members for members in wide.members
+        )
+
+    @pausable
+    def wide(
+        self,
+        target: Target,
+        kind: Kind,
+        wide: WideDocument,
+        identifier: Any,
+        record: Record | None = None,
+    ) -> Batch:
+        """Return the batch that stores a wide document under an `_id`, in place of any record."""
+        stored = wide.with_id(identifier)
+        if stored is None or not (record is None or record.is_plain):
+            old, new = None if record is None else record.peek(), {"_id": None} | wide.decode()
+            batch = Batch(kind).add(record, old, new | {"_id": identifier})
+        else:
+            self.optimizations.count("wideDocuments")
+            batch = Batch(kind, [stored[0]], [{"_id": identifier}], [stored[1]])
+            if record is not None:
+                batch.records, batch.olds = [record], [{"_id": identifier}]
+            batch.fields = frozenset(("_id",))
+            batch.decode(target.key_fields)
+        if record is not None and wide.raw == record.raw:
+            batch.raws[0] = b""
+        return batch
+
+    @pausable
+    def _completed(self, target: Target, raw: bytes, *, fills: bool) -> tuple[bytes, Document]:
+        document = bson_codec.decode(raw)
+        if next(iter(document), None) != "_id":
+            raw = self._with_id_first(raw, document)
+            document = bson_codec.decode(raw)
+        if fills and 0x11 in raw:
+            filled = with_current_time(document, self.clock)
+            if filled is not document:
+                raw, document = bson_codec.encode(filled), filled
+        if target.collection.is_timeseries:
+            return prepare_measurement(target.collection, raw, document)
+        return raw, document
+
+    def _with_id_first(self, raw: bytes, document: Document) -> bytes:
+        """Move `_id` to the front, or generate one, leaving all other bytes unchanged."""
+        if "_id" not in document:
+            return bson_codec.with_size(_ID_ELEMENT + self.new_id().binary + raw[4:])
+        start, end = next(row[2:] for row in bson_codec.iterate(raw) if row[0] == "_id")
+        start -= len(_ID_ELEMENT)
+        return bson_codec.with_size(raw[start:end] + raw[4:start] + raw[end:])
