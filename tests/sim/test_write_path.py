@@ -18,6 +18,7 @@ RULE = f"""
             if b"forbidden" in raw:
                 raise MongoError({CODE}, "the new rule")"""
 THRESHOLDS = {
+    "psdb_base.encoding.wide_documents._PIECE_BYTES": 1000,
     "psdb_base.scheduling.pausing.LARGE_BYTES": 4000,
     "psdb_server.dispatch.templates.LEARN_EVERY": 1,
 }

@@ -44,7 +44,10 @@ _BY_MODULE = {
         "PAUSE_STEPS": STEPS,
         "_CALLS_PER_COUNT": FEW,
     },
-    "psdb_base.encoding.raw_fields": {"_DECODED_BYTES_PER_FIELD": FEW, "_SHORT_VALUE_BYTES": FEW},
+    "psdb_base.encoding.raw_fields": {
+        "_DECODED_BYTES_PER_FIELD": FEW,
+        "_SHORT_VALUE_BYTES": (6, 12),
+    },
     "psdb_base.encoding.wide_documents": {"_PIECE_BYTES": LARGE, "_WINDOW_BYTES": (32, 64)},
     "psdb_query.accumulators.sums": {"_FEW_GROUPS": FEW, "_PENDING_MAX": FEW},
     "psdb_query.bounds.ranges": {"RANGES_MAX": FEW},

@@ -7,6 +7,7 @@ import pytest
 
 from psdb_base.encoding import bson_codec
 from psdb_base.scheduling import pausing
+from psdb_shardsvr.writes import units
 from support.stall_kit import on_deployment
 
 ADD = [{"$set": {"n": {"$add": ["$n", "$$new.n"]}}}]
