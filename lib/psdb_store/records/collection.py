@@ -189,6 +189,11 @@ class Collection:
         """Estimated memory use of the indexes."""
         return sum(index.size_bytes for index in self.indexes.values())
 
+    async def until_free(self) -> None:
+        """Wait until it is not busy."""
+        while self.busy is not None:
+            await self.busy
+
     @contextmanager
     def blocking_writes(self) -> Iterator[None]:
         """Make writers wait until the block ends. The collection must not be busy."""

@@ -56,8 +56,7 @@ class Copies:
             origin, raw = rows[span.start]
             large = await self._plan(origin, raw) if sizes[span.start] >= LARGE_BYTES else None
             await self._engine.throttle()
-            while self._collection.busy is not None:
-                await self._collection.busy
+            await self._collection.until_free()
             check()
             with self._engine.unit("migration") as unit:
                 if large is not None and large.apply(unit, self._old(origin)):

@@ -32,8 +32,7 @@ async def delete_orphans(
         first, large = records[span.start], None
         if len(first.raw) >= LARGE_BYTES:
             large = await plan_copy(engine, collection, first, None)
-        while collection.busy is not None:
-            await collection.busy
+        await collection.until_free()
         check()
         if collection.dropped:
             return

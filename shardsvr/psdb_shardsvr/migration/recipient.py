@@ -223,10 +223,12 @@ async def put_copies(
         raw = raws[span.start]
         if len(raw) >= LARGE_BYTES and await _put_large(sharding, storage, collection, raw, check):
             continue
-        check()
-        while (conflict := _put_all(sharding, storage, collection, raws[span])) is not None:
-            await _end_of(conflict)
+        while True:
+            await collection.until_free()
             check()
+            if (conflict := _put_all(sharding, storage, collection, raws[span])) is None:
+                break
+            await _end_of(conflict)
         await yield_point()
 
 
@@ -243,6 +245,7 @@ async def _put_large(
     old = collection.by_id(id_key)
     is_new = old is None or old.raw != raw
     copy = await plan_copy(storage.engine, collection, old, (raw, document)) if is_new else None
+    await collection.until_free()
     check()
     own, latest = sharding.ownership(collection.ns), collection.by_id(id_key)
     if copy is None or (latest is not None and latest.raw == raw):  # the batch was sent again

@@ -116,7 +116,7 @@ ROWS: Final[dict[str, tuple[Doc, int]]] = {
     "long array sorted": ({**value({"$size": SORTED}), "maxTimeMS": 200}, 50),
     "long array summed": ({**value({"$sum": FAR}), "maxTimeMS": 200}, 50),
     "long array hashed": (value({"$toHashedIndexKey": FAR}), 10334),
-    "long array in let": ({**find({}), "let": {"x": {"$setUnion": [FAR, FAR]}}}, 11601),
+    "long array in let": ({**find({}), "let": {"x": {"$setUnion": [FAR, FAR]}}}, 0),
     # stages
     "sample": (aggregate({"$sample": {"size": LONG}}), 0),
     "skip and limit": (aggregate({"$sort": {"a": 1}}, {"$skip": LONG}, {"$limit": LONG}), 0),

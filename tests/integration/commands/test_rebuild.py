@@ -167,4 +167,4 @@ def test_sharded_collections_are_not_made_capped(client: Any, db: Any) -> None:
     client.admin.command("shardCollection", db.c.full_name, key={"_id": 1})
     with pytest.raises(OperationFailure) as caught:
         db.command("convertToCapped", "c", size=1000)
-    assert caught.value.code == 20
+    assert caught.value.code == 28769

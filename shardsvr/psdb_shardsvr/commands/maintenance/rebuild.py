@@ -66,8 +66,7 @@ async def re_index(request: Request[Member]) -> Reply:
 
 async def rebuild_indexes(collection: Collection) -> None:
     """Refill every ready index from the documents, in slices. Writers wait meanwhile."""
-    while collection.busy is not None:
-        await collection.busy
+    await collection.until_free()
     with collection.blocking_writes():
         for index in list(collection.secondary):
             if index.ready:
