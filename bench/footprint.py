@@ -21,6 +21,7 @@ sys.path[:0] = [str(ROOT / "tests")]
 
 from sides import Side, timed  # noqa: E402
 
+from psdb_base.version import PSDB_VERSION  # noqa: E402
 from support.servers import RawClient, Server  # noqa: E402
 
 RESULTS = Path(__file__).with_suffix(".json")
@@ -121,7 +122,7 @@ def main() -> None:
         name: {row: round(statistics.median(values), 1) for row, values in tree.samples.items()}
         for name, tree in trees.items()
     }
-    RESULTS.write_text(json.dumps(found, indent=1) + "\n")
+    RESULTS.write_text(json.dumps(found | {"psdbVersion": PSDB_VERSION}, indent=1) + "\n")
     print(found)
 
 

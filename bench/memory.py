@@ -26,6 +26,7 @@ from pymongo import MongoClient
 ROOT: Final = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(ROOT / "tests"))
 
+from psdb_base.version import PSDB_VERSION  # noqa: E402
 from support.memory_kit import Visitors  # noqa: E402
 from support.servers import Server  # noqa: E402
 
@@ -108,7 +109,9 @@ def main() -> int:
     if options.documents:
         pauses = results["collections"] = collections(options.documents)
         wrong |= max(pauses["loading_ms"], pauses["using_ms"]) > COLLECTION_MS_MAX
-    RESULTS.write_text(json.dumps(results, indent=1) + "\n", encoding="utf-8")
+    RESULTS.write_text(
+        json.dumps(results | {"psdbVersion": PSDB_VERSION}, indent=1) + "\n", encoding="utf-8"
+    )
     sys.stdout.write(json.dumps(results, indent=1) + "\n")
     return int(wrong)
 

@@ -29,6 +29,7 @@ sys.path.insert(0, str(ROOT / "bench"))
 
 import charts  # noqa: E402
 
+from psdb_base.version import PSDB_VERSION  # noqa: E402
 from support.servers import Server  # noqa: E402
 
 DOCUMENTS = 10_000
@@ -341,47 +342,7 @@ def write_page(results: dict[str, Any]) -> None:
             log_x=True,
         ),
     )
-    (ROOT / "docs/reference/scale.md").write_text(
-        _page(results) + _growth(pictures), encoding="utf-8"
-    )
-
-
-def _growth(pictures: Path) -> str:
-    """Draw the results of `growth.py`, and return their section."""
-    parts = [
-        """
-## Growth within one process
-
-`bench/growth.py` runs against `psdb up`. Times are microseconds, and `bytes` is memory, per
-document, collection or connection. `find_one` and `insert_one` are single requests at that size.
-The rows are measured in sequence, so they include variations in the machine's speed."""
-    ]
-    found = json.loads((ROOT / "bench/growth.json").read_text())
-    for name, rows in found.items():
-        parts.append(
-            _table(
-                [name, *next(iter(rows.values()))],
-                [
-                    [f"{value:,}" for value in (int(count), *row.values())]
-                    for count, row in rows.items()
-                ],
-            )
-        )
-    charts.write(
-        pictures / "scale-growth.svg",
-        charts.line_chart(
-            "Cost per item",
-            "number of items",
-            "µs",
-            {
-                name: [(float(count), next(iter(row.values()))) for count, row in rows.items()]
-                for name, rows in found.items()
-            },
-            log_x=True,
-            log_y=True,
-        ),
-    )
-    return "\n\n".join([*parts, "![Cost per item](../pictures/scale-growth.svg)\n"])
+    (ROOT / "docs/reference/scale.md").write_text(_page(results), encoding="utf-8")
 
 
 def _page(results: dict[str, Any]) -> str:
@@ -442,7 +403,7 @@ def _page(results: dict[str, Any]) -> str:
 
 `make bench-scale` generates this page. The config server, shards, routers and clients share one
 machine with {results["cores"]} cores, so once those are busy, more shards cannot add throughput.
-Compare figures only within a table.
+Compare figures only within a table. They were measured with PSDB {results["psdbVersion"]}.
 
 ## Routing overhead
 
@@ -502,7 +463,7 @@ def main() -> None:
         results = measure(
             (1, 100, 10_000), (1, 2, 4, 8), (1, 2, 3, 4), (1, 2, 4, 8, 16, 32), options.seconds
         )
-        path.write_text(json.dumps(results, indent=1) + "\n")
+        path.write_text(json.dumps(results | {"psdbVersion": PSDB_VERSION}, indent=1) + "\n")
     write_page(json.loads(path.read_text()))
 
 

@@ -14,6 +14,10 @@ second connection pings. All times are the server's CPU time, so the machine nee
 Other processes and a fragmented heap can only add CPU time. A case that misses a target therefore
 runs again on a new server, and the lower figures count. Such cases are marked as repeated.
 
+Specifications with many parts, such as a `$set` stage with many fields, are measured up to 100,000
+parts. The whole benchmark takes about 45 minutes of CPU time. Its times vary by a fifth or more
+between runs, and the cases that sort or hash a million values come close to the limit on growth.
+
 Requests past a limit then run under a 1 GB memory cap. The rows of the server's tables that have no
 case are listed last. The exit code is 1 if a PSDB result misses its target.
 """

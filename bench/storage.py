@@ -23,6 +23,7 @@ from pymongo import MongoClient
 ROOT = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(ROOT / "tests"))
 
+from psdb_base.version import PSDB_VERSION  # noqa: E402
 from support.servers import Server  # noqa: E402
 
 DOCUMENT_BYTES = 200
@@ -167,7 +168,9 @@ def main() -> None:
     ).stdout.strip()
     results["commit"] = commit
     if tuple(options.sizes) == SIZES:  # only a full run replaces the published results
-        (ROOT / "bench/storage.json").write_text(json.dumps(results, indent=1) + "\n")
+        (ROOT / "bench/storage.json").write_text(
+            json.dumps(results | {"psdbVersion": PSDB_VERSION}, indent=1) + "\n"
+        )
     for title, parts in results.items():
         if not isinstance(parts, dict):
             continue

@@ -49,7 +49,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group.addoption(
         "--quick",
         action="store_true",
-        help="omit slow and Hypothesis tests, and enforce the CPU budget",
+        help="omit slow and Hypothesis tests, and report overruns of the CPU budget",
     )
     group.addoption(
         "--long-slice",

@@ -5,7 +5,7 @@
     .venv/bin/python tests/soak.py --minutes 30
 
 The remaining work is saved in `.cache/soak.json`, so an interrupted run resumes where it stopped.
-Cumulative totals are kept in `docs/internals/reliability.md`, and each chunk starts after them, so
+Cumulative totals are kept in `tests/soak-totals.md`, and each chunk starts after them, so
 no chunk repeats an earlier one.
 """
 
@@ -26,7 +26,7 @@ from typing import Any
 
 ROOT = Path(__file__).resolve().parents[1]
 STATE = ROOT / ".cache" / "soak.json"
-REPORT = ROOT / "docs" / "internals" / "reliability.md"
+REPORT = ROOT / "tests" / "soak-totals.md"
 BEGIN, END = "<!-- soak: begin -->", "<!-- soak: end -->"
 _TOTALS = re.compile(r"<!-- soak-totals (.*?) -->", re.DOTALL)
 POINTS_PER_RUN = 25

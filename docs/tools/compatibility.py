@@ -55,7 +55,8 @@ PARTIAL: Final[dict[str, dict[str, str]]] = {
         "storageEngine": "stored and reported; has no effect",
     },
     "commands": {
-        "setFeatureCompatibilityVersion": "stored and reported; no feature depends on it",
+        "setFeatureCompatibilityVersion": "stored and reported; it affects only which resume "
+        "tokens a change stream accepts",
         "setClusterParameter": "`defaultMaxTimeMS`, `changeStreamOptions`, `changeStreams`, "
         "`pauseMigrationsDuringMultiUpdates`",
         "collMod": "index options: `hidden`, `expireAfterSeconds`, `prepareUnique`, `unique`",
@@ -84,8 +85,9 @@ PARTIAL: Final[dict[str, dict[str, str]]] = {
     },
     "read_preferences": {"hedged reads": "accepted; the read goes to one member"},
     "replication": {
-        "oplog (local.oplog.rs)": "one entry per operation; `applyOps` for transactions only",
-        "reconfig (one member at a time)": "without `force`",
+        "oplog (local.oplog.rs)": "transactions and multi-document inserts and deletes are "
+        "`applyOps` entries",
+        "flow control": "its parameters have no effect, because every write waits for a majority",
     },
 }
 """The limits of partially supported features."""
@@ -170,7 +172,7 @@ UNPROBED: Final[dict[str, tuple[str, ...]]] = {
         "hidden members",
         "tags",
         "step-down and freeze",
-        "flow control",
+        "reconfig (one member at a time)",
         "hello with hosts, setName, primary",
         "electionId / setVersion",
         "lastWrite",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
@@ -14,6 +14,15 @@ from markup import join, table
 ROOT: Final = Path(__file__).resolve().parents[2]
 BEGIN: Final = "<!-- figures:begin"
 END: Final = "<!-- figures:end -->"
+OTHERS: Final = (
+    ("bulk", "Inserts, imports, restores, replication and chunk migration, per document"),
+    ("catch_up", "How much a rejoining secondary delays the primary"),
+    ("cores", "The throughput gained from a second member or router"),
+    ("live_copies", "Resharding, `movePrimary` and `psdb sync` under concurrent writes"),
+    ("logins", "The cost of a login, and of `--auth` per request"),
+    ("streams", "The latency of change streams, and their cost to writers"),
+    ("transactions", "A transaction relative to a plain insert, and the cost of open ones"),
+)
 Results = Mapping[str, Any]
 
 
@@ -37,54 +46,21 @@ def page() -> str:
         origin,
         machine,
         *comparison.sections(results),
-        *_bulk(read("bulk")),
-        *_transactions(read("transactions")),
-        *_footprint(read("footprint")),
-        *_storage(read("storage")),
-        *_memory(read("memory")),
-        *_cores(read("cores")),
-        *_catch_up(read("catch_up")),
-        *_streams(read("streams")),
-        *_copies(read("live_copies")),
-        *_logins(read("logins")),
+        f"The comparison was measured with PSDB {results.get('psdbVersion', '0.2.0')}.",
+        *_measured(_footprint, "footprint"),
+        *_measured(_storage, "storage"),
+        *_measured(_memory, "memory"),
+        "## Other benchmarks",
+        "These programs have no published results. Run them on your own machine.",
+        table(("Program", "Measures"), [[f"`bench/{name}.py`", text] for name, text in OTHERS]),
     ]
     return join(blocks)
 
 
-def _bulk(results: Results) -> list[str]:
-    rows = [[name, *(f"{us:.1f}" for us in row["PSDB"])] for name, row in results.items()]
-    method = (
-        "`bench/bulk.py` loads 30,000 documents with four fields. CPU time is the sum over all "
-        "servers. The replication rows use three members; the migration and the hashed load use "
-        "two shards."
-    )
-    heading = ("Load", "Elapsed µs per document", "CPU µs per document")
-    return ["## Bulk loads", method, table(heading, rows)]
-
-
-def _transactions(results: Results) -> list[str]:
-    rows = [
-        [
-            name,
-            f"{row['plain_us'] / 1000:.1f} ms",
-            f"{row['transaction_us'] / 1000:.1f} ms",
-            f"{row['ratio']:.1f}",
-        ]
-        for name, row in results.items()
-        if "ratio" in row
-    ]
-    idle = results["open"]
-    method = (
-        "`bench/transactions.py` compares a plain insert with a transaction that inserts one "
-        "document per shard. This is the median of seven runs; the two-shard ratio varies by ±0.3."
-    )
-    remarks = (
-        f"With {idle['transactions']:,} open transactions of one insert each, a transaction uses "
-        f"{idle['kib_each']:.0f} KiB and a plain insert takes {idle['beside_us'] / 1000:.1f} ms, "
-        f"against {idle['before_us'] / 1000:.1f} ms without them."
-    )
-    latencies = table(("Participants", "Plain insert", "Transaction", "Ratio"), rows)
-    return ["## Transactions", method, latencies, remarks]
+def _measured(section: Callable[[Results], list[str]], name: str) -> list[str]:
+    results = dict(read(name))
+    version = results.pop("psdbVersion")
+    return [*section(results), f"Measured with PSDB {version}."]
 
 
 def _footprint(results: Results) -> list[str]:
@@ -143,87 +119,6 @@ def _memory(results: Results) -> list[str]:
         "Garbage collector (GC) pauses are CPU time."
     )
     return ["## Memory after large commands", method, table(("Measurement", "Value"), rows)]
-
-
-def _cores(results: Results) -> list[str]:
-    rows = [
-        [name, f"{one:,}", f"{two:,}", f"{two / one:.1f}"] for name, (one, two) in results.items()
-    ]
-    method = (
-        "`bench/cores.py` measures the requests per second of 16 threads. It compares reading from "
-        "the primary with `readPreference=nearest` on two members, and one router with the shared "
-        "port of two. Clients and servers share two cores, so small requests gain nothing."
-    )
-    heading = ("Workload", "One process", "Two processes", "Ratio")
-    return ["## A second process", method, table(heading, rows)]
-
-
-def _catch_up(results: Results) -> list[str]:
-    rows = []
-    for name, row in results.items():
-        writes, stalls = row["writes_per_second"], row["longest_stall"]
-        rows.append(
-            [
-                name,
-                f"{row['seconds']:.0f} s",
-                f"{writes['before']} → {writes['during']}",
-                f"{stalls['before']['cpu_ms']:.0f} → {stalls['during']['cpu_ms']:.0f} ms",
-            ]
-        )
-    megabytes = max(row["megabytes"] for row in results.values())
-    method = (
-        f"In `bench/catch_up.py`, a secondary that is {megabytes} MB behind rejoins while eight "
-        "clients write. A stall is the CPU time of one iteration of the primary's event loop. The "
-        "machine was busy."
-    )
-    heading = ("Source", "Duration", "Writes per second, before → during", "Longest stall")
-    return ["## Secondary catch-up", method, table(heading, rows)]
-
-
-def _streams(results: Results) -> list[str]:
-    rows = [
-        [f"{int(count):,}", f"{row['median_ms']:.1f} ms", f"{row['p99_ms']:.1f} ms"]
-        for count, row in results["streams"].items()
-    ]
-    method = (
-        "`bench/streams.py` measures the time from a write's acknowledgment to the delivery of its "
-        "event. One client process holds all streams, on one collection. A single stream delivers "
-        f"{results['events_a_second']:,} events per second. An `insert_one` takes "
-        f"{results['write_us']['0']:,} µs without a stream and {results['write_us']['1']:,} µs "
-        "with one. The machine was busy."
-    )
-    return ["## Change streams", method, table(("Streams", "Median", "99th percentile"), rows)]
-
-
-def _copies(results: Results) -> list[str]:
-    rows = [
-        [
-            name,
-            f"{row['documents_per_second']:,}",
-            f"{row['writes_before']:,} → {row['writes_meanwhile']:,}",
-            f"{row['held_ms']:,} ms",
-        ]
-        for name, row in results.items()
-    ]
-    method = (
-        "`bench/live_copies.py` copies 100,000 documents of 200 bytes while one client updates "
-        "them as fast as it can. The pause is the longest time without an acknowledged write."
-    )
-    heading = ("Operation", "Documents per second", "Writes per second, before → during", "Pause")
-    return ["## Live copies", method, table(heading, rows)]
-
-
-def _logins(results: Results) -> list[str]:
-    rows = [
-        [f"`{name}`", f"{value:.2f}", f"{low:.2f} to {high:.2f}"]
-        for name, (value, low, high) in results["ratios"].items()
-    ]
-    method = (
-        "`bench/logins.py` compares request latency with and without `--auth`. Connecting and "
-        f"authenticating costs the server {results['login_ms']} ms of CPU time."
-    )
-    heading = ("Operation", "Ratio", "99% confidence interval")
-    return ["## Authentication", method, table(heading, rows)]
 
 
 def headline() -> str:

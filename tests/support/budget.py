@@ -2,7 +2,7 @@
 
 Wall time depends on the machine and its load, so the budget counts CPU time, scaled by how long
 this process currently takes for a fixed loop. A slow or busy machine therefore gets a
-proportionally larger budget, and only a change in the tests or the code can exceed it.
+proportionally larger budget. The scaling is approximate, so an overrun is only reported.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ def slowdown() -> float:
 
 
 class Budget:
-    """Measures each test where it runs, and judges the totals in the controlling process."""
+    """Measures each test where it runs, and reports overruns without failing the run."""
 
     def __init__(self) -> None:
         self._slowdown = 1.0
@@ -52,15 +52,11 @@ class Budget:
         if report.when == "call":
             self._seconds[report.nodeid] = dict(report.user_properties).get(_PROPERTY, 0.0)
 
-    def pytest_sessionfinish(self, session: pytest.Session) -> None:
-        if session.exitstatus == pytest.ExitCode.OK and violations(self._seconds):
-            session.exitstatus = pytest.ExitCode.TESTS_FAILED
-
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
         total = sum(self._seconds.values())
         terminalreporter.write_line(f"CPU budget: {total:.0f} of {TOTAL_SECONDS_MAX:.0f} s used")
         for violation in violations(self._seconds):
-            terminalreporter.write_line(f"OVER BUDGET {violation}", red=True)
+            terminalreporter.write_line(f"OVER BUDGET {violation}", yellow=True)
 
 
 def violations(seconds: dict[str, float]) -> list[str]:

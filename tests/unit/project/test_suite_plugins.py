@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import os
+
+import pytest
+
 from support import budget
 from support.slices import SLICES, is_in_slice
 from support.summary import skipped_suites
@@ -19,6 +23,17 @@ def test_a_slow_test_is_named() -> None:
 def test_many_fast_tests_can_exceed_the_total() -> None:
     (violation,) = budget.violations({str(number): 0.1 for number in range(1000)})
     assert violation.startswith("in total")
+
+
+def test_an_overrun_is_reported_and_the_run_passes(tmp_path, capsys, monkeypatch) -> None:
+    monkeypatch.setattr(budget, "TEST_SECONDS_MAX", -1)
+    (tmp_path / "test_over_budget.py").write_text("def test_it(): pass")
+    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
+    assert (
+        pytest.main([str(tmp_path), "-c", os.devnull, "-p", "no:cacheprovider"], [budget.Budget()])
+        == 0
+    )
+    assert "OVER BUDGET" in capsys.readouterr().out
 
 
 def test_consecutive_seeds_run_every_long_test_once() -> None:
