@@ -90,4 +90,4 @@ def test_the_text_around_the_table_is_preserved(calls: list[tuple[str, int, int]
 def test_the_page_explains_every_part() -> None:
     text = (soak.ROOT / "docs/internals/reliability.md").read_text(encoding="utf-8")
     assert all(f"**{name}**" in text for name in soak.PARTS)
-    assert soak.BEGIN in text
+    assert soak.BEGIN in soak.REPORT.read_text(encoding="utf-8")
