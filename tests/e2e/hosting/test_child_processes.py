@@ -6,7 +6,7 @@ import os
 import subprocess
 import sys
 import sysconfig
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from urllib.request import urlopen
 
 import pytest
@@ -69,3 +69,21 @@ def test_a_script_worker_that_cannot_start_gives_its_reason(tmp_path, monkeypatc
     with pytest.raises(javascript.ScriptError, match="No module named 'a_missing_engine'"):
         slot.call(1, "", 10, 2**26)
     slot.stop(1)
+
+
+@pytest.mark.slow
+def test_processes_that_ignore_sigchld_open_one_directory_at_once(tmp_path):
+    """They cannot read the exit code of a server that has lost the race for the directory."""
+    program = (
+        "import signal, sys, psdb; signal.signal(signal.SIGCHLD, signal.SIG_IGN);"
+        "print(flush=True); input(); psdb.open(sys.argv[1]).app.c.insert_one({})"
+    )
+    command = [sys.executable, "-c", program, tmp_path / "db"]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "bufsize": 0}
+    with ExitStack() as stack:
+        processes = [stack.enter_context(subprocess.Popen(command, **pipes)) for _ in range(4)]
+        for process in processes:
+            process.stdout.readline()
+        for process in processes:
+            process.stdin.write(b"\n")
+        assert [process.wait(100) for process in processes] == [0] * 4
