@@ -457,7 +457,10 @@ class Administrator(Client):
         if self.scenario.sharded:
             target = self.rng.choice([0, FIRST_VOLATILE + 1000])
             shard = self.rng.choice(sorted(self.scenario.deployment.groups))
-            self.tolerated |= {Code.CONFLICTING_OPERATION_IN_PROGRESS}
+            self.tolerated |= {
+                Code.CHUNK_RANGE_CLEANUP_PENDING,
+                Code.CONFLICTING_OPERATION_IN_PROGRESS,
+            }
             await self.command(
                 {"moveChunk": f"{DB}.c", "find": {"_id": target}, "to": shard}, "admin"
             )
