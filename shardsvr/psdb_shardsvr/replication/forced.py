@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_shardsvr.replication import membership
+from psdb_shardsvr.replication import incarnations, membership
 from psdb_shardsvr.replication.config import NO_LINEAGE, Fork, MemberConfig, ReplSetConfig
 from psdb_shardsvr.replication.peer_view import PeerView
 from psdb_world.futures import shield
@@ -72,8 +72,8 @@ async def _force(replica_set: ReplicaSet, new: ReplSetConfig) -> None:
         # The time orders incarnations that were forced without knowledge of each other.
         now = replica_set.world.clock.now_ms() * 1000 + replica_set.world.random.below(1000)
         incarnation = max(known + 1, now)
-        async with replica_set.incarnations.lock:
-            await replica_set.incarnations.supersede(incarnation)
+        async with replica_set.incarnation_lock:
+            await incarnations.supersede(replica_set, incarnation)
         views = await _poll(replica_set, tuple(row for row in new.members if row.host in views))
         host, config = _plan(replica_set, new, views, incarnation)
         term = max(view.term for view in views.values()) + _JUMP
@@ -149,7 +149,7 @@ async def become_seed(replica_set: ReplicaSet, document: Document, term: int) ->
     Raises ConfigurationInProgress (109) if another forced reconfiguration has intervened.
     """
     config = ReplSetConfig.parse(document)
-    async with replica_set.incarnations.lock:
+    async with replica_set.incarnation_lock:
         fork, own = config.fork, config.by_member_id(replica_set.storage.engine.member.id)
         is_expected = fork is not None and fork.incarnation == replica_set.latest_incarnation
         if own is None or not is_expected or not replica_set.is_superseded:

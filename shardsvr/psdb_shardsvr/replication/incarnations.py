@@ -16,7 +16,6 @@ A member that took writes as a standalone does neither. Its log belongs to no in
 
 from __future__ import annotations
 
-import asyncio
 from typing import TYPE_CHECKING
 
 from psdb_base.documents.values import Document
@@ -29,74 +28,62 @@ if TYPE_CHECKING:
     from psdb_shardsvr.replication.replica_set import ReplicaSet
 
 
-class Incarnations:
-    """Moves a member from one incarnation to the next.
+async def heed(replica_set: ReplicaSet, status: Document, *, is_request: bool) -> None:
+    """React to another member's status. A request implies that the sender wants this member."""
+    if not replica_set.set_id or status.get("setId") != replica_set.set_id:
+        return
+    if int(status.get("latestIncarnation", 0)) > replica_set.incarnation:
+        # The sender may time out, but the file and the core must stay in agreement.
+        await shield(replica_set.tasks.keep(_follow(replica_set, status, is_request=is_request)))
 
-    Attributes:
-        lock: Held while the member changes its incarnation.
-    """
 
-    def __init__(self, replica_set: ReplicaSet) -> None:
-        self._set = replica_set
-        self.lock = asyncio.Lock()
-
-    async def heed(self, status: Document, *, is_request: bool) -> None:
-        """React to another member's status. A request implies that the sender wants this member."""
-        replica_set = self._set
-        if not replica_set.set_id or status.get("setId") != replica_set.set_id:
+async def _follow(replica_set: ReplicaSet, status: Document, *, is_request: bool) -> None:
+    async with replica_set.incarnation_lock:
+        if replica_set.driver is None or replica_set.driver.is_closed:
             return
-        if int(status.get("latestIncarnation", 0)) > replica_set.incarnation:
-            # The sender may time out, but the file and the core must stay in agreement.
-            await shield(replica_set.tasks.keep(self._follow(status, is_request=is_request)))
-
-    async def _follow(self, status: Document, *, is_request: bool) -> None:
-        replica_set = self._set
-        async with self.lock:
-            if replica_set.driver is None or replica_set.driver.is_closed:
-                return
-            await self.supersede(int(status["latestIncarnation"]))
-            fork = Fork.parse(status.get("fork"))
-            is_latest = fork is not None and fork.incarnation == replica_set.latest_incarnation
-            if fork is None or not is_latest or not is_request or not replica_set.is_superseded:
-                return
-            if replica_set.has_standalone_writes:
-                return
-            if fork.continues(replica_set.lineage, replica_set.log_position):
-                await self._join(fork.incarnation)
-            elif status.get("state") == states.PRIMARY:
-                await self._start_over()
-
-    async def supersede(self, incarnation: int) -> None:
-        """Stop taking part in the current incarnation, if `incarnation` is the latest known."""
-        replica_set = self._set
-        driver = replica_set.driver
-        if driver is None or incarnation <= replica_set.latest_incarnation:
+        await supersede(replica_set, int(status["latestIncarnation"]))
+        fork = Fork.parse(status.get("fork"))
+        is_latest = fork is not None and fork.incarnation == replica_set.latest_incarnation
+        if fork is None or not is_latest or not is_request or not replica_set.is_superseded:
             return
-        replica_set.log.warning(
-            7200050, "The replica set configuration is being replaced by force", by=incarnation
-        )
-        driver.regroup(driver.core.group)
-        replica_set.is_fenced = True
-        try:
-            await driver.settled()
-            await replica_set.storage.engine.member.mark(SUPERSEDED_BY, incarnation)
-        finally:
-            replica_set.is_fenced = False
-        replica_set.server.topology_has_changed()
+        if replica_set.has_standalone_writes:
+            return
+        if fork.continues(replica_set.lineage, replica_set.log_position):
+            await _join(replica_set, fork.incarnation)
+        elif status.get("state") == states.PRIMARY:
+            await _start_over(replica_set)
 
-    async def _join(self, incarnation: int) -> None:
-        replica_set = self._set
-        assert replica_set.driver is not None
-        await replica_set.storage.engine.member.mark(INCARNATION, incarnation)
-        replica_set.driver.regroup(group_name(replica_set.set_id, incarnation))
-        replica_set.transport.keep_links()
 
-    async def _start_over(self) -> None:
-        replica_set = self._set
-        kept = await replica_set.start_over()
-        replica_set.log.warning(
-            7200051,
-            "This member may have writes that the forced configuration lacks. Its files were moved "
-            "aside, and it copies the primary's data",
-            directory=kept,
-        )
+async def supersede(replica_set: ReplicaSet, incarnation: int) -> None:
+    """Stop taking part in the current incarnation, if `incarnation` is the latest known."""
+    driver = replica_set.driver
+    if driver is None or incarnation <= replica_set.latest_incarnation:
+        return
+    replica_set.log.warning(
+        7200050, "The replica set configuration is being replaced by force", by=incarnation
+    )
+    driver.regroup(driver.core.group)
+    replica_set.is_fenced = True
+    try:
+        await driver.settled()
+        await replica_set.storage.engine.member.mark(SUPERSEDED_BY, incarnation)
+    finally:
+        replica_set.is_fenced = False
+    replica_set.server.topology_has_changed()
+
+
+async def _join(replica_set: ReplicaSet, incarnation: int) -> None:
+    assert replica_set.driver is not None
+    await replica_set.storage.engine.member.mark(INCARNATION, incarnation)
+    replica_set.driver.regroup(group_name(replica_set.set_id, incarnation))
+    replica_set.transport.keep_links()
+
+
+async def _start_over(replica_set: ReplicaSet) -> None:
+    kept = await replica_set.start_over()
+    replica_set.log.warning(
+        7200051,
+        "This member may have writes that the forced configuration lacks. Its files were moved "
+        "aside, and it copies the primary's data",
+        directory=kept,
+    )

@@ -23,7 +23,6 @@ from psdb_shardsvr.replication.config import ReplSetConfig, group_name, split_gr
 from psdb_shardsvr.replication.consensus.driver import Driver
 from psdb_shardsvr.replication.consensus.raft_config import raft_config, settings_of
 from psdb_shardsvr.replication.heartbeats import Heartbeats
-from psdb_shardsvr.replication.incarnations import Incarnations
 from psdb_shardsvr.replication.oplog.local_collections import OPLOG, LocalCollections, check_write
 from psdb_shardsvr.replication.set_state import LocalServer, ReplicaSetState
 from psdb_shardsvr.replication.snapshots import Snapshots
@@ -45,6 +44,7 @@ class ReplicaSet(ReplicaSetState):
         heartbeats: Polls the status of the other members.
         transport: Sends and receives Raft messages.
         waiters: The operations that are waiting for replication progress.
+        incarnation_lock: Held while the member changes its incarnation.
     """
 
     def __init__(
@@ -65,7 +65,7 @@ class ReplicaSet(ReplicaSetState):
         self.heartbeats = Heartbeats(self, self.transport.peers)
         self.local = LocalCollections(storage)
         self.snapshots = Snapshots(self, self.transport)
-        self.incarnations = Incarnations(self)
+        self.incarnation_lock = asyncio.Lock()
         self._promotion: asyncio.Task[None] | None = None
 
     # -- lifecycle -------------------------------------------------------------------------------

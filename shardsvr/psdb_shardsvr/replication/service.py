@@ -7,7 +7,14 @@ from typing import Final
 
 from psdb_base.documents.values import Document
 from psdb_server.node import Node
-from psdb_shardsvr.replication import identity, membership, status, stepdown, transport
+from psdb_shardsvr.replication import (
+    identity,
+    incarnations,
+    membership,
+    status,
+    stepdown,
+    transport,
+)
 from psdb_shardsvr.replication.oplog import periodic_noops
 from psdb_shardsvr.replication.peer_view import PeerView
 from psdb_shardsvr.replication.replica_set import ReplicaSet
@@ -35,7 +42,7 @@ class ReplicationService:
         await replica_set.start(partial(identity.check, replica_set))
 
     async def _on_heartbeat_reply(self, host: str, view: PeerView, reply: Document) -> None:
-        await self.replica_set.incarnations.heed(reply, is_request=False)
+        await incarnations.heed(self.replica_set, reply, is_request=False)
         await membership.on_heartbeat(self.replica_set, host, view)
 
     async def write_noops(self) -> None:

@@ -9,7 +9,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_server.arguments.fields import CHECKS, Field, is_number
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.replication import forced, identity, membership, status, stepdown
+from psdb_shardsvr.replication import forced, identity, incarnations, membership, status, stepdown
 from psdb_shardsvr.replication.consensus.raft_config import TICK_SECONDS
 from psdb_shardsvr.replication.heartbeats import describe
 from psdb_shardsvr.replication.replica_set import ReplicaSet
@@ -103,7 +103,7 @@ async def heartbeat(request: Request[Member]) -> Reply:
     """Record the sender's status and reply with this member's."""
     replica_set = replica_set_of(request)
     await identity.heed(replica_set, request.body)
-    await replica_set.incarnations.heed(request.body, is_request=True)
+    await incarnations.heed(replica_set, request.body, is_request=True)
     replica_set.heartbeats.received(request.body)
     reply: Document = describe(replica_set)
     config, sender = replica_set.config, str(request.body.get("memberId", ""))
