@@ -6,8 +6,9 @@ can be run repeatedly and concurrently.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from functools import partial
+from itertools import chain
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final
 
@@ -19,6 +20,7 @@ from psdb_base.errors import MongoError, is_interruption
 from psdb_base.limits import SORT_MEMORY_BYTES_MAX, YIELD_DOCUMENTS
 from psdb_query.context import CompileContext, Env
 from psdb_query.sizes import check_expanded
+from psdb_query.stages.batch_sizes import BatchSizer
 from psdb_query.stages.meta import MetaBatch, cut, per_document
 from psdb_query.stages.ports import Batch, PipelinePorts
 
@@ -175,14 +177,27 @@ class Transform(Stage):
 
     checks_expansion: bool = False
 
+    @property
+    def builds_values(self) -> bool:
+        """Whether it has one output for each input, which may be far larger."""
+        return False
+
+    def split(self, batch: Batch) -> Iterable[Batch]:
+        """Split a large batch, such as the output of a sort, so that other tasks can run."""
+        if len(batch) <= YIELD_DOCUMENTS or type(batch) is MetaBatch:
+            return [batch]
+        return [batch[at : at + YIELD_DOCUMENTS] for at in range(0, len(batch), YIELD_DOCUMENTS)]
+
     def transform(self, batch: Batch, env: Env) -> Batch:
         raise NotImplementedError
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
         """Transform each batch, keeping metadata with its document."""
         yield_point = run.ports.yield_point
+        sizer = BatchSizer() if self.builds_values else None
         async for whole in source:
-            for batch in _split_if_large(whole):
+            parts = self.split(whole)
+            for batch in parts if sizer is None else chain.from_iterable(map(sizer.split, parts)):
                 await yield_point(len(batch))
                 try:
                     result = await self._apply(batch, run)
@@ -192,6 +207,8 @@ class Transform(Stage):
                             if result := await self._apply(cut(batch, at, at + 1), run):
                                 yield result
                     raise
+                if sizer is not None:
+                    sizer.observe(result)
                 if result:
                     yield result
 
@@ -207,13 +224,6 @@ class Transform(Stage):
             for document in result:
                 check_expanded(document, self.name)
         return result
-
-
-def _split_if_large(batch: Batch) -> list[Batch]:
-    """Split a large batch, such as the output of a sort, so that other tasks can run in between."""
-    if len(batch) <= YIELD_DOCUMENTS or type(batch) is MetaBatch:
-        return [batch]
-    return [batch[at : at + YIELD_DOCUMENTS] for at in range(0, len(batch), YIELD_DOCUMENTS)]
 
 
 async def close(source: AsyncIterator[object]) -> None:

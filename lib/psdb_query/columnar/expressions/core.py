@@ -35,6 +35,9 @@ from psdb_query.expressions import core as rows
 from psdb_query.expressions.core import Expr, truthy
 from psdb_query.expressions.table import VECTORIZED
 from psdb_query.sizes import repeats
+from psdb_query.stages.batch_sizes import memory_of
+
+_OPERAND_BYTES_MAX: Final = 32 * 1024 * 1024
 
 
 class Scope(Struct, frozen=True):
@@ -86,6 +89,8 @@ def evaluate(expr: Expr, scope: Scope) -> Column:
     operands = operands_of(expr, scope)
     groups, first = distinct_inputs(operands, len(scope))
     values = [operand.take(first).values() for operand in operands]
+    # A result can be as large as its operands. Row code handles large ones a few at a time.
+    require(sum(map(memory_of, values)) <= _OPERAND_BYTES_MAX)
     return Column.of(list(map(expr.function, *values))).take(groups)
 
 

@@ -298,7 +298,8 @@ def _expanded(column: SparseColumn) -> Column:
     for row in msgpack.decode(column.rows):
         builder.add_row(*row)
     # No steps are counted, or the pauses of a search would depend on the cache.
-    return finished(builder.seal(_Unmetered()))
+    expanded: Column = finished(builder.seal(_Unmetered()))
+    return expanded
 
 
 class SegmentBuilder:

@@ -32,6 +32,7 @@ from psdb_query.context import SLOT_BASED, CompileContext, Env
 from psdb_query.expressions.core import Expr, compile_expression
 from psdb_query.sizes import sizes_of
 from psdb_query.sorting import column_of
+from psdb_query.stages.batch_sizes import BATCH_BYTES, memory_of
 from psdb_query.stages.meta import MetaBatch, envs
 from psdb_query.stages.model import (
     BATCH_DOCUMENTS,
@@ -215,7 +216,7 @@ async def coalesce_batches(source: AsyncIterator[Batch], run: Run) -> AsyncItera
     would stall the event loop.
     """
     pending: Batch = []
-    pauses = Pause.count
+    pauses, size = Pause.count, 0
     async for batch in source:
         await run.ports.yield_point(len(batch))
         if type(batch) is MetaBatch or (not pending and len(batch) >= _COALESCED_DOCUMENTS):
@@ -225,9 +226,10 @@ async def coalesce_batches(source: AsyncIterator[Batch], run: Run) -> AsyncItera
             yield batch
             continue
         pending = pending + batch
-        if len(pending) >= _COALESCED_DOCUMENTS or Pause.count != pauses:
+        size += memory_of(batch)
+        if len(pending) >= _COALESCED_DOCUMENTS or size >= BATCH_BYTES or Pause.count != pauses:
             yield pending
-            pending, pauses = [], Pause.count
+            pending, pauses, size = [], Pause.count, 0
     if pending:
         yield pending
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from itertools import islice
 from typing import Any, Final
 
 from bson.int64 import Int64
@@ -10,14 +11,17 @@ from bson.int64 import Int64
 from psdb_base.documents import paths
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import MongoError
+from psdb_base.scheduling.pausing import pace, paced
 from psdb_query.accumulators.keys import key_of
 from psdb_query.context import Env
 from psdb_query.describe import text_of, type_name
 from psdb_query.expressions.core import Expr, compile_expression, split_path
 from psdb_query.numeric import as_integer, clamp_to_long, fits_long, is_number
 from psdb_query.sizes import size_of, sizes_of
+from psdb_query.stages.batch_sizes import BATCH_BYTES
 from psdb_query.stages.foreign import parse_from
 from psdb_query.stages.joins.hash_join import HashTable
+from psdb_query.stages.joins.lookup_plans import LOOKUP_VALUES
 from psdb_query.stages.meta import MetaBatch, envs
 from psdb_query.stages.model import (
     ModifiedPaths,
@@ -32,6 +36,7 @@ from psdb_query.stages.streaming.match import make_match
 from psdb_query.stages.streaming.unwind import set_at
 
 _REQUIRED: Final = ("as", "connectFromField", "connectToField", "from")
+_KEY_BYTES: Final = 100
 _MEMORY_LIMIT_MESSAGE: Final = "$graphLookup reached maximum memory consumption"
 
 
@@ -74,10 +79,19 @@ class GraphLookupStage(Stage):
         graph = _Graph(self, run)
         async for batch in source:
             result: Batch = []
-            for doc, env in zip(batch, envs(batch, run.env), strict=True):
+            start = size = 0
+            for end, (doc, env) in enumerate(zip(batch, envs(batch, run.env), strict=True), 1):
                 await run.ports.yield_point(1)
-                result.append(set_at(doc, self.as_parts, await graph.search(doc, env)))
-            yield MetaBatch(result, batch.meta) if type(batch) is MetaBatch else result
+                found, found_size = await graph.search(doc, env)
+                result.append(set_at(doc, self.as_parts, found))
+                size += found_size
+                if size >= BATCH_BYTES or end == len(batch):
+                    yield (
+                        MetaBatch(result, batch.meta[start:end])
+                        if type(batch) is MetaBatch
+                        else result
+                    )
+                    result, start, size = [], end, 0
 
     def modified(self) -> ModifiedPaths:
         return modified_by_setting(self.spec["as"])
@@ -98,24 +112,26 @@ class _Graph:
         self.collation = stage.context.expressions.collation
         self.foreign = run.ports.foreign(stage.database, stage.collection)
         self.cache: dict[Any, Batch] = {}
+        self.cache_bytes = 0
         self.table: HashTable | None = None
         self.indexed = self.fits = True
 
-    async def search(self, doc: Document, env: Env) -> Batch:
-        """Return the documents that are reachable from `doc`, in the order of discovery."""
+    async def search(self, doc: Document, env: Env) -> tuple[Batch, int]:
+        """Return the documents reachable from `doc`, in the order of discovery, and their size."""
         stage = self.stage
         start = stage.start.evaluate(doc, env)
         values = start if type(start) is list else [start]
-        frontier = self._keyed(value for value in values if value is not MISSING)
+        frontier = self._keyed([value for value in values if value is not MISSING])
         visited: dict[Any, Document] = {}
         depth, size = 0, 0
         while frontier:
             next_frontier: dict[Any, Any] = {}
-            for found in await self._neighbors(frontier):
+            for found in paced(await self._neighbors(frontier)):
                 key = key_of(found["_id"]) if "_id" in found else id(found)
                 if key in visited:
                     continue
-                size += size_of(found)
+                size += (found_size := size_of(found))
+                pace(8 + found_size // 32)
                 if size > self.run.memory_bytes:
                     raise MongoError(40099, _MEMORY_LIMIT_MESSAGE)
                 visited[key] = self._with_depth(found, depth)
@@ -124,7 +140,7 @@ class _Graph:
                 break
             depth += 1
             frontier = next_frontier
-        return list(visited.values())
+        return list(visited.values()), size
 
     def _with_depth(self, doc: Document, depth: int) -> Document:
         parts = self.stage.depth_parts
@@ -139,20 +155,14 @@ class _Graph:
                 found.append(value)
         return found
 
-    def _keyed(self, values: Any) -> dict[Any, Any]:
-        return {key_of(value, self.collation): value for value in values}
+    def _keyed(self, values: list[Any]) -> dict[Any, Any]:
+        return {key_of(value, self.collation): value for value in paced(values)}
 
     async def _neighbors(self, frontier: dict[Any, Any]) -> Batch:
         if self.indexed:
-            missing = {key: value for key, value in frontier.items() if key not in self.cache}
-            found = await self._fetch(list(missing.values())) if missing else []
-            if found is not None:
-                table = HashTable(self.stage.connect_to, self.collation)
-                table.add(self._connectable(found))
-                for key in missing:
-                    self.cache[key] = table.find([key])
-                return [doc for key in frontier for doc in self.cache[key]]
-            self.indexed = False
+            self.indexed = await self._fill_cache(frontier)
+            if self.indexed:
+                return [doc for key in paced(frontier) for doc in self.cache[key]]
         if self.table is None and self.fits:
             self.table = await self._build(None)
             self.fits = self.table is not None
@@ -161,12 +171,28 @@ class _Graph:
             raise MongoError(40099, _MEMORY_LIMIT_MESSAGE)
         return level.find(list(frontier))
 
+    async def _fill_cache(self, frontier: dict[Any, Any]) -> bool:
+        """Fetch the values that are not cached. Return False if there is no index."""
+        if self.cache_bytes > self.run.memory_bytes:
+            self.cache, self.cache_bytes = {}, 0
+        missing = (pair for pair in paced(frontier.items()) if pair[0] not in self.cache)
+        while part := dict(islice(missing, LOOKUP_VALUES)):
+            found = await self._fetch(list(part.values()))
+            if found is None:
+                return False
+            table = HashTable(self.stage.connect_to, self.collation)
+            table.add(self._connectable(found))
+            self.cache_bytes += sizes_of(found) + _KEY_BYTES * len(part)
+            for key in paced(part, 2):
+                self.cache[key] = table.search(key)
+        return True
+
     def _connectable(self, batch: Batch) -> Batch:
         """Drop the documents that lack `connectToField`. Unlike in a filter, null skips them."""
         parts = paths.split(self.stage.connect_to)
         return [
             doc
-            for doc in batch
+            for doc in paced(batch, 2)
             if any(value is not MISSING for value in paths.values_along(doc, parts))
         ]
 

@@ -11,6 +11,7 @@ from typing import Any
 
 from psdb_base.documents import paths
 from psdb_base.documents.values import MISSING, Document
+from psdb_base.scheduling.pausing import pace, paced
 from psdb_query.accumulators.keys import key_of
 from psdb_query.context import Collation
 from psdb_query.stages.ports import Batch
@@ -39,7 +40,7 @@ def foreign_keys(
         if type(value) is not list:
             return (None if value is MISSING else key_of(value, collation),)
     found: dict[Any, None] = {}
-    for value in paths.values_along(doc, parts):
+    for value in paced(paths.values_along(doc, parts)):
         found[None if value is MISSING else key_of(value, collation)] = None
     return found
 
@@ -75,7 +76,7 @@ class HashTable:
     def add(self, batch: Batch) -> None:
         positions = self._positions
         self._cache.clear()
-        for at, doc in enumerate(batch, len(self.documents)):
+        for at, doc in enumerate(paced(batch), len(self.documents)):
             for key in foreign_keys(doc, self._parts, self._collation):
                 found = positions.get(key)
                 if found is None:
@@ -103,6 +104,8 @@ class HashTable:
             return self.find_one(keys[0])
         documents = self.documents
         chosen: dict[int, None] = {}
-        for key in keys:
-            chosen.update(dict.fromkeys(self._positions.get(key, ())))
+        for key in paced(keys):
+            if positions := self._positions.get(key):
+                chosen.update(dict.fromkeys(positions))
+                pace(len(positions) // 16)
         return [documents[at] for at in sorted(chosen)]

@@ -5,7 +5,7 @@ The join algorithms are in `lookup_plans`.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from copy import copy
 from typing import Any, Final
 
@@ -16,9 +16,10 @@ from psdb_base.scheduling.pausing import paced
 from psdb_query.context import CompileContext, Env
 from psdb_query.expressions.core import Expr, check_user_variable, compile_expression, split_path
 from psdb_query.sizes import size_of, sizes_of
+from psdb_query.stages.batch_sizes import BatchSizer
 from psdb_query.stages.foreign import lookup_source, parse_error
 from psdb_query.stages.joins.lookup_plans import Join, plan_join
-from psdb_query.stages.meta import MetaBatch, envs
+from psdb_query.stages.meta import MetaBatch, cut, envs
 from psdb_query.stages.model import (
     BATCH_DOCUMENTS,
     ModifiedPaths,
@@ -116,10 +117,13 @@ class LookupStage(Stage):
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
         join = plan_join(self, run)
-        async for batch in self._blocks(source, join):
+        sizer = BatchSizer()
+        async for batch in self._blocks(source, join, sizer):
             await run.ports.yield_point(len(batch))
             matches = await join.matches(batch, list(envs(batch, run.env)))
             self.check_sizes(matches)
+            if join.builds_results:
+                sizer.observe(matches)
             if self.unwind is not None:
                 simple = self._unwind_in_bulk(batch, matches, self.unwind)
                 if simple is not None:
@@ -164,14 +168,19 @@ class LookupStage(Stage):
         result: Batch = [{name: doc[name] for name in needed if name in doc} for doc in batch]
         return MetaBatch(result, batch.meta) if type(batch) is MetaBatch else result
 
-    async def _blocks(self, source: AsyncIterator[Batch], join: Join) -> AsyncIterator[Batch]:
-        """Combine batches for a join that scans the foreign collection once per batch."""
+    async def _blocks(
+        self, source: AsyncIterator[Batch], join: Join, sizer: BatchSizer
+    ) -> AsyncIterator[Batch]:
+        """Split batches by the size of their results, or combine them for a join that scans."""
         pending: Batch = []
         async for batch in source:
             if join.block_documents <= len(batch) or type(batch) is MetaBatch:
                 if pending:
                     yield pending
                     pending = []
+                while join.builds_results and len(batch) > sizer.count:
+                    part, batch = cut(batch, 0, sizer.count), cut(batch, sizer.count, len(batch))
+                    yield part
                 yield batch
                 continue
             pending = pending + batch if pending else batch
@@ -191,8 +200,7 @@ class LookupStage(Stage):
             result = [set_at(doc, parts, found) for doc, found in pairs]
         return MetaBatch(result, batch.meta) if type(batch) is MetaBatch else result
 
-    def _unwound(self, batch: Batch, matches: list[Batch], unwind: UnwindStage) -> list[Batch]:
-        parts: list[Batch] = []
+    def _unwound(self, batch: Batch, matches: list[Batch], unwind: UnwindStage) -> Iterator[Batch]:
         output = MetaBatch() if type(batch) is MetaBatch else []
         metas = batch.meta if type(batch) is MetaBatch else None
         for at, (doc, found) in enumerate(zip(batch, matches, strict=True)):
@@ -200,11 +208,10 @@ class LookupStage(Stage):
             if type(output) is MetaBatch and metas is not None:
                 output.meta += [metas[at]] * (len(output) - len(output.meta))
             if len(output) >= BATCH_DOCUMENTS:
-                parts.append(output)
+                yield output
                 output = MetaBatch() if metas is not None else []
         if output:
-            parts.append(output)
-        return parts
+            yield output
 
     def _unwind_in_bulk(
         self, batch: Batch, matches: list[Batch], unwind: UnwindStage

@@ -58,9 +58,11 @@ class Join(ABC):
 
     Attributes:
         block_documents: The preferred minimum number of documents per call of `matches`.
+        builds_results: Whether each call reads or computes its results, and so should be small.
     """
 
     block_documents = 1
+    builds_results = True
 
     @abstractmethod
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
@@ -179,7 +181,7 @@ class EqualityJoin(Join):
             found = await self._by_index(values, wanted)
             if found is not None:
                 return found
-            self._mode = "hash"
+            self._mode, self.builds_results = "hash", False
         if self._mode == "hash":
             if self._table is None:
                 self._table = await self._build()
@@ -284,6 +286,7 @@ class EqualityPipelineJoin(Join):
         assert self._stage.pipeline is not None
         found = await self._equality.matches(batch, envs)
         self.block_documents = self._equality.block_documents
+        self.builds_results = self.block_documents == 1
         results = []
         for doc, env, documents in zip(batch, envs, found, strict=True):
             bound = self._stage.bind(doc, env)
@@ -335,6 +338,8 @@ async def run_over(pipeline: Pipeline, documents: Batch, run: Run, env: Env) -> 
 
 class UncorrelatedJoin(Join):
     """Runs an uncorrelated sub-pipeline once and reuses its result for every document."""
+
+    builds_results = False
 
     def __init__(self, stage: JoinStage, run: Run) -> None:
         self._stage = stage

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from functools import cached_property
 from typing import Any, Final
 
 from psdb_base.documents.values import MISSING, Document
@@ -15,6 +16,7 @@ from psdb_query.expressions.core import Expr, compile_expression
 from psdb_query.projection import Projection, compile_add_fields, compile_project, compile_unset
 from psdb_query.projections import tree
 from psdb_query.projections.placeholders import in_order, with_placeholders
+from psdb_query.stages.batch_sizes import builds_values
 from psdb_query.stages.model import (
     EVERYTHING,
     NOTHING,
@@ -61,6 +63,10 @@ class ProjectionStage(Transform):
         apply = with_placeholders(self.projection, placeholders)
         self.placeholders = placeholders
         self._top_level_projection = lambda batch, env: [apply(doc, env) for doc in batch]
+
+    @cached_property
+    def builds_values(self) -> bool:
+        return builds_values(self.spec)
 
     def transform(self, batch: Batch, env: Env) -> Batch:
         for name in self.appended:
@@ -166,6 +172,10 @@ class ReplaceRootStage(Transform):
         self.expression = expression
         self.reads = expression.paths
         self.name = "$replaceRoot"
+
+    @cached_property
+    def builds_values(self) -> bool:
+        return builds_values(self.spec)
 
     def transform(self, batch: Batch, env: Env) -> Batch:
         evaluate = self.expression.evaluate

@@ -15,8 +15,20 @@ from psdb_query.context import Env
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import PATH_PARTS_MAX, split_path
 from psdb_query.sorting import column_of
+from psdb_query.stages.meta import cut
 from psdb_query.stages.model import ModifiedPaths, Stage, StageContext, Transform
 from psdb_query.stages.ports import Batch
+
+_OUTPUT_FIELDS: Final = 200_000
+"""The number of top-level fields in one batch of output."""
+_COPY_FIELDS: Final = 8
+"""An empty document takes as much memory as this many fields."""
+
+
+class _ArraySlice(dict[str, Any]):
+    """A document whose array has been cut down to the elements from `first_index` on."""
+
+    first_index = 0
 
 
 class UnwindStage(Transform):
@@ -46,6 +58,37 @@ class UnwindStage(Transform):
         self.index = index
         self._index_parts = None if index is None else split_path(index)
         self.reads = frozenset((path,))
+
+    def split(self, batch: Batch) -> Iterator[Batch]:
+        """Yield parts whose output is of bounded size. A long array is unwound in slices."""
+        for part in super().split(batch):
+            arrays = column_of(part, self.path) if len(self.parts) == 1 else map(self._value, part)
+            lengths = [len(value) if type(value) is list else 1 for value in arrays]
+            # Each output is a copy of the top level of its input.
+            fields = _COPY_FIELDS + max(map(len, part), default=0)
+            limit = max(1, _OUTPUT_FIELDS // fields)
+            if sum(lengths) <= limit:
+                yield part
+                continue
+            start = total = 0
+            for at, length in enumerate(lengths):
+                if total + length > limit and start < at:
+                    yield cut(part, start, at)
+                    start, total = at, 0
+                total += length
+                if length > limit:
+                    yield from self._sliced(cut(part, at, at + 1), limit)
+                    start, total = at + 1, 0
+            if start < len(part):
+                yield cut(part, start, len(part))
+
+    def _sliced(self, single: Batch, size: int) -> Iterator[Batch]:
+        array = self._value(single[0])
+        for start in range(0, len(array), size):
+            part = cut(single, 0, 1)
+            sliced = _ArraySlice(replace_at(single[0], self.parts, array[start : start + size]))
+            sliced.first_index, part[0] = start, sliced
+            yield part
 
     def transform(self, batch: Batch, env: Env) -> Batch:  # noqa: ARG002
         if len(self.parts) == 1 and self.index is None:
@@ -102,7 +145,7 @@ class UnwindStage(Transform):
     def _unwind(self, doc: Document) -> Iterator[Document]:
         value = self._value(doc)
         if type(value) is list:
-            for at, element in enumerate(paced(value, 3)):
+            for at, element in enumerate(paced(value, 3), getattr(doc, "first_index", 0)):
                 yield self.with_index(replace_at(doc, self.parts, element), at)
             if not value and self.preserve:
                 yield self.with_index(remove_at(doc, self.parts), None)
@@ -115,7 +158,7 @@ class UnwindStage(Transform):
     def _value(self, doc: Any) -> Any:
         value = doc
         for name in self.parts:
-            if type(value) is not dict:
+            if type(value) is not dict and value is not doc:
                 return MISSING
             value = value.get(name, MISSING)
         return value

@@ -1,0 +1,87 @@
+"""The sizing of batches by bytes, for the stages whose output can be far larger than their input.
+
+The size of a result is known only once it exists. Such a stage therefore starts with a few
+documents, and takes more at a time for as long as their results prove small.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice
+from typing import Any, Final
+
+from psdb_base.scheduling.pausing import pace
+from psdb_query.stages.meta import cut
+from psdb_query.stages.ports import Batch
+
+BATCH_BYTES: Final = 4 * 1024 * 1024
+"""The memory that the results of one batch should take at most."""
+_FIRST_DOCUMENTS: Final = 4
+_GROWTH: Final = 8
+_SAMPLED_FIELDS: Final = 32
+_SAMPLED_DEPTH: Final = 5
+_VALUE_BYTES: Final = 40
+
+_NOT_BUILDING: Final = frozenset(
+    """
+    $abs $add $allElementsTrue $and $anyElementTrue $arrayElemAt $avg $ceil $cmp $cond $dateAdd
+    $dateDiff $dateSubtract $dateTrunc $dayOfMonth $dayOfWeek $dayOfYear $divide $eq $exp $first
+    $floor $getField $gt $gte $hour $ifNull $in $indexOfArray $isArray $isNumber $last $let $literal
+    $ln $log $log10 $lt $lte $max $meta $millisecond $min $minute $mod $month $multiply $ne $not $or
+    $pow $rand $round $second $size $sqrt $strLenBytes $strLenCP $subtract $sum $switch $toBool
+    $toDate $toDecimal $toDouble $toInt $toLong $toObjectId $trunc $type $week $year
+    """.split()  # noqa: SIM905
+)
+"""The operators that return a small value or one of their operands."""
+
+
+def builds_values(spec: Any) -> bool:
+    """Return whether the expressions of a specification may create large values."""
+    pending = [spec]
+    while pending:
+        part = pending.pop()
+        pace(1)
+        if type(part) is list:
+            pending += part
+        elif type(part) is dict:
+            for name, value in part.items():
+                if name[:1] == "$" and name not in _NOT_BUILDING:
+                    return True
+                if name != "$literal":
+                    pending.append(value)
+    return False
+
+
+def memory_of(value: Any, depth: int = _SAMPLED_DEPTH) -> int:
+    """Estimate the memory of a value from a sample of its parts, in nearly constant time."""
+    kind = type(value)
+    if kind is dict:
+        parts = list(islice(value.values(), _SAMPLED_FIELDS))
+    elif kind is list:
+        parts = value[:: len(value) - 1] if len(value) > 2 else value
+    else:
+        return _VALUE_BYTES + len(value) if isinstance(value, (str, bytes)) else _VALUE_BYTES
+    if not depth or not parts:
+        return _VALUE_BYTES * (1 + len(value))
+    sampled = sum([memory_of(part, depth - 1) for part in parts])
+    return _VALUE_BYTES + sampled * len(value) // len(parts)
+
+
+class BatchSizer:
+    """Chooses the `count` of documents that one execution of a stage handles at a time."""
+
+    def __init__(self) -> None:
+        self.count = _FIRST_DOCUMENTS
+
+    def split(self, batch: Batch) -> Iterator[Batch]:
+        """Yield the consecutive parts of a batch. Call `observe` with the results of each."""
+        at = 0
+        while at < len(batch):
+            part = batch if not at and len(batch) <= self.count else cut(batch, at, at + self.count)
+            at += len(part)
+            yield part
+
+    def observe(self, results: list[Any]) -> None:
+        """Adapt to the results of some documents, one for each."""
+        fitting = len(results) * BATCH_BYTES // memory_of(list(results))
+        self.count = max(1, min(fitting, max(self.count, _GROWTH * len(results))))

@@ -1,0 +1,65 @@
+"""Stages that enlarge documents work on a few at a time, and `$graphLookup` yields."""
+
+from __future__ import annotations
+
+import tracemalloc
+
+import pytest
+
+from support.stall_kit import on_deployment
+
+LONG = {"$concat": [{"$toString": "$$i"}, "x" * 500_000]}
+COUNT = {"$group": {"_id": None, "n": {"$sum": {"$strLenBytes": "$s"}}}}
+JOIN = {"from": "c", "let": {"i": "$_id"}, "pipeline": [{"$limit": 1}, {"$set": {"s": LONG}}]}
+TOTAL = [{"_id": None, "n": 400 * 500_000 + 1090}]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("pipeline", "expected"),
+    [
+        (
+            [{"$project": {"a": {"$range": [0, 30_000]}}}, {"$unwind": "$a"}, {"$limit": 1}],
+            [{"_id": 0, "a": 0}],
+        ),
+        ([{"$set": {"s": {"$let": {"vars": {"i": "$_id"}, "in": LONG}}}}, COUNT], TOTAL),
+        ([{"$lookup": {**JOIN, "as": "j"}}, {"$set": {"s": {"$first": "$j.s"}}}, COUNT], TOTAL),
+    ],
+    ids=["unwind", "set", "lookup"],
+)
+def test_a_pipeline_holds_few_large_results(pipeline, expected):
+    async def scenario(deployment):
+        await deployment.run({"insert": "c", "documents": [{"_id": n} for n in range(400)]})
+        tracemalloc.start()
+        try:
+            reply = await deployment.run({"aggregate": "c", "pipeline": pipeline, "cursor": {}})
+            assert tracemalloc.get_traced_memory()[1] < 70e6
+        finally:
+            tracemalloc.stop()
+        assert reply["cursor"]["firstBatch"] == expected
+
+    on_deployment(scenario)
+
+
+def test_a_long_array_keeps_its_indexes_across_slices(db):
+    db.c.insert_one({"d": {"a": list(range(30_000))}})
+    unwind = {"$unwind": {"path": "$d.a", "includeArrayIndex": "i"}}
+    equal = {"$match": {"$expr": {"$eq": ["$i", "$d.a"]}}}
+    assert db.c.aggregate([unwind, equal, {"$count": "n"}]).next() == {"n": 30_000}
+
+
+@pytest.mark.slow
+def test_a_graph_search_yields():
+    search = {"from": "f", "startWith": 0, "connectFromField": "n", "connectToField": "k"}
+    pipeline = [{"$graphLookup": {**search, "as": "j"}}, {"$project": {"n": {"$size": "$j"}}}]
+    command = {"aggregate": "c", "pipeline": pipeline, "cursor": {}}
+
+    async def scenario(deployment):
+        await deployment.run({"insert": "c", "documents": [{"_id": n} for n in range(20)]})
+        await deployment.run(command)  # imports the stages
+        chain = [{"k": n, "n": n + 1} for n in range(1000)]
+        await deployment.run({"insert": "f", "documents": chain})
+        work = await deployment.work_of(command)
+        assert work.longest < work.total / 4
+
+    on_deployment(scenario)
