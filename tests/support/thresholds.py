@@ -66,7 +66,7 @@ _BY_MODULE = {
     "psdb_query.columnar.column": {"ELEMENTS_MAX": FEW},
     "psdb_query.columnar.expressions.arithmetic": {"_SEQUENTIAL_OPERANDS_MAX": SEVERAL},
     "psdb_query.columnar.expressions.arrays": {"_MAPPED_VALUES_MAX": FEW, "_REDUCE_STEPS_MAX": FEW},
-    "psdb_query.columnar.expressions.core": {"_OPERAND_BYTES_MAX": SIZES},
+    "psdb_query.columnar.expressions.core": {"_VALUE_BYTES_MAX": SIZES},
     "psdb_query.columnar.fallback": {"_LOOP_STEPS_MAX": STEPS},
     "psdb_query.columnar.nested": {"_COMPARED_ELEMENTS_MAX": FEW},
     "psdb_query.columnar.ordering": {

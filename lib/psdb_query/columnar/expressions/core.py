@@ -10,6 +10,7 @@ from __future__ import annotations
 import importlib
 from collections.abc import Callable, Mapping, Sequence
 from functools import cache
+from itertools import islice
 from typing import Any, Final, TypeAlias
 
 from msgspec import Struct
@@ -37,7 +38,7 @@ from psdb_query.expressions.table import VECTORIZED
 from psdb_query.sizes import repeats
 from psdb_query.stages.batch_sizes import memory_of
 
-_OPERAND_BYTES_MAX: Final = 32 * 1024 * 1024
+_VALUE_BYTES_MAX: Final = 32 * 1024 * 1024
 
 
 class Scope(Struct, frozen=True):
@@ -90,7 +91,7 @@ def evaluate(expr: Expr, scope: Scope) -> Column:
     groups, first = distinct_inputs(operands, len(scope))
     values = [operand.take(first).values() for operand in operands]
     # A result can be as large as its operands. Row code handles large ones a few at a time.
-    require(sum(map(memory_of, values)) <= _OPERAND_BYTES_MAX)
+    require(sum(map(memory_of, values)) <= _VALUE_BYTES_MAX)
     return Column.of(list(map(expr.function, *values))).take(groups)
 
 
@@ -121,7 +122,14 @@ def by_rows(expr: Expr, scope: Scope) -> Column:
     for name, column in bound.items():
         values = column.take(first).values()
         envs = [{**env, name: value} for env, value in zip(envs, values, strict=True)]
-    return Column.of(list(map(expr.evaluate, documents.take(first).values(), envs))).take(groups)
+    pending = map(expr.evaluate, documents.take(first).values(), envs)
+    results: list[Any] = []
+    size = 0
+    while some := list(islice(pending, 16)):
+        results += some
+        size += len(some) * memory_of(some[0])
+        require(size <= _VALUE_BYTES_MAX)
+    return Column.of(results).take(groups)
 
 
 def truth(column: Column) -> Mask:
