@@ -98,17 +98,6 @@ def decode(raw: bytes) -> Document:
     return exact_codec.decode(raw, NESTING_MESSAGE_MAX)
 
 
-def try_decode_fast(raw: bytes) -> Document | None:
-    """Decode with the C codec only; return None unless it round-trips and has no `$` names."""
-    if 0x24 in raw and _DOLLAR_NAME.search(raw):
-        return None
-    try:
-        doc: Document = _c_decode(raw, OPTIONS)
-        return doc if _c_encode(doc, False, OPTIONS, False) == raw else None
-    except (InvalidBSON, *_C_CODEC_ERRORS):
-        return None
-
-
 def decode_plain(raw: bytes) -> Document:
     """Decode, without validation, bytes that are known to be plain (see `is_plain`)."""
     doc: Document = _c_decode(raw, OPTIONS) if len(raw) < LONG_SCAN_BYTES else _decode_long(raw)

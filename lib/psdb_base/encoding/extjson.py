@@ -214,16 +214,6 @@ def document_line(raw: bytes, doc: Document, *, is_source: bool = False) -> byte
         return orjson.dumps(exact)  # nested code scopes exceed orjson's depth limit
 
 
-def try_plain_line(raw: bytes, doc: Document) -> bytes | None:
-    """Serialize a result of `bson_codec.try_decode_fast`; return None if it is not plain."""
-    try:
-        line = b"%b" % orjson.dumps(doc, _hook, _OPTIONS)
-    except orjson.JSONEncodeError:
-        return None
-    # orjson also writes NaN and infinity as null.
-    return line if line.find(b"null") < 0 or bson_codec.is_plain(raw, doc) else None
-
-
 def joined_lines(docs: list[Document]) -> bytes:
     """Serialize plain documents, or their parsed JSON, separated by `LINE_SEPARATOR`."""
     if len(docs) == 1:

@@ -56,8 +56,8 @@ def test_ping(server: Server) -> None:
     "arguments",
     [
         ("up", "--replicas", "0"),
-        ("shardsvr", "--pidfilepath", "x"),
-        ("router", "--configdb", "x:1", "--pidfilepath", "k"),
+        ("shardsvr", "--clusterIpSourceAllowlist", "x"),
+        ("router", "--configdb", "x:1", "--clusterIpSourceAllowlist", "k"),
         ("up", "--tlsMode", "requireTLS"),
         ("up", "--slowOpSampleRate", "2"),
         ("up", "--nonsense"),

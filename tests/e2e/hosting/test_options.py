@@ -32,9 +32,15 @@ SAMPLES = {
 
 
 @pytest.fixture(params=["launcher", "image"])
-def mongod(request):
+def mongod(request, monkeypatch):
     """A function that returns the options for a command line."""
     if request.param == "image":
+        has_data = command_lines.data_directory.has_data
+        monkeypatch.setattr(  # whatever this machine has in /data/db
+            command_lines.data_directory,
+            "has_data",
+            lambda path: path != command_lines.DATA and has_data(path),
+        )
         return lambda *flags: parse(command_lines.as_psdb(["mongod", *flags])[1:])
     return lambda *flags: parse(as_psdb(CommandLine("mongod", list(flags))))
 
