@@ -73,7 +73,7 @@ r.refused = [
   code(() => sh.reshardCollection(ns, {k: "hashed"})), code(() => sh.abortReshardCollection(ns)),
   code(() => sh.commitReshardCollection(ns)), code(() => sh.moveCollection(ns, "shard1")),
   code(() => sh.abortMoveCollection(ns)), code(() => sh.unshardCollection(ns, "shard1")),
-  code(() => sh.abortUnshardCollection(ns)), code(() => sh.shardDrainingStatus()),
+  code(() => sh.abortUnshardCollection(ns)), code(() => sh.shardDrainingStatus("shard1")),
   code(() => sh.getTransitionToDedicatedConfigServerStatus()), code(() => sh.listShards({})),
   code(() => sh.addShard("nowhere:1"))];
 r.printed = typeof db.printShardingStatus().value;
@@ -123,7 +123,7 @@ def test_all_other_sh_helpers(sharded: Any, db: Any) -> None:
         "config": {"enabled": False},
         "distributed": 0,
         "spread": [3],
-        # The last four also fail on MongoDB 8.0, unless the added shard exists.
+        # The last three also fail on MongoDB 8.0, unless the added shard exists.
         "refused": [
             0,
             NONE_UNDER_WAY,
@@ -132,7 +132,8 @@ def test_all_other_sh_helpers(sharded: Any, db: Any) -> None:
             NONE_UNDER_WAY,
             0,
             NONE_UNDER_WAY,
-            *["CommandNotFound"] * 2,
+            "IllegalOperation",
+            "CommandNotFound",
             "Location40415",
             "OperationFailed",
         ],
