@@ -235,7 +235,7 @@ def _check_kind(command: str, ns: str, row: Document | None) -> None:
             )
     elif row is None:
         raise MongoError(Code.NAMESPACE_NOT_FOUND, f"Expected collection {ns} to be tracked")
-    elif command != "unshardCollection" and not chunks.is_sharded(row):
+    elif command in ("reshardCollection", "rewriteCollection") and not chunks.is_sharded(row):
         raise MongoError(Code.NAMESPACE_NOT_SHARDED, "Collection has to be a sharded collection.")
 
 
