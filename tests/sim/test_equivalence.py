@@ -29,4 +29,4 @@ def test_placements_give_the_same_answers(seed):
 
 @pytest.mark.long
 def test_optimizations_and_thresholds_change_no_answer():
-    assert itself.main(["--count", "8"]) == 0
+    assert itself.main(["--count", str(2 * len(itself.ROTATION))]) == 0
