@@ -7,19 +7,12 @@ from __future__ import annotations
 
 from functools import partial
 
-from psdb_server.diagnostics import slow_log
-from psdb_server.dispatch import dispatcher, templates
+from psdb_server.dispatch import templates
 from psdb_wire.connection import Handler
 
 
 class Node(templates.FastPathNode):
     """A node that answers messages, on a fast path or through `dispatcher`."""
-
-    # Bound directly, because a delegating method would add a call to every request.
-    handle = dispatcher.handle
-    answer = dispatcher.answer
-    error_message = dispatcher.error_message
-    log_if_slow = slow_log.log_if_slow
 
     @property
     def handler(self) -> Handler:

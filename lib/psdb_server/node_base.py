@@ -21,9 +21,10 @@ from psdb_base.identifiers.namespaces import check_database_name
 from psdb_base.identifiers.session_id import SessionId
 from psdb_server.auth.accounts import Accounts
 from psdb_server.auth.held_grants import HeldGrants
+from psdb_server.auth.localhost_exception import LocalhostException
 from psdb_server.auth.time_proofs import TimeProofs
 from psdb_server.diagnostics import verbosity
-from psdb_server.diagnostics.slow_queries import SlowQueries
+from psdb_server.diagnostics.slow_log import SlowLog
 from psdb_server.dispatch import replies
 from psdb_server.dispatch.operations import Operation, Operations
 from psdb_server.execution.scripting import Scripts
@@ -57,12 +58,8 @@ class NodeBase:
         log: The logger of the COMMAND component.
         clock: The hybrid logical clock behind `$clusterTime`.
         options: The parsed command line, as `getCmdLineOpts` reports it.
-        slow_ms: Operations that take at least this many milliseconds are logged.
-        sample_rate: The fraction of slow operations that is logged.
-        logs_all: The log verbosity is high enough to log every operation.
         enforces_auth: Clients must authenticate and be authorized (`--auth`).
         proofs: Signs and verifies cluster times.
-        has_users: A user exists, so the localhost exception no longer applies.
         request_stop: Stops the process. None if the node is embedded in another program.
         rotate_log: Starts a new log file. None if the node is embedded.
         next_rejection_log: The earliest time to log another failed server authentication.
@@ -82,9 +79,7 @@ class NodeBase:
         self.optimizations = Optimizations(self.parameters.values)
         self.parameters.values |= _security_modes(world)
         verbosity.apply(self.parameters[COMPONENTS], world.log)
-        self.logs_all = self.log.wants(1)
         self.operations = Operations(world.clock, self.optimizations)
-        self.slow_queries = SlowQueries()
         self.cursors = Cursors(world.clock, world.random)
         self.sessions = LogicalSessions(world.clock, self.parameters["maxSessions"])
         self.fail_points = FailPoints(world.random)
@@ -96,14 +91,15 @@ class NodeBase:
         self.server: Server | None = None
         self.host = "localhost:27017"
         profiling: Document = options.get("operationProfiling", {})
-        self.slow_ms: int = profiling.get("slowOpThresholdMs", self.parameters.slow_ms)
-        self.sample_rate: float = profiling.get("slowOpSampleRate", 1.0)
+        slow_ms = profiling.get("slowOpThresholdMs", self.parameters.slow_ms)
+        sample_rate = profiling.get("slowOpSampleRate", 1.0)
+        self.slow_log = SlowLog(world, slow_ms, sample_rate, self.slow_fields)
         self.request_stop: Callable[[], None] | None = None
         self.rotate_log: Callable[[], None] | None = None
         self.stopping = False
         security: Document = options.get("security", {})
         self.enforces_auth: bool = security.get("authorization") == "enabled"
-        self.has_users = False
+        self.localhost_exception = LocalhostException(self.parameters)
         self.proofs = TimeProofs(world)
         self._login_secret = b""
         self.next_rejection_log = 0.0
@@ -195,7 +191,7 @@ class NodeBase:
         """Apply a changed parameter whose value is cached or copied elsewhere."""
         if name in (LOG_LEVEL, COMPONENTS):
             verbosity.apply(self.parameters[COMPONENTS], self.world.log)
-            self.logs_all = self.log.wants(1)
+            self.slow_log.logs_all = self.log.wants(1)
         if name == "quiet" and self.server is not None:
             self.server.quiet = self.parameters[name]
         if name in _MODES and self.world.tls is not None:

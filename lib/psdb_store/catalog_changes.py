@@ -91,6 +91,7 @@ class CatalogChanges:
         writer: LogWriter,
         transactions: OpenTransactions,
         committed: Callable[..., Awaitable[None]],
+        lock: asyncio.Lock,
         slice_documents: int,
     ) -> None:
         self._world, self._clock = world, clock
@@ -99,7 +100,7 @@ class CatalogChanges:
         self._transactions = transactions
         self._wait_for_commit = committed
         self._slice_documents = slice_documents
-        self.lock = asyncio.Lock()
+        self.lock = lock
         self.last = (0, 0)
 
     async def _log(

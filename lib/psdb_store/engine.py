@@ -47,6 +47,7 @@ from psdb_store.records import record
 from psdb_store.records.collection import Collection
 from psdb_store.records.read_view import ReadView
 from psdb_store.startup import Recovered, recover
+from psdb_store.transactions.created_collections import CollectionCreator
 from psdb_store.transactions.registry import OpenTransactions
 from psdb_store.write_unit import WriteUnit
 from psdb_world import collector
@@ -110,12 +111,19 @@ class Engine:
         )
         journal.on_failure = self.writer.fail
         journal.commit = lambda: versions.commit_index
-        self.transactions = OpenTransactions(self)
+        self.catalog_lock = asyncio.Lock()
+        creator = CollectionCreator(
+            world,
+            self.catalog_lock,
+            self.create_collection,
+            self.create_index,
+            self.drop_collection,
+        )
+        self.transactions = OpenTransactions(self.writer, state, creator)
         self._changes = catalog_changes.CatalogChanges(
             world, clock, state, journal, self.writer, self.transactions, self.committed,
-            options.slice_documents,
+            self.catalog_lock, options.slice_documents,
         )  # fmt: skip
-        self.catalog_lock = self._changes.lock
         self.release_lock = release_lock
         self._warm_up_task: asyncio.Task[None] | None = None
 
@@ -385,12 +393,7 @@ class Engine:
 
         Raises NotWritablePrimary (10107) on a non-primary, or the fatal error after a disk failure.
         """
-        writer = self.writer
-        if writer.refusal is not None:
-            raise writer.refusal.copy()
-        assert not writer.unit_open, "another write unit is open: was there an await within it?"
-        writer.unit_open = True
-        return WriteUnit(writer, self.clock.next(), by, unsharded)
+        return WriteUnit(self.writer, by, unsharded)
 
     async def throttle(self) -> None:
         """Apply backpressure before a large write: wait while too much log is uncommitted."""

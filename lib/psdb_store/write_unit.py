@@ -49,13 +49,15 @@ class WriteUnit:
         "_writer",
     )
 
-    def __init__(
-        self, writer: LogWriter, at: int, by: str, unsharded: Collection | None = None
-    ) -> None:
+    def __init__(self, writer: LogWriter, by: str, unsharded: Collection | None = None) -> None:
+        if writer.refusal is not None:
+            raise writer.refusal.copy()
+        assert not writer.unit_open, "another write unit is open: was there an await within it?"
+        writer.unit_open = True
         self._by = by
         self._cached_key: tuple[Collection | None, KeyPattern | None] = unsharded, None
         self._writer = writer
-        self._at = at
+        self._at = writer.clock.next()
         self._open = True
         self._applied: list[Applied] = []
         self._effects: list[bytes] = []

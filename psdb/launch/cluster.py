@@ -53,7 +53,7 @@ class LocalCluster:
             member.connect = self._connect
         self.router = self.make_router(world, options)
         for member in self.members:  # as with the log, only the router can serve it to clients
-            member.slow_queries = self.router.slow_queries
+            member.slow_log.queries = self.router.slow_log.queries
 
     @property
     def members(self) -> list[Member]:

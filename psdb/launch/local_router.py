@@ -72,7 +72,8 @@ async def _profile(request: Request[Any]) -> Any:
     reply = await router.forwarder.forward(request, target.channel, target.routed)
     changed = router.config if target.channel is router.routing.config else router.shard
     for node in (router, router.config, router.shard):
-        node.slow_ms, node.sample_rate = changed.slow_ms, changed.sample_rate
+        node.slow_log.slow_ms = changed.slow_log.slow_ms
+        node.slow_log.sample_rate = changed.slow_log.sample_rate
     return reply
 
 

@@ -244,7 +244,7 @@ async def _serve(
     with _keeping_roster(options):
         _announce(log, options, port)
         trimming = asyncio.create_task(_trim_memory(world))
-        with logging_stalls(world, servers.nodes):
+        with logging_stalls(world, [node.operations for node in servers.nodes]):
             await host(front, port, stopped)
         trimming.cancel()
         with _reporting(options, log, "stopping", world.disk):

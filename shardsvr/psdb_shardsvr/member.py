@@ -206,7 +206,7 @@ class Member(Node):
             self.history,
             self.cursors,
             self.tasks,
-            lambda: self.slow_ms,
+            lambda: self.slow_log.slow_ms,
         )
         self.commits = CommitCoordinators(
             self.coordinators,
@@ -585,7 +585,12 @@ class Member(Node):
             account_plan(self.operations.counters, op.execution.node)
         if op.profiled:
             self._profile_writer.record(
-                op, micros, raw, error, slow_ms=self.slow_ms, sample_rate=self.sample_rate
+                op,
+                micros,
+                raw,
+                error,
+                slow_ms=self.slow_log.slow_ms,
+                sample_rate=self.slow_log.sample_rate,
             )
 
     def operation_time(self, op: Operation | None) -> int:

@@ -9,17 +9,17 @@ authorized by the server that the user is connected to.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Coroutine
-from ipaddress import ip_address
 from typing import TYPE_CHECKING, Any, Final
 
 from psdb_base.errors import Code, MongoError
-from psdb_server.auth.accounts import EXTERNAL, Account, EffectiveRoles, Name
+from psdb_server.auth.accounts import EXTERNAL, Account, Accounts, EffectiveRoles, Name
+from psdb_server.auth.localhost_exception import LocalhostException
 from psdb_server.auth.resources import ANY_RESOURCE, CLUSTER
 from psdb_server.auth.rule_table import rule_of
 from psdb_server.auth.rules import INTERNAL, PUBLIC, Check, not_authorized
 from psdb_server.dispatch.command import Command, RawReply, Request
 from psdb_server.dispatch.replies import read_cursor
-from psdb_server.node_base import NodeBase
+from psdb_server.parameters import Parameters
 from psdb_wire.frames import BODY_AT
 from psdb_wire.states import PeerKind
 
@@ -50,15 +50,17 @@ def is_restricted(command: Command, *, enforces_auth: bool) -> bool:
     return command.admin_only or rule is INTERNAL or (enforces_auth and rule is not PUBLIC)
 
 
-def _is_public(node: NodeBase, command: Command) -> bool:
+def _is_public(parameters: Parameters, command: Command) -> bool:
     if command.name == "buildInfo":  # version 3 of the Java driver sends it before it logs in
-        return bool(node.parameters["buildInfoAuthMode"] != "requiresAuth")
+        return bool(parameters["buildInfoAuthMode"] != "requiresAuth")
     return rule_of(command) is PUBLIC
 
 
-def check_authenticated(node: NodeBase, connection: Connection, command: Command) -> None:
+def check_authenticated(
+    parameters: Parameters, localhost: LocalhostException, connection: Connection, command: Command
+) -> None:
     """Refuse an anonymous client before its command is parsed. Raises Unauthorized (13)."""
-    if not _is_public(node, command) and not _may_use_localhost_exception(node, connection):
+    if not _is_public(parameters, command) and not localhost.may_cover(connection):
         raise _needs_authentication(command)
 
 
@@ -75,7 +77,7 @@ def authorize(request: Request) -> Awaitable[None] | None:
         raise MongoError(
             Code.UNAUTHORIZED, f"{command.name} may only be run against the admin database."
         )
-    if from_server or not node.enforces_auth or _is_public(node, command):
+    if from_server or not node.enforces_auth or _is_public(node.parameters, command):
         return None
     account = connection.account
     if account is None or not node.accounts.is_current(account):
@@ -84,11 +86,11 @@ def authorize(request: Request) -> Awaitable[None] | None:
     return None
 
 
-async def current_account(node: NodeBase, connection: Connection) -> Account | None:
+async def current_account(accounts: Accounts, connection: Connection) -> Account | None:
     """Return the connection's user with current roles. A dropped user is logged out."""
     account: Account | None = connection.account
-    if account is not None and not node.accounts.is_current(account):
-        found = await node.accounts.account(account.name)
+    if account is not None and not accounts.is_current(account):
+        found = await accounts.account(account.name)
         # A user who was created under the same name is a different user.
         account = found if found is not None and found.user_id == account.user_id else None
         connection.set_account(account)
@@ -97,10 +99,11 @@ async def current_account(node: NodeBase, connection: Connection) -> Account | N
 
 async def _authorize_after_lookup(request: Request) -> None:
     node, connection = request.node, request.connection
-    account = await current_account(node, connection)
-    if account is None and _may_use_localhost_exception(node, connection):
-        node.has_users = not await node.accounts.is_empty() or node.has_users
-        account = None if node.has_users else _LOCALHOST
+    account = await current_account(node.accounts, connection)
+    localhost = node.localhost_exception
+    if account is None and localhost.may_cover(connection):
+        localhost.has_users = not await node.accounts.is_empty() or localhost.has_users
+        account = None if localhost.has_users else _LOCALHOST
     if account is None:
         raise _needs_authentication(request.command)
     _check(request, account)
@@ -154,21 +157,12 @@ async def _authorize_batch(request: Request, run: _Run) -> Any:
     held = node.held_grants.of_cursor(request.target) if account is not None else None
     reply = await run(request)
     if held is not None and not node.accounts.is_current(account):
-        account = await current_account(node, request.connection)
+        account = await current_account(node.accounts, request.connection)
         if account is None or not held.still_allowed(account):
             # Resuming the cursor later would skip the batch.
             await node.close_cursor(request.target, request.body)
             raise not_authorized(request)
     return reply
-
-
-def _may_use_localhost_exception(node: NodeBase, connection: Connection) -> bool:
-    if node.has_users or not node.parameters["enableLocalhostAuthBypass"]:
-        return False
-    try:
-        return ip_address(connection.peer[0]).is_loopback
-    except ValueError:
-        return False
 
 
 def _needs_authentication(command: Command) -> MongoError:

@@ -21,7 +21,7 @@ async def log_in(request: Request, name: Name, stored: Document) -> None:
     for rows in (restrictions, *account.effective.restrictions):
         if not admits(rows, connection.peer[0], connection.own_address):
             raise scram.failed()
-    previous = await current_account(request.node, connection)
+    previous = await current_account(request.node.accounts, connection)
     if previous is not None and previous.name != name:
         raise MongoError(
             Code.PROTOCOL_ERROR,
@@ -29,7 +29,7 @@ async def log_in(request: Request, name: Name, stored: Document) -> None:
             f"Previously authenticated as: {previous.name}",
         )
     connection.set_account(account)
-    request.node.has_users = True
+    request.node.localhost_exception.has_users = True
     request.log.bind(component="ACCESS").info(
         5286306,
         "Successfully authenticated",

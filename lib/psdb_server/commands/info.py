@@ -75,7 +75,7 @@ async def get_log(request: Request) -> Reply:
     elif request.target == "startupWarnings":
         lines = request.node.world.log.warnings()
     elif request.target == "slowQueries":
-        lines = request.node.slow_queries.lines()
+        lines = request.node.slow_log.queries.lines()
     else:
         raise MongoError(Code.OPERATION_FAILED, f"No log named '{request.target}'")
     return {"totalLinesWritten": len(lines), "log": lines}
@@ -87,7 +87,7 @@ async def whats_my_uri(request: Request) -> Reply:
 
 async def connection_status(request: Request) -> Reply:
     """Report the connection's authenticated user, roles and privileges."""
-    account = await current_account(request.node, request.connection)
+    account = await current_account(request.node.accounts, request.connection)
     info: Document = {"authenticatedUsers": [], "authenticatedUserRoles": []}
     if account is not None:
         info["authenticatedUsers"] = [{"user": account.name.name, "db": account.name.db}]

@@ -2,49 +2,78 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_server.dispatch.command_node import CommandNode
+from psdb_server.diagnostics.slow_queries import SlowQueries
+from psdb_world.ports import World
 
 if TYPE_CHECKING:
     from psdb_server.dispatch.operations import Operation
 
 
-def is_slow(node: CommandNode, micros: int) -> bool:
-    """Return whether an operation of this duration is a candidate for the log."""
-    return micros >= node.slow_ms * 1000 or node.logs_all
+class SlowLog:
+    """The slow-query log of one node.
 
+    Attributes:
+        slow_ms: Operations that take at least this many milliseconds are logged.
+        sample_rate: The fraction of slow operations that is logged.
+        logs_all: The log verbosity is high enough to log every operation.
+        queries: The latest entries, with their filters.
+    """
 
-def log_if_slow(
-    node: CommandNode, op: Operation, micros: int, raw: bytes | None, error: Exception | None
-) -> None:
-    """Log an operation if it was slow and is sampled. A verbose log records every operation."""
-    if is_slow(node, micros) and not node.table[op.name].quiet:
-        if node.logs_all or node.sample_rate >= 1 or node.world.random.random() < node.sample_rate:
-            _log(node, op, micros, raw, error)
+    def __init__(
+        self,
+        world: World,
+        slow_ms: int,
+        sample_rate: float,
+        plan_fields: Callable[[Operation], Document],
+    ) -> None:
+        self._world = world
+        self._log = world.log.bind(component="COMMAND")
+        self._plan_fields = plan_fields
+        self.slow_ms = slow_ms
+        self.sample_rate = sample_rate
+        self.logs_all = self._log.wants(1)
+        self.queries = SlowQueries()
 
+    def is_slow(self, micros: int) -> bool:
+        """Return whether an operation of this duration is a candidate for the log."""
+        return micros >= self.slow_ms * 1000 or self.logs_all
 
-def _log(
-    node: CommandNode, op: Operation, micros: int, raw: bytes | None, error: Exception | None
-) -> None:
-    """Write the log line. It contains names and metrics, never user data."""
-    log = node.log
-    attr: Document = {
-        "type": "command",
-        "ns": op.ns,
-        "command": op.name,
-        **node.slow_fields(op),
-        "numYields": op.yields,
-    }
-    if op.connection is not None:
-        log = log.bind(ctx=op.connection.context)
-        attr["remote"] = op.connection.peer_name
-    if op.returned is not None:
-        attr["nreturned"] = op.returned
-    if isinstance(error, MongoError):
-        attr |= {"ok": 0, "errName": error.code_name, "errCode": error.code}
-    attr |= {"reslen": len(raw or b""), "durationMillis": micros // 1000}
-    log.info(51803, "Slow query", **attr)
-    node.slow_queries.add(node.world.clock.now_ms(), attr, op.origin or op.command)
+    def log_if_slow(
+        self, op: Operation, micros: int, raw: bytes | None, error: Exception | None
+    ) -> None:
+        """Log an operation if it was slow and is sampled. A verbose log records every operation."""
+        if self.is_slow(micros):
+            if (
+                self.logs_all
+                or self.sample_rate >= 1
+                or self._world.random.random() < self.sample_rate
+            ):
+                self._write(op, micros, raw, error)
+
+    def _write(
+        self, op: Operation, micros: int, raw: bytes | None, error: Exception | None
+    ) -> None:
+        """Write the log line. It contains names and metrics, never user data."""
+        log = self._log
+        attr: Document = {
+            "type": "command",
+            "ns": op.ns,
+            "command": op.name,
+            **self._plan_fields(op),
+            "numYields": op.yields,
+        }
+        if op.connection is not None:
+            log = log.bind(ctx=op.connection.context)
+            attr["remote"] = op.connection.peer_name
+        if op.returned is not None:
+            attr["nreturned"] = op.returned
+        if isinstance(error, MongoError):
+            attr |= {"ok": 0, "errName": error.code_name, "errCode": error.code}
+        attr |= {"reslen": len(raw or b""), "durationMillis": micros // 1000}
+        log.info(51803, "Slow query", **attr)
+        self.queries.add(self._world.clock.now_ms(), attr, op.origin or op.command)

@@ -9,32 +9,29 @@ from typing import TYPE_CHECKING
 
 from psdb_base.documents.values import Document
 from psdb_base.scheduling.pausing import CHECK
-from psdb_server.dispatch.operations import Operation
+from psdb_server.dispatch.operations import Operation, Operations
 
 if TYPE_CHECKING:
-    from psdb_server.node import Node
     from psdb_world.log import Logger
     from psdb_world.ports import Stall, World
 
 
-def logging_stalls(world: World, nodes: Sequence[Node]) -> AbstractContextManager[None]:
-    """Log the stalls of the event loop that `nodes` share, for the duration of a block."""
+def logging_stalls(world: World, registries: Sequence[Operations]) -> AbstractContextManager[None]:
+    """Log the stalls of the event loop that some nodes share, for the duration of a block."""
     if world.stalls is None:
         return nullcontext()
     log = world.log.bind(component="COMMAND")
-    return world.stalls.watching(partial(_current_operation, nodes), partial(_log, log))
+    return world.stalls.watching(partial(_current_operation, registries), partial(_log, log))
 
 
-def _current_operation(nodes: Sequence[Node]) -> Operation | None:
+def _current_operation(registries: Sequence[Operations]) -> Operation | None:
     """Return the operation of the running task, or None for other work.
 
     The dispatcher already stores the operation's `on_steps` in the task's context. A background
     task inherits that context and may outlive the operation, so it must still be registered.
     """
     op = getattr(CHECK.get(), "__self__", None)
-    if isinstance(op, Operation) and any(
-        node.operations.running.get(op.opid) is op for node in nodes
-    ):
+    if isinstance(op, Operation) and any(each.running.get(op.opid) is op for each in registries):
         return op
     return None
 

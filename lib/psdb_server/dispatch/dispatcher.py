@@ -2,7 +2,7 @@
 
 It decodes the message, parses the command, runs it through its middleware chain, and encodes the
 result or the error. A request gets exactly one reply, except that a `moreToCome` request gets none
-and an exhaust command gets a stream. `Node` binds the public functions as its methods.
+and an exhaust command gets a stream.
 """
 
 from __future__ import annotations
@@ -16,195 +16,265 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.large_requests import as_large_request, retain
 from psdb_base.scheduling.pausing import CHECK, LARGE_BYTES, hosted, pausable
-from psdb_server.diagnostics import slow_log
+from psdb_server.arguments.generic_values import Generic
+from psdb_server.auth.grants import AUDIT_FIELD, read_audit_field
 from psdb_server.dispatch import exhaust, op_query, replies
-from psdb_server.dispatch.command import RawReply, Request, StreamReply
-from psdb_server.dispatch.command_node import CommandNode
+from psdb_server.dispatch.command import Command, RawReply, Request, StreamReply
+from psdb_server.dispatch.command_table import CommandTable
 from psdb_server.dispatch.error_labels import (
     INJECTED_STATE_CHANGE_CODES,
     STATE_CHANGE_CODES,
     labeled,
 )
+from psdb_server.dispatch.middleware import MiddlewareStack
 from psdb_server.dispatch.operations import Operation
-from psdb_server.dispatch.parsing import parse
-from psdb_server.failpoints import fail_command
+from psdb_server.dispatch.parse_cache import CachedBody, ParseCache
+from psdb_server.dispatch.parsing import CommandParser
+from psdb_server.failpoints.fail_command import ConnectionEnded, FailCommand
+from psdb_server.node_base import NodeBase
 from psdb_wire.connection import Connection, Stream
 from psdb_wire.frames import EXHAUST_ALLOWED, MORE_TO_COME, OP_QUERY, Message, build_op_msg
+from psdb_wire.states import PeerKind
 from psdb_world.collector import release_later
+from psdb_world.ports import World
 
 
-def handle(
-    node: CommandNode, connection: Connection, message: Message
-) -> Coroutine[Any, Any, bytes | Stream | None]:
-    """Handle one message and return its reply, if any. Raises only on cancellation."""
-    work = _handle(node, connection, message)
-    return hosted(
-        as_large_request(work, release_later) if len(message.raw) >= LARGE_BYTES else work
-    )
+class CommandNode(NodeBase):
+    """A node that runs commands. Its parts receive their collaborators, never the node.
 
+    Attributes:
+        table: The commands of this server role.
+    """
 
-@pausable
-async def _handle(
-    node: CommandNode, connection: Connection, message: Message
-) -> bytes | Stream | None:
-    if message.opcode == OP_QUERY:
-        return await op_query.handle(node, connection, message)
-    body = message.decoded
-    if body is None:
+    def __init__(self, world: World, table: CommandTable, options: Document) -> None:
+        super().__init__(world, options)
+        self.table = table
+        self.parser = CommandParser(
+            table,
+            self.parameters,
+            self.localhost_exception,
+            self.check_database,
+            enforces_auth=self.enforces_auth,
+        )
+        self.parse_cache = ParseCache()
+        self._fail_command = FailCommand(
+            self.fail_points, self.role, self.answer, self.error_message
+        )
+        self.compose(MiddlewareStack())
+
+    def compose(
+        self, stack: MiddlewareStack, in_transactions: MiddlewareStack | None = None
+    ) -> None:
+        """Install the middleware stack, and optionally another for transaction statements."""
+        self.stack = stack
+        auth = self.enforces_auth
+        self.chains = stack.chains(self.table, enforces_auth=auth)
+        self.transaction_chains = (in_transactions or stack).chains(self.table, enforces_auth=auth)
+
+    def handle(
+        self, connection: Connection, message: Message
+    ) -> Coroutine[Any, Any, bytes | Stream | None]:
+        """Handle one message and return its reply, if any. Raises only on cancellation."""
+        work = self._handle(connection, message)
+        return hosted(
+            as_large_request(work, release_later) if len(message.raw) >= LARGE_BYTES else work
+        )
+
+    @pausable
+    async def _handle(self, connection: Connection, message: Message) -> bytes | Stream | None:
+        if message.opcode == OP_QUERY:
+            return await op_query.handle(
+                connection, message, self._fail_command.answer_if_active, self.reply_times
+            )
+        body = message.decoded
+        if body is None:
+            try:
+                message.decoded = body = self.parse_cache.decode(connection, message)
+            except MongoError as error:
+                return self.error_message(error, message)
+        if message.flags & EXHAUST_ALLOWED and next(iter(body), "") == "getMore":
+            message = exhaust.single(message)
+            if not message.flags & MORE_TO_COME:  # moreToCome forbids any reply
+                return self._exhaust_cursor(connection, message, body)
+        if self.fail_points.active:
+            return await self._fail_command.answer(connection, message, body)
+        return await self.answer(connection, message, body)
+
+    @pausable
+    async def answer(
+        self, connection: Connection, message: Message, body: Document
+    ) -> bytes | Stream | None:
+        """Parse, authorize and run a decoded command; see `psdb_server.dispatch.middleware`."""
+        op: Operation | None = None
+        raw: bytes | None = None
+        failure: Exception | None = None
+        outer_check = CHECK.get()  # set if the caller is an in-process router
         try:
-            message.decoded = body = node.parse_cache.decode(connection, message)
-        except MongoError as error:
-            return node.error_message(error, message)
-    if message.flags & EXHAUST_ALLOWED and next(iter(body), "") == "getMore":
-        message = exhaust.single(message)
-        if not message.flags & MORE_TO_COME:  # moreToCome forbids any reply
-            return _exhaust_cursor(node, connection, message, body)
-    if node.fail_points.active:
-        return await fail_command.answer(node, connection, message, body)
-    return await node.answer(connection, message, body)
+            request = self._begin_request(connection, message, body)
+            op = request.op
+            if len(message.raw) >= LARGE_BYTES:
+                retain(request)
+            if not op.forwarded:
+                CHECK.set(op.on_steps)
+            chains = self.chains if request.generic.autocommit is None else self.transaction_chains
+            checks, run = chains[request.command.name]
+            for check in checks:
+                waiting = check(request)
+                if waiting is not None:
+                    await waiting
+            reply = await run(request)
+            op.check_complete()
+            if type(reply) is bytes:  # a shard's reply, relayed unchanged
+                return None if message.flags & MORE_TO_COME else reply
+            if type(reply) is StreamReply:
+                return self._stream(reply, request)
+            if type(reply) is RawReply:
+                elements = reply.elements + (b"" if reply.has_ok else replies.OK_ELEMENT)
+            else:
+                elements = replies.document_elements(reply) + replies.OK_ELEMENT
+            if message.flags & MORE_TO_COME:
+                return None
+            raw = replies.close_body(elements + self.reply_times(op))
+        except Exception as error:  # noqa: BLE001 -- the one place where errors become replies
+            failure = error
+            return self.error_message(labeled(error, body), message)
+        except asyncio.CancelledError:
+            if op is None or op.killed is None or connection.closed:
+                raise
+            return self.error_message(op.killed, message)
+        finally:
+            if op is None:
+                pass
+            elif op.forwarded:  # the shard logs it
+                self.operations.end(op)
+            else:
+                CHECK.set(outer_check)
+                self._finish(op, raw, failure)
+        return build_op_msg(message.request_id, message.request_id, raw)
 
-
-@pausable
-async def answer(
-    node: CommandNode, connection: Connection, message: Message, body: Document
-) -> bytes | Stream | None:
-    """Parse, authorize and run a decoded command; see `psdb_server.dispatch.middleware`."""
-    op: Operation | None = None
-    raw: bytes | None = None
-    failure: Exception | None = None
-    outer_check = CHECK.get()  # set if the caller is an in-process router
-    try:
-        request = parse(node, connection, message, body)
-        op = request.op
-        if len(message.raw) >= LARGE_BYTES:
-            retain(request)
-        if not op.forwarded:
-            CHECK.set(op.on_steps)
-        chains = node.chains if request.generic.autocommit is None else node.transaction_chains
-        checks, run = chains[request.command.name]
-        for check in checks:
-            waiting = check(request)
-            if waiting is not None:
-                await waiting
-        reply = await run(request)
-        op.check_complete()
-        if type(reply) is bytes:  # a shard's reply, relayed unchanged
-            return None if message.flags & MORE_TO_COME else reply
-        if type(reply) is StreamReply:
-            return _stream(node, reply, request)
-        if type(reply) is RawReply:
-            elements = reply.elements + (b"" if reply.has_ok else replies.OK_ELEMENT)
+    @pausable
+    def _begin_request(self, connection: Connection, message: Message, body: Document) -> Request:
+        """Look up and validate a command, and begin its operation, which the caller must end."""
+        from_server = connection.kind is PeerKind.SERVER or message.internal
+        if type(body) is not CachedBody:
+            parsed = self.parser.parse(connection, message, body, from_server=from_server)
+        elif self.role in body.parsed:
+            parsed = body.parsed[self.role]
         else:
-            elements = replies.document_elements(reply) + replies.OK_ELEMENT
+            parsed = self.parser.parse(connection, message, body, from_server=from_server)
+            body.parsed[self.role] = parsed
+        command, name, db, target, args, generic, body, sequences, overrides = parsed
+        if overrides is not None:
+            message.overrides, message.decoded = overrides, body
+        message.generic = generic
+        if generic.internal_field and not from_server:
+            field = f"{command.name}.{generic.internal_field}"
+            raise MongoError(40415, f"BSON field '{field}' is an unknown field.")
+        time = generic.cluster_time
+        if time > self.clock.number and (from_server or self.proofs.holds(body["$clusterTime"])):
+            self.clock.observe_number(time)
+        if connection.kind is PeerKind.SERVER and AUDIT_FIELD in body:
+            message.grants = read_audit_field(body[AUDIT_FIELD])
+        op = self._begin(connection, command, db, generic)
+        op.command, op.grants = body, message.grants
+        op.ns = f"{db}.{target}" if type(target) is str else db
+        return Request(
+            self, command, name, db, target, args, generic, body, sequences, message, connection, op
+        )
+
+    def _begin(
+        self, connection: Connection, command: Command, db: str, generic: Generic
+    ) -> Operation:
+        if generic.lsid is not None:
+            self.sessions.touch(generic.lsid)
+        # Nothing may raise from here on, or the operation would never end.
+        op = self.operations.begin(connection, command.name, db)
+        op.lsid, op.forwarded, op.moment = generic.lsid, command.forwarded, generic.moment
+        if generic.max_time_ms:
+            op.limit(generic.max_time_ms)
+        return op
+
+    def _finish(self, op: Operation, raw: bytes | None, error: Exception | None) -> None:
+        """Log, account for and unregister an operation. `raw` is its reply body, if any."""
+        micros = int((self.world.clock.monotonic() - op.started - op.idle_seconds) * 1_000_000)
+        if error is not None:
+            self.operations.counters.failed[op.name] += 1
+            self.log.debug(1, 21962, "Assertion while executing command", command=op.name, db=op.db)
+        try:
+            if self.slow_log.is_slow(micros) and not self.table[op.name].quiet:
+                self.slow_log.log_if_slow(op, micros, raw, error)
+            self.ended(op, micros, raw, error)
+        finally:
+            self.operations.end(op, micros)
+
+    def error_message(
+        self, error: BaseException, message: Message, *, injected: bool = False
+    ) -> bytes | None:
+        """Return the error reply to a message, or None if it expects no reply.
+
+        Unexpected exceptions are logged with a traceback. `injected` marks an error from a fail
+        point: an injected shutdown error omits `topologyVersion`, since the topology is unchanged.
+        """
+        if not isinstance(error, MongoError | RecursionError):
+            self.log.error(
+                23000,
+                "Unexpected exception in a command",
+                error=type(error).__name__,
+                trace=traceback.format_tb(error.__traceback__),
+            )
+        document = replies.error_document(error)
+        self.operations.counters.errors[document["code"]] += 1
         if message.flags & MORE_TO_COME:
             return None
-        raw = replies.close_body(elements + node.reply_times(op))
-    except Exception as error:  # noqa: BLE001 -- the one place where errors become replies
-        failure = error
-        return node.error_message(labeled(error, body), message)
-    except asyncio.CancelledError:
-        if op is None or op.killed is None or connection.closed:
-            raise
-        return node.error_message(op.killed, message)
-    finally:
-        if op is None:
-            pass
-        elif op.forwarded:  # the shard logs it
-            node.operations.end(op)
-        else:
-            CHECK.set(outer_check)
-            _finish(node, op, raw, failure)
-    return build_op_msg(message.request_id, message.request_id, raw)
-
-
-def _finish(node: CommandNode, op: Operation, raw: bytes | None, error: Exception | None) -> None:
-    """Log, account for and unregister an operation. `raw` is its reply body, if any."""
-    micros = int((node.world.clock.monotonic() - op.started - op.idle_seconds) * 1_000_000)
-    if error is not None:
-        node.operations.counters.failed[op.name] += 1
-        node.log.debug(1, 21962, "Assertion while executing command", command=op.name, db=op.db)
-    try:
-        slow_log.log_if_slow(node, op, micros, raw, error)
-        node.ended(op, micros, raw, error)
-    finally:
-        node.operations.end(op, micros)
-
-
-def error_message(
-    node: CommandNode, error: BaseException, message: Message, *, injected: bool = False
-) -> bytes | None:
-    """Return the error reply to a message, or None if it expects no reply.
-
-    Unexpected exceptions are logged with a traceback. `injected` marks an error from a fail point:
-    an injected shutdown error omits `topologyVersion`, since the topology has not changed.
-    """
-    if not isinstance(error, MongoError | RecursionError):
-        node.log.error(
-            23000,
-            "Unexpected exception in a command",
-            error=type(error).__name__,
-            trace=traceback.format_tb(error.__traceback__),
-        )
-    document = replies.error_document(error)
-    node.operations.counters.errors[document["code"]] += 1
-    if message.flags & MORE_TO_COME:
-        return None
-    with_topology = INJECTED_STATE_CHANGE_CODES if injected else STATE_CHANGE_CODES
-    if document["code"] in with_topology and node.role == "mongod":
-        document["topologyVersion"] = node.topology_version()
-    elements = replies.document_elements(document)
-    body = replies.close_body(elements + node.reply_times())
-    return build_op_msg(message.request_id, message.request_id, body)
-
-
-def _exhaust_cursor(
-    node: CommandNode, connection: Connection, message: Message, body: Document
-) -> Stream:
-    """Repeat a `getMore` until its cursor is exhausted."""
-
-    async def next_batch() -> bytes:
-        reply = await fail_command.answer_if_active(
-            node, connection, message, message.decoded or body
-        )
-        if reply is None:
-            return b""  # a fail point closed the connection
-        assert type(reply) is bytes
-        return reply
-
-    async def close_cursor(cursor_id: int) -> None:
-        await node.close_cursor(cursor_id, body)
-
-    return exhaust.batches(connection, next_batch, close_cursor)
-
-
-async def _stream(node: CommandNode, reply: StreamReply, request: Request) -> AsyncIterator[bytes]:
-    """Encode a streamed reply as messages. The connection assigns their request ids."""
-    try:
-        async for message in _stream_documents(node, reply, request):
-            yield message
-    except MongoError as error:
-        failure = node.error_message(error, request.message)
-        if failure is not None:
-            yield failure
-
-
-async def _stream_documents(
-    node: CommandNode, reply: StreamReply, request: Request
-) -> AsyncIterator[bytes]:
-    first = True
-    async for document in reply.documents:
-        if not first and node.fail_points.active:
-            # Fail points treat each streamed reply as a separate command.
-            try:
-                await fail_command.before(node, request.connection, request.body)
-            except fail_command.ConnectionEnded:
-                return
-            except MongoError as error:
-                failure = node.error_message(error, request.message, injected=True)
-                if failure is not None:
-                    yield failure
-                return
-        first = False
+        with_topology = INJECTED_STATE_CHANGE_CODES if injected else STATE_CHANGE_CODES
+        if document["code"] in with_topology and self.role == "mongod":
+            document["topologyVersion"] = self.topology_version()
         elements = replies.document_elements(document)
-        body = replies.close_body(elements + replies.OK_ELEMENT + node.reply_times())
-        yield build_op_msg(0, 0, body, flags=MORE_TO_COME)
+        body = replies.close_body(elements + self.reply_times())
+        return build_op_msg(message.request_id, message.request_id, body)
+
+    def _exhaust_cursor(self, connection: Connection, message: Message, body: Document) -> Stream:
+        """Repeat a `getMore` until its cursor is exhausted."""
+
+        async def next_batch() -> bytes:
+            reply = await self._fail_command.answer_if_active(
+                connection, message, message.decoded or body
+            )
+            if reply is None:
+                return b""  # a fail point closed the connection
+            assert type(reply) is bytes
+            return reply
+
+        async def close_cursor(cursor_id: int) -> None:
+            await self.close_cursor(cursor_id, body)
+
+        return exhaust.batches(connection, next_batch, close_cursor)
+
+    async def _stream(self, reply: StreamReply, request: Request) -> AsyncIterator[bytes]:
+        """Encode a streamed reply as messages. The connection assigns their request ids."""
+        try:
+            async for message in self._stream_documents(reply, request):
+                yield message
+        except MongoError as error:
+            failure = self.error_message(error, request.message)
+            if failure is not None:
+                yield failure
+
+    async def _stream_documents(self, reply: StreamReply, request: Request) -> AsyncIterator[bytes]:
+        first = True
+        async for document in reply.documents:
+            if not first and self.fail_points.active:
+                # Fail points treat each streamed reply as a separate command.
+                try:
+                    await self._fail_command.before(request.connection, request.body)
+                except ConnectionEnded:
+                    return
+                except MongoError as error:
+                    failure = self.error_message(error, request.message, injected=True)
+                    if failure is not None:
+                        yield failure
+                    return
+            first = False
+            elements = replies.document_elements(document)
+            body = replies.close_body(elements + replies.OK_ELEMENT + self.reply_times())
+            yield build_op_msg(0, 0, body, flags=MORE_TO_COME)

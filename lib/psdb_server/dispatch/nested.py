@@ -20,7 +20,7 @@ RequestT = TypeVar("RequestT", bound="Request[Any]")
 def nested_request(outer: RequestT, db: str, body: Document) -> RequestT:
     """Parse a command that runs within the operation of `outer`."""
     name = next(iter(body), "")
-    command = outer.node.find_command(name)
+    command = outer.node.parser.find_command(name)
     body = with_canonical_name(name, body)
     args = command.field_set.parse(body, GENERIC_FIELDS)
     return replace(

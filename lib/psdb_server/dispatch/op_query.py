@@ -6,6 +6,7 @@ with UnsupportedOpQueryCommand (352).
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from msgspec.structs import replace
@@ -13,8 +14,7 @@ from msgspec.structs import replace
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_server.dispatch import replies
-from psdb_server.dispatch.command_node import CommandNode
-from psdb_server.failpoints import fail_command
+from psdb_server.failpoints.fail_command import Answer
 from psdb_wire.connection import Connection
 from psdb_wire.frames import BODY_AT, Message, build_op_reply
 
@@ -32,7 +32,9 @@ _COMMANDS: Final = frozenset(
 )
 
 
-async def handle(node: CommandNode, connection: Connection, message: Message) -> bytes:
+async def handle(
+    connection: Connection, message: Message, answer: Answer, reply_times: Callable[[], bytes]
+) -> bytes:
     """Run a command sent as OP_QUERY, and return its reply as OP_REPLY."""
     try:
         body = bson_codec.decode(message.body)
@@ -48,9 +50,7 @@ async def handle(node: CommandNode, connection: Connection, message: Message) ->
             )
     except MongoError as error:
         elements = replies.document_elements(replies.error_document(error))
-        return build_op_reply(
-            0, message.request_id, replies.close_body(elements + node.reply_times())
-        )
+        return build_op_reply(0, message.request_id, replies.close_body(elements + reply_times()))
     body = {
         key: value
         for key, value in body.items()
@@ -58,7 +58,7 @@ async def handle(node: CommandNode, connection: Connection, message: Message) ->
     } | {"$db": message.collection.partition(".")[0]}
     # OP_QUERY flags do not mean what OP_MSG flags do. The reply includes the cluster time, because
     # drivers start gossiping it from this handshake.
-    reply = await fail_command.answer_if_active(node, connection, replace(message, flags=0), body)
+    reply = await answer(connection, replace(message, flags=0), body)
     if type(reply) is not bytes:
         return b""  # a fail point closed the connection
     return build_op_reply(0, message.request_id, reply[BODY_AT:])

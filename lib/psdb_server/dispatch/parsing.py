@@ -1,7 +1,8 @@
-"""Request parsing: validate a decoded command, register its session and begin its operation."""
+"""Request parsing: look up a decoded command and validate its arguments."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from psdb_base.documents.values import Document
@@ -13,16 +14,16 @@ from psdb_server.arguments.generic_values import Generic
 from psdb_server.arguments.replacements import without_large_replacement
 from psdb_server.arguments.writes import check_batch_size
 from psdb_server.auth.authorization import check_authenticated
-from psdb_server.auth.grants import AUDIT_FIELD, read_audit_field
+from psdb_server.auth.localhost_exception import LocalhostException
 from psdb_server.auth.session_ownership import bind_sessions
 from psdb_server.dispatch.aliases import ALIASES, with_canonical_name
-from psdb_server.dispatch.command import Command, Request
-from psdb_server.dispatch.command_node import CommandNode
+from psdb_server.dispatch.command import Command
+from psdb_server.dispatch.command_table import CommandTable
 from psdb_server.dispatch.parse_cache import CachedBody, ParsedCommand
+from psdb_server.parameters import Parameters
 from psdb_wire.states import PeerKind
 
 if TYPE_CHECKING:
-    from psdb_server.dispatch.operations import Operation
     from psdb_wire.connection import Connection
     from psdb_wire.frames import Message
 
@@ -30,88 +31,87 @@ _BEFORE_HELLO: Final = frozenset({"hello", "isMaster", "saslStart", "saslContinu
 _BEFORE_HELLO_BYTES_MAX: Final = 16_384
 
 
-@pausable
-def parse(node: CommandNode, connection: Connection, message: Message, body: Document) -> Request:
-    """Look up and validate a command, and begin its operation, which the caller must end."""
-    from_server = connection.kind is PeerKind.SERVER or message.internal
-    if type(body) is not CachedBody:
-        parsed = _parse_command(node, connection, message, body, from_server=from_server)
-    elif node.role in body.parsed:
-        parsed = body.parsed[node.role]
-    else:
-        parsed = _parse_command(node, connection, message, body, from_server=from_server)
-        body.parsed[node.role] = parsed
-    command, name, db, target, args, generic, body, sequences, overrides = parsed
-    if overrides is not None:
-        message.overrides, message.decoded = overrides, body
-    message.generic = generic
-    if generic.internal_field and not from_server:
-        field = f"{command.name}.{generic.internal_field}"
-        raise MongoError(40415, f"BSON field '{field}' is an unknown field.")
-    time = generic.cluster_time
-    if time > node.clock.number and (from_server or node.proofs.holds(body["$clusterTime"])):
-        node.clock.observe_number(time)
-    if connection.kind is PeerKind.SERVER and AUDIT_FIELD in body:
-        message.grants = read_audit_field(body[AUDIT_FIELD])
-    op = _begin(node, connection, command, db, generic)
-    op.command, op.grants = body, message.grants
-    op.ns = f"{db}.{target}" if type(target) is str else db
-    return Request(
-        node, command, name, db, target, args, generic, body, sequences, message, connection, op
-    )
+class CommandParser:
+    """Parses the commands of one node.
 
+    Args:
+        localhost: The localhost exception.
+        check_database: Raises for a database name that the node does not accept.
+    """
 
-@pausable
-def _parse_command(
-    node: CommandNode,
-    connection: Connection,
-    message: Message,
-    body: Document,
-    *,
-    from_server: bool,
-) -> ParsedCommand:
-    name = next(iter(body), "")
-    command = node.table.get(name)
-    if command is None or command.run is None or command.test_only:
-        command = node.find_command(name)
-    is_authorized_here = node.enforces_auth and not from_server
-    account = connection.account
-    if is_authorized_here and account is None:
-        check_authenticated(node, connection, command)
-    if name in ALIASES:
-        body = with_canonical_name(name, body)
-    overrides = None
-    if account is not None and not from_server and message.overrides is None:
-        bound, overrides = bind_sessions(command, body, account.digest)
-        body = CachedBody(bound) if type(body) is CachedBody else bound
-    db = body.get("$db")
-    if type(db) is not str:
-        if db is None:
-            raise MongoError(40571, "OP_MSG requests require a $db argument")
-        raise MongoError(Code.INVALID_NAMESPACE, "Invalid type for $db")
-    if db != "local" or "autocommit" not in body:  # a transaction has its own error for it
-        node.check_database(db)
-    if connection.kind is PeerKind.UNKNOWN and (
-        command.name in _BEFORE_HELLO or len(message.body) <= _BEFORE_HELLO_BYTES_MAX
-    ):
-        connection.set_peer_kind()
-    for _, documents in message.sequences:
-        if documents:
-            check_batch_size(len(documents))  # before they are decoded or forwarded
-    sequences: dict[str, list[bytes]] = {}
-    if command.forwarded and not is_authorized_here:
-        # The shard validates the command's own arguments.
-        generic, args, target = parse_generic(command, body), body, next(iter(body.values()))
-    else:
-        whole = body
-        if message.sequences:
-            whole = dict(body)  # A router forwards the body without the sequences.
-            sequences = _take_sequences(command, whole, message)
-        generic, args = _validate(command, whole, message.generic)
-        target = args.get(command.name)
-        if not command.forwarded:
-            body = whole
-    return ParsedCommand(command, name, db, target, args, generic, body, sequences, overrides)
+    def __init__(
+        self,
+        table: CommandTable,
+        parameters: Parameters,
+        localhost: LocalhostException,
+        check_database: Callable[[str], None],
+        *,
+        enforces_auth: bool,
+    ) -> None:
+        self._table = table
+        self._parameters = parameters
+        self._localhost = localhost
+        self._check_database = check_database
+        self._enforces_auth = enforces_auth
+
+    def find_command(self, name: str) -> Command:
+        """Look up a command. Raises CommandNotFound (59) or NotImplemented (238)."""
+        command = self._table.get(name) or self._table.get(ALIASES.get(name, ""))
+        if command is None or (command.test_only and not self._parameters["enableTestCommands"]):
+            raise MongoError(Code.COMMAND_NOT_FOUND, f"no such command: '{name}'")
+        if command.run is None:
+            raise MongoError(
+                Code.NOT_IMPLEMENTED, f"The command '{name}' is not supported by PSDB yet"
+            )
+        return command
+
+    @pausable
+    def parse(
+        self, connection: Connection, message: Message, body: Document, *, from_server: bool
+    ) -> ParsedCommand:
+        """Look up a command and validate its arguments."""
+        name = next(iter(body), "")
+        command = self._table.get(name)
+        if command is None or command.run is None or command.test_only:
+            command = self.find_command(name)
+        is_authorized_here = self._enforces_auth and not from_server
+        account = connection.account
+        if is_authorized_here and account is None:
+            check_authenticated(self._parameters, self._localhost, connection, command)
+        if name in ALIASES:
+            body = with_canonical_name(name, body)
+        overrides = None
+        if account is not None and not from_server and message.overrides is None:
+            bound, overrides = bind_sessions(command, body, account.digest)
+            body = CachedBody(bound) if type(body) is CachedBody else bound
+        db = body.get("$db")
+        if type(db) is not str:
+            if db is None:
+                raise MongoError(40571, "OP_MSG requests require a $db argument")
+            raise MongoError(Code.INVALID_NAMESPACE, "Invalid type for $db")
+        if db != "local" or "autocommit" not in body:  # a transaction has its own error for it
+            self._check_database(db)
+        if connection.kind is PeerKind.UNKNOWN and (
+            command.name in _BEFORE_HELLO or len(message.body) <= _BEFORE_HELLO_BYTES_MAX
+        ):
+            connection.set_peer_kind()
+        for _, documents in message.sequences:
+            if documents:
+                check_batch_size(len(documents))  # before they are decoded or forwarded
+        sequences: dict[str, list[bytes]] = {}
+        if command.forwarded and not is_authorized_here:
+            # The shard validates the command's own arguments.
+            generic, args, target = parse_generic(command, body), body, next(iter(body.values()))
+        else:
+            whole = body
+            if message.sequences:
+                whole = dict(body)  # A router forwards the body without the sequences.
+                sequences = _take_sequences(command, whole, message)
+            generic, args = _validate(command, whole, message.generic)
+            target = args.get(command.name)
+            if not command.forwarded:
+                body = whole
+        return ParsedCommand(command, name, db, target, args, generic, body, sequences, overrides)
 
 
 def _validate(
@@ -173,16 +173,3 @@ def _take_sequences(command: Command, body: Document, message: Message) -> dict[
         else:
             body[name] = list(map(bson_codec.decode, paced(documents, 5)))
     return sequences
-
-
-def _begin(
-    node: CommandNode, connection: Connection, command: Command, db: str, generic: Generic
-) -> Operation:
-    if generic.lsid is not None:
-        node.sessions.touch(generic.lsid)
-    # Nothing may raise from here on, or the operation would never end.
-    op = node.operations.begin(connection, command.name, db)
-    op.lsid, op.forwarded, op.moment = generic.lsid, command.forwarded, generic.moment
-    if generic.max_time_ms:
-        op.limit(generic.max_time_ms)
-    return op

@@ -26,7 +26,7 @@ from psdb_base.identifiers.session_id import SessionId
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_server.arguments.generic_values import Generic
 from psdb_server.dispatch import replies
-from psdb_server.dispatch.command_node import CommandNode
+from psdb_server.dispatch.dispatcher import CommandNode
 from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.replies import OK_ELEMENT, close_body
 from psdb_wire.connection import SENT, Connection, Result, Send
@@ -330,7 +330,7 @@ class FastPathNode(CommandNode):
         return False
 
     def _fast_ping(self, template: RequestTemplate, _connection: Connection) -> bytes | None:
-        if self.slow_ms <= 0 or self.logs_all or self.watches_requests:
+        if self.slow_log.slow_ms <= 0 or self.slow_log.logs_all or self.watches_requests:
             return None
         if not (template.lsid is None or template.lsid in self.sessions.last_use):
             return None

@@ -8,23 +8,22 @@ that the server would add.
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Awaitable, Callable
+from typing import Any, Final, TypeAlias
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_server.dispatch import replies
 from psdb_server.dispatch.aliases import ALIASES
-from psdb_server.dispatch.command_node import CommandNode
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES, RETRYABLE_WRITE_ERROR, labeled
-from psdb_server.failpoints.registry import ENDS, concerns
+from psdb_server.failpoints.registry import ENDS, FailPoints, concerns
 from psdb_server.sessions.transactions import ENDING
-from psdb_wire.frames import BODY_AT, append_fields
+from psdb_wire.connection import Connection, Stream
+from psdb_wire.frames import BODY_AT, Message, append_fields
 
-if TYPE_CHECKING:
-    from psdb_wire.connection import Connection, Stream
-    from psdb_wire.frames import Message
-
+Answer: TypeAlias = Callable[[Connection, Message, Document], Awaitable[bytes | Stream | None]]
+"""Runs a decoded command and returns its reply."""
 _NEVER_FAIL: Final = frozenset({"configureFailPoint"})
 
 
@@ -32,59 +31,122 @@ class ConnectionEnded(Exception):  # noqa: N818 -- control flow, not an error
     """The fail point closed the connection, so no reply is sent."""
 
 
-async def answer(
-    node: CommandNode, connection: Connection, message: Message, body: Document
-) -> bytes | Stream | None:
-    """Run a command while any fail point is enabled."""
-    try:
-        await before(node, connection, body)
-        node.fail_points.on_time_limit(body)
-    except ConnectionEnded:
-        return None
-    except MongoError as error:
-        return node.error_message(error, message, injected=True)
-    reply = await node.answer(connection, message, body)
-    if connection.state.pop(ENDS, False):
-        connection.close()
-        return None
-    if type(reply) is not bytes:
-        return reply
-    return _with_write_concern_error(node, connection, body, reply)
+class FailCommand:
+    """Applies the fail point around `answer`.
 
-
-async def answer_if_active(
-    node: CommandNode, connection: Connection, message: Message, body: Document
-) -> bytes | Stream | None:
-    """Run a command, evaluating fail points only if one is enabled."""
-    if node.fail_points.active:
-        return await answer(node, connection, message, body)
-    return await node.answer(connection, message, body)
-
-
-async def before(node: CommandNode, connection: Connection, body: Document) -> None:
-    """Apply the effects that precede a command.
-
-    Raises:
-        MongoError: The configured `errorCode`, with its labels.
-        ConnectionEnded: `closeConnection` is set.
+    Args:
+        role: The node's role, `mongod` or `mongos`.
+        error_message: Encodes an error as the reply to a message.
     """
-    data = _fire(node, connection, body, ("blockConnection", "closeConnection", "errorCode"))
-    if data is None:
-        return
-    if data.get("blockConnection"):
-        await asyncio.sleep(_block_seconds(data))
-    if data.get("closeConnection"):
-        connection.close()
-        raise ConnectionEnded
-    if "errorCode" not in data:
-        return
-    error: Exception = MongoError(
-        int(data["errorCode"]),
-        "Failing command via 'failCommand' failpoint",
-        labels=tuple(data.get("errorLabels", ())),
-        extra=data.get("errorExtraInfo"),
-    )
-    raise error if "errorLabels" in data else labeled(error, body)
+
+    def __init__(
+        self,
+        fail_points: FailPoints,
+        role: str,
+        answer: Answer,
+        error_message: Callable[..., bytes | None],
+    ) -> None:
+        self._fail_points = fail_points
+        self._role = role
+        self._answer = answer
+        self._error_message = error_message
+
+    async def answer(
+        self, connection: Connection, message: Message, body: Document
+    ) -> bytes | Stream | None:
+        """Run a command while any fail point is enabled."""
+        try:
+            await self.before(connection, body)
+            self._fail_points.on_time_limit(body)
+        except ConnectionEnded:
+            return None
+        except MongoError as error:
+            return self._error_message(error, message, injected=True)
+        reply = await self._answer(connection, message, body)
+        if connection.state.pop(ENDS, False):
+            connection.close()
+            return None
+        if type(reply) is not bytes:
+            return reply
+        return self._with_write_concern_error(connection, body, reply)
+
+    async def answer_if_active(
+        self, connection: Connection, message: Message, body: Document
+    ) -> bytes | Stream | None:
+        """Run a command, evaluating fail points only if one is enabled."""
+        if self._fail_points.active:
+            return await self.answer(connection, message, body)
+        return await self._answer(connection, message, body)
+
+    async def before(self, connection: Connection, body: Document) -> None:
+        """Apply the effects that precede a command.
+
+        Raises:
+            MongoError: The configured `errorCode`, with its labels.
+            ConnectionEnded: `closeConnection` is set.
+        """
+        data = self._fire(connection, body, ("blockConnection", "closeConnection", "errorCode"))
+        if data is None:
+            return
+        if data.get("blockConnection"):
+            await asyncio.sleep(_block_seconds(data))
+        if data.get("closeConnection"):
+            connection.close()
+            raise ConnectionEnded
+        if "errorCode" not in data:
+            return
+        error: Exception = MongoError(
+            int(data["errorCode"]),
+            "Failing command via 'failCommand' failpoint",
+            labels=tuple(data.get("errorLabels", ())),
+            extra=data.get("errorExtraInfo"),
+        )
+        raise error if "errorLabels" in data else labeled(error, body)
+
+    def _with_write_concern_error(
+        self, connection: Connection, body: Document, reply: bytes
+    ) -> bytes:
+        """Add the fail point's `writeConcernError` to the reply of a command that succeeded."""
+        if bson_codec.decode(reply[BODY_AT:]).get("ok") != 1.0:
+            return reply
+        data = self._fire(connection, body, ("writeConcernError",))
+        if data is None:
+            return reply
+        failure = data["writeConcernError"]
+        added: Document = {"writeConcernError": failure}
+        if "errorLabels" in data:
+            labels = list(data["errorLabels"])
+        elif (
+            failure.get("code") in RETRYABLE_CODES
+            and is_retried_by_drivers(body)
+            and self._role == "mongod"
+        ):
+            labels = [RETRYABLE_WRITE_ERROR]
+        else:
+            labels = []
+        if labels:
+            added["errorLabels"] = labels
+        return append_fields(reply, replies.document_elements(added))
+
+    def _fire(
+        self, connection: Connection, body: Document, effects: tuple[str, ...]
+    ) -> Document | None:
+        """Return the fail point's data if it applies one of `effects` to this command."""
+        name = _canonical(next(iter(body), ""))
+        target = body.get(next(iter(body), ""))
+        if name == "getMore":
+            target = body.get("collection")
+        db = body.get("$db", "admin")
+        ns = f"{db}.{target}" if type(target) is str else f"{db}.$cmd"
+
+        def matches(data: Document) -> bool:
+            return (
+                any(data.get(effect) not in (None, False) for effect in effects)
+                and _selects(data, name)
+                and concerns(data, connection, ns, body.get("client"))
+            )
+
+        return self._fail_points.fire("failCommand", matches)
 
 
 def _block_seconds(data: Document) -> float:
@@ -98,56 +160,9 @@ def _block_seconds(data: Document) -> float:
     return float(milliseconds) / 1000
 
 
-def _with_write_concern_error(
-    node: CommandNode, connection: Connection, body: Document, reply: bytes
-) -> bytes:
-    """Add the fail point's `writeConcernError` to the reply of a command that succeeded."""
-    if bson_codec.decode(reply[BODY_AT:]).get("ok") != 1.0:
-        return reply
-    data = _fire(node, connection, body, ("writeConcernError",))
-    if data is None:
-        return reply
-    failure = data["writeConcernError"]
-    added: Document = {"writeConcernError": failure}
-    if "errorLabels" in data:
-        labels = list(data["errorLabels"])
-    elif (
-        failure.get("code") in RETRYABLE_CODES
-        and is_retried_by_drivers(body)
-        and node.role == "mongod"
-    ):
-        labels = [RETRYABLE_WRITE_ERROR]
-    else:
-        labels = []
-    if labels:
-        added["errorLabels"] = labels
-    return append_fields(reply, replies.document_elements(added))
-
-
 def is_retried_by_drivers(body: Document) -> bool:
     """Return whether drivers retry this command: a retryable write, a commit or an abort."""
     return "txnNumber" in body and ("autocommit" not in body or next(iter(body)) in ENDING)
-
-
-def _fire(
-    node: CommandNode, connection: Connection, body: Document, effects: tuple[str, ...]
-) -> Document | None:
-    """Return the fail point's data if it applies one of `effects` to this command."""
-    name = _canonical(next(iter(body), ""))
-    target = body.get(next(iter(body), ""))
-    if name == "getMore":
-        target = body.get("collection")
-    db = body.get("$db", "admin")
-    ns = f"{db}.{target}" if type(target) is str else f"{db}.$cmd"
-
-    def matches(data: Document) -> bool:
-        return (
-            any(data.get(effect) not in (None, False) for effect in effects)
-            and _selects(data, name)
-            and concerns(data, connection, ns, body.get("client"))
-        )
-
-    return node.fail_points.fire("failCommand", matches)
 
 
 def _selects(data: Document, name: str) -> bool:

@@ -32,6 +32,7 @@ class LogWriter:
     """Appends this member's own entries. A write's effects are already applied in memory.
 
     Attributes:
+        clock: The hybrid logical clock that timestamps entries.
         term: The term of new entries.
         entry_format: The format of new entries. It increases once all members of the replica set
             support a newer one, and never decreases.
@@ -67,7 +68,7 @@ class LogWriter:
         self.before_append: Callable[[], None] | None = None
         self._log = world.log.bind(component="STORAGE")
         self._wall: Clock = world.clock
-        self._clock = clock
+        self.clock = clock
         self._journal = journal
         self._state = state
         self._schedule = schedule
@@ -146,7 +147,7 @@ class LogWriter:
         acknowledge(at)
         # The bookkeeping of `append_write` and of a commit, without the undo information.
         journal.written_through(self.term, line)
-        self._clock.advance(at)
+        self.clock.advance(at)
         state.last_at, state.last_wall, state.applier.applied = at, wall_ms, journal.end
         if session is not None:
             state.sessions.note(session.lsid, session.txn_number, session.runs, wall_ms)
@@ -184,7 +185,7 @@ class LogWriter:
         kind, at = "abort", None
         if session.commit_time is not None:
             kind, at = "commit", timestamp_to_int(session.commit_time)
-            self._clock.restore(session.commit_time)  # the entry's own time must be later
+            self.clock.restore(session.commit_time)  # the entry's own time must be later
         entry = self._append(kind, writes.encoded(), session, self._wall.now_ms(), by=by)
         self._state.prepared.decide(entry, session.lsid, session.txn_number, at, writes)
         return entry.index
@@ -195,7 +196,7 @@ class LogWriter:
         Another member, or this one before a restart, may have used timestamps later than that
         entry's.
         """
-        self._clock.restore(Timestamp(self._state.last_time.time + 1, 0))
+        self.clock.restore(Timestamp(self._state.last_time.time + 1, 0))
 
     def append_noop(self) -> int:
         """Append a no-op entry, to start a term or to advance the cluster time."""
@@ -236,9 +237,9 @@ class LogWriter:
         journal, state = self._journal, self._state
         before = journal.end
         index = before.index + 1
-        at = at or self._clock.next()
+        at = at or self.clock.next()
         # Reserve one timestamp per effect, since each appears in the oplog with its own.
-        self._clock.advance(at + len(effects) - 1 if len(effects) > 1 else at)
+        self.clock.advance(at + len(effects) - 1 if len(effects) > 1 else at)
         # Raft assigns the position of a set's first configuration, which therefore cannot wait.
         is_deferred = journal.unsealed or (
             sum(map(len, effects)) > LONG_LINE_BYTES and kind != "config"

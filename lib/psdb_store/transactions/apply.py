@@ -12,15 +12,15 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import encode
 from psdb_base.encoding.extjson import document_line
 from psdb_base.scheduling.pausing import BYTES_PER_STEP, pace, pausable
+from psdb_store.log.log_writer import LogWriter
 from psdb_store.records.change_set import Version
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
-from psdb_store.transactions.host import TransactionHost
 from psdb_store.transactions.prepared import Writes
+from psdb_store.write_unit import WriteUnit
 
 if TYPE_CHECKING:
     from psdb_store.write_plan import WritePlan
-    from psdb_store.write_unit import WriteUnit
 
 
 class Step(NamedTuple):
@@ -78,13 +78,13 @@ def plan_steps(plan: WritePlan, steps: Iterable[Step], check: Callable[[], None]
     plan.changes.finish()
 
 
-def effects_of(engine: TransactionHost, by: str, steps: Iterable[Step]) -> list[bytes]:
+def effects_of(writer: LogWriter, by: str, steps: Iterable[Step]) -> list[bytes]:
     """Return the log effects of staged writes, leaving the state unchanged.
 
     The writes are applied and undone within one event loop iteration, so each effect is exactly
     what an ordinary write would have logged.
     """
-    with engine.unit(by) as unit:
+    with WriteUnit(writer, by) as unit:
         apply_steps(unit, steps, {})
         return list(unit.effects)
 

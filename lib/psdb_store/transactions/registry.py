@@ -11,10 +11,13 @@ from bson.timestamp import Timestamp
 
 from psdb_base.errors import Code, MongoError
 from psdb_store.log.entry import SessionPart
+from psdb_store.log.log_writer import LogWriter
 from psdb_store.records.collection import Collection
-from psdb_store.transactions.host import TransactionHost
+from psdb_store.state_machine import StateMachine
+from psdb_store.transactions.created_collections import CollectionCreator
 from psdb_store.transactions.prepared import COMMITTED, PreparedTransaction, Writes
 from psdb_store.transactions.transaction import Transaction
+from psdb_world.hybrid_clock import timestamp_to_int
 
 
 class OpenTransactions:
@@ -25,8 +28,8 @@ class OpenTransactions:
             changed nothing yet.
     """
 
-    def __init__(self, engine: TransactionHost) -> None:
-        self._engine = engine
+    def __init__(self, writer: LogWriter, state: StateMachine, creator: CollectionCreator) -> None:
+        self._writer, self._state, self._creator = writer, state, creator
         self._open: dict[Transaction, None] = {}
         self._blocked: dict[str, int] = {}
         self.waiting: dict[asyncio.Task[Any] | None, None] = {}
@@ -41,7 +44,12 @@ class OpenTransactions:
         step-down, which also aborts the transaction, and its commit waits for everything it has
         read.
         """
-        transaction = Transaction(self._engine, time, self.check_use, self.forget)
+        state = self._state
+        view = state.versions.open_view(state.last_at if time is None else timestamp_to_int(time))
+        transaction = Transaction(
+            self._writer, state, self._creator, view, self.check_use, self.forget
+        )
+        transaction.reads_at_time = time is not None
         self._open[transaction] = None
         return transaction
 
@@ -56,14 +64,14 @@ class OpenTransactions:
         """
         if prepared.decided == 0:
             session = SessionPart(prepared.lsid, prepared.number, COMMITTED, time)
-            self._engine.writer.append_decision(session, prepared.writes, by)
+            self._writer.append_decision(session, prepared.writes, by)
         return prepared.index
 
     def abort_prepared(self, prepared: PreparedTransaction, by: str) -> int:
         """Abort a prepared transaction unless it is decided; return the decision's log index."""
         if prepared.decided == 0:
             session = SessionPart(prepared.lsid, prepared.number, [])
-            self._engine.writer.append_decision(session, Writes([]), by)
+            self._writer.append_decision(session, Writes([]), by)
         return prepared.index
 
     def abort_users_of(self, name: str) -> None:
@@ -79,7 +87,7 @@ class OpenTransactions:
         for transaction in self._open:
             if _uses(transaction, names):
                 return transaction
-        prepared = self._engine.state.prepared
+        prepared = self._state.prepared
         return next(filter(None, map(prepared.undecided, names)), None)
 
     async def wait_until_unused(self, names: Sequence[str]) -> None:

@@ -13,8 +13,6 @@ from collections.abc import Callable, Mapping
 from contextlib import nullcontext
 from typing import Final, Self
 
-from bson.timestamp import Timestamp
-
 from psdb_base.documents.diff import WrittenPathsGetter
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import decode, is_plain
@@ -23,17 +21,20 @@ from psdb_base.identifiers.session_id import SessionId
 from psdb_base.scheduling.pausing import LARGE_BYTES, hosted, pausable
 from psdb_store.latch import Latch
 from psdb_store.log.entry import SessionPart
+from psdb_store.log.log_writer import LogWriter
 from psdb_store.log.segments import WITH_PREPARED
 from psdb_store.records.change_set import NotPlannableError
 from psdb_store.records.collection import Collection
+from psdb_store.records.read_view import ReadView
 from psdb_store.records.record import NOT_PLAIN, Record
-from psdb_store.transactions import created_collections
+from psdb_store.state_machine import StateMachine
 from psdb_store.transactions.apply import Step, apply_steps, effects_of, plan_steps, writes_of
-from psdb_store.transactions.host import TransactionHost
+from psdb_store.transactions.created_collections import CollectionCreator, namespace_conflict
 from psdb_store.transactions.prepared import COMMITTED, OUTCOME, PreparedTransaction, Writes
 from psdb_store.transactions.staged import FIRST_TEMPORARY_RID, StagedCollection
 from psdb_store.transactions.staging_plan import StagingPlan
 from psdb_store.write_plan import PLAN_ATTEMPTS_MAX, WritePlan
+from psdb_store.write_unit import WriteUnit
 from psdb_world.collector import release_later
 from psdb_world.hybrid_clock import timestamp_to_int
 
@@ -63,15 +64,17 @@ class Transaction:
 
     def __init__(
         self,
-        engine: TransactionHost,
-        time: Timestamp | None,
+        writer: LogWriter,
+        state: StateMachine,
+        creator: CollectionCreator,
+        view: ReadView,
         check_use: Callable[[Collection], None],
         on_end: Callable[[Transaction], None],
     ) -> None:
-        self._engine = engine
+        self._writer, self._shared_state, self._creator = writer, state, creator
         self._check_use, self._on_end = check_use, on_end
-        self.view = engine.view(time)
-        self.reads_at_time = time is not None
+        self.view = view
+        self.reads_at_time = False
         self.ended = Latch()
         self.is_open = True
         self.is_committed = False
@@ -113,13 +116,13 @@ class Transaction:
     def make(self, db: str, name: str, options: Document) -> Collection:
         """Create a collection that becomes visible to others at the commit."""
         self.check()
-        c = self.made[f"{db}.{name}"] = created_collections.make(self._engine, db, name, options)
+        c = self.made[f"{db}.{name}"] = self._creator.make(db, name, options)
         self._states[c] = StagedCollection(c, self)
         return c
 
     def add_index(self, c: Collection, spec: Document) -> None:
         """Add an index to a collection that this transaction created and that is still empty."""
-        created_collections.add_index(self._engine, c, spec)
+        self._creator.add_index(c, spec)
 
     # -- the `WriteUnit` interface ---------------------------------------------------------------
 
@@ -195,7 +198,7 @@ class Transaction:
 
     def _next_timestamp(self) -> int:
         """Return a timestamp that orders staged writes within and across shards."""
-        return timestamp_to_int(self._engine.clock.tick())
+        return timestamp_to_int(self._writer.clock.tick())
 
     @pausable
     def version(self, rid: int, raw: bytes, doc: Document) -> Record:
@@ -239,17 +242,16 @@ class Transaction:
         If a member of the replica set does not support such entries, each collection is first
         created by an entry of its own.
         """
-        engine = self._engine
-        if engine.writer.entry_format < WITH_PREPARED:
+        if self._writer.entry_format < WITH_PREPARED:
             await self._add_collections_to_catalog()
             return self.commit(by, lsid, txn_number)
         await self._plan_writes()
-        async with engine.catalog_lock:
+        async with self._creator.catalog_lock:
             self.check()
             try:
                 self._check_names()
-                session = SessionPart(lsid, txn_number, COMMITTED, engine.clock.tick())
-                index = engine.writer.append_decision(session, self._writes(by), by)
+                session = SessionPart(lsid, txn_number, COMMITTED, self._writer.clock.tick())
+                index = self._writer.append_decision(session, self._writes(by), by)
                 self.is_committed = True
                 return index
             finally:
@@ -258,11 +260,9 @@ class Transaction:
     async def _add_collections_to_catalog(self) -> None:
         """Add the created collections to the catalog. Only the commit may follow."""
         try:
-            in_catalog = await created_collections.add_to_catalog(
-                self._engine, list(self.made.values())
-            )
+            in_catalog = await self._creator.add_to_catalog(list(self.made.values()))
             if not self.is_open:
-                await created_collections.rollback(self._engine, list(in_catalog.values()))
+                await self._creator.rollback(list(in_catalog.values()))
             self.check()
         except BaseException:
             self.end()
@@ -281,7 +281,7 @@ class Transaction:
     async def plan_commit(self) -> WritePlan | None:
         """Do most of the work of `commit` in slices. Return None if the writes prevent that."""
         for _ in range(PLAN_ATTEMPTS_MAX):
-            plan = WritePlan(self._engine.writer)
+            plan = WritePlan(self._writer)
             try:
                 plan_steps(plan, self.steps, self.check)
             except NotPlannableError:
@@ -300,10 +300,10 @@ class Transaction:
         """
         self.check()
         try:
-            index = self._engine.log_end
+            index = self._writer.end
             if self.steps:
                 self._release()
-                with self._engine.unit(by) as unit:
+                with WriteUnit(self._writer, by) as unit:
                     if plan is None or not unit.apply(plan, holds_intents=True):
                         apply_steps(unit, self.steps, self._in_catalog)
                     unit.statement(OUTCOME, {"committed": True})
@@ -318,7 +318,7 @@ class Transaction:
     async def prepare(self, by: str, lsid: SessionId, txn_number: int) -> PreparedTransaction:
         """Prepare the transaction, taking the catalog lock first if it created collections."""
         await self._plan_writes()
-        async with self._engine.catalog_lock if self.made else nullcontext():
+        async with self._creator.catalog_lock if self.made else nullcontext():
             return self.prepare_now(by, lsid, txn_number)
 
     def prepare_now(self, by: str, lsid: SessionId, txn_number: int) -> PreparedTransaction:
@@ -330,9 +330,8 @@ class Transaction:
             MongoError: OperationNotSupportedInTransaction (263) if a member of the replica set does
                 not support such entries.
         """
-        engine = self._engine
         self.check()
-        if engine.writer.entry_format < WITH_PREPARED:
+        if self._writer.entry_format < WITH_PREPARED:
             self.end()
             raise MongoError(
                 Code.OPERATION_NOT_SUPPORTED_IN_TRANSACTION,
@@ -343,17 +342,18 @@ class Transaction:
             self._check_names()
             writes = self._writes(by)
             session = SessionPart(lsid, txn_number, [])
-            self.prepared = engine.writer.append_prepare(session, writes, by)
+            self.prepared = self._writer.append_prepare(session, writes, by)
             return self.prepared
         finally:
             self.end()
 
     def _check_names(self) -> None:
         """Raise WriteConflict (112) if a created namespace was also created concurrently."""
+        state = self._shared_state
         for c in self.made.values():
-            known = self._engine.collection(c.db, c.name) is not None
-            if known or self._engine.state.prepared.undecided(c.ns) is not None:
-                raise created_collections.namespace_conflict(c)
+            known = c.name in state.catalog.by_name.get(c.db, ())
+            if known or state.prepared.undecided(c.ns) is not None:
+                raise namespace_conflict(c)
 
     async def _plan_writes(self) -> None:
         """Do most of the work of `_writes` in slices, if the transaction is large."""
@@ -377,7 +377,7 @@ class Transaction:
             is_complete = len(plan.effects) == len(self.steps)
             if is_complete and plan.is_current and all(c.busy is None for c in plan.collections):
                 return writes
-        return writes_of(self.made.values(), self.steps, effects_of(self._engine, by, self.steps))
+        return writes_of(self.made.values(), self.steps, effects_of(self._writer, by, self.steps))
 
     def _release(self) -> None:
         for state in self._states.values():

@@ -21,7 +21,6 @@ from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError, without_traceback
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_server.diagnostics.counters import Counters
-from psdb_server.diagnostics.slow_log import is_slow
 from psdb_server.dispatch.error_labels import labeled
 from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.replies import close_body, document_elements, success
@@ -146,7 +145,10 @@ class FastPathCommand:
 
     @property
     def may_log_plan(self) -> bool:
-        return is_slow(self.context.node, _LOOKUP_MICROS_MAX) or self._nodes[-1].logs_all
+        return (
+            self.context.node.slow_log.is_slow(_LOOKUP_MICROS_MAX)
+            or self._nodes[-1].slow_log.logs_all
+        )
 
     def used(self, lookup: BoundLookup | None) -> None:
         """Note how the request found its documents: by a lookup, or else by `_id`."""
@@ -299,11 +301,11 @@ class FastPathCommand:
         counters, (keys, docs) = node.operations.counters, self._examined
         self.count_result(counters)
         account(counters, collection, name, micros, keys, docs, self.returns)
-        if is_slow(node, micros):
+        if node.slow_log.is_slow(micros):
             op = Operation(0, node.world.clock, connection, name, template.db)
             op.ns, op.by_id, op.returned = template.ns, self.looks_up, self.returns
             op.add_examined(keys, docs)
-            node.log_if_slow(op, micros, reply[BODY_AT:], None)
+            node.slow_log.log_if_slow(op, micros, reply[BODY_AT:], None)
 
     async def _when_committed(
         self,

@@ -89,12 +89,16 @@ async def profile(request: Request[Router]) -> Reply:
         raise MongoError(
             Code.NOT_IMPLEMENTED, "profile with a filter is not supported by PSDB's router yet"
         )
-    reply: Document = {"was": 0, "slowms": router.slow_ms, "sampleRate": router.sample_rate}
+    reply: Document = {
+        "was": 0,
+        "slowms": router.slow_log.slow_ms,
+        "sampleRate": router.slow_log.sample_rate,
+    }
     rate = sample_rate(args.get("sampleRate"))
     if "slowms" in args:
-        router.slow_ms = args["slowms"]
+        router.slow_log.slow_ms = args["slowms"]
     if rate is not None:
-        router.sample_rate = rate
+        router.slow_log.sample_rate = rate
     return reply
 
 

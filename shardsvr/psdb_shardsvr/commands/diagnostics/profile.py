@@ -20,7 +20,11 @@ async def profile(request: Request[Member]) -> Reply:
     member, args = request.node, request.args
     level: int = CHECKS["int"](request.target, "profile.profile")
     was = member.profiler.level(request.db)
-    reply: Document = {"was": was.level, "slowms": member.slow_ms, "sampleRate": member.sample_rate}
+    reply: Document = {
+        "was": was.level,
+        "slowms": member.slow_log.slow_ms,
+        "sampleRate": member.slow_log.sample_rate,
+    }
     if was.filter_spec is not None:
         reply["filter"] = was.filter_spec
         reply["note"] = (
@@ -35,9 +39,9 @@ async def profile(request: Request[Member]) -> Reply:
         async with member.fsync_lock.passage(request.op):
             await member.catalog.create_if_missing(request.db, PROFILE, options)
     if "slowms" in args:
-        member.slow_ms = args["slowms"]
+        member.slow_log.slow_ms = args["slowms"]
     if rate is not None:
-        member.sample_rate = rate
+        member.slow_log.sample_rate = rate
     chosen.level = level if 0 <= level <= 2 else was.level
     member.profiler.set(request.db, chosen)
     return reply

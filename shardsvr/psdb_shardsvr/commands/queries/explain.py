@@ -47,7 +47,7 @@ async def explain(request: Request[Member]) -> Reply:
             f"Enumeration value '{verbosity}' for field 'explain.verbosity' is not a valid value.",
         )
     name = next(iter(request.target), "")
-    command = request.node.find_command(name)
+    command = request.node.parser.find_command(name)
     planner = _PLANNERS.get(command.name)
     if planner is None:
         raise MongoError(

@@ -58,7 +58,7 @@ def _shape_hash(request: Request[Member]) -> tuple[str, Document | None]:
             8584900, f"setQuerySettings is not allowed on the internal database '{db}'"
         )
     own = {name: value for name, value in target.items() if name not in GENERIC_FIELDS}
-    args = request.node.find_command(kind).field_set.parse(target, GENERIC_FIELDS)
+    args = request.node.parser.find_command(kind).field_set.parse(target, GENERIC_FIELDS)
     command: Document = {kind: own[kind], **args}
     if request.name == "setQuerySettings":
         _check_query(kind, command)
