@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from psdb_base.documents.values import Document
+from psdb_base.identifiers.namespaces import LOCAL
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import RoutingTable, Target
 from psdb_router.commands import routed
@@ -19,8 +20,6 @@ from psdb_server.dispatch.command import Command, Request
 from psdb_server.dispatch.command_table import CommandTable
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from psdb_shardsvr.member import Member
-
-_LOCAL: Final = "local"
 
 
 class _Routing(RoutingTable):
@@ -32,10 +31,10 @@ class _Routing(RoutingTable):
         return Target(self.own_shard, self._shards[self.own_shard][1], None)
 
     def known(self, db: str, name: str) -> Target | ChunkMap | None:
-        return self.own_target() if db == _LOCAL else super().known(db, name)
+        return self.own_target() if db == LOCAL else super().known(db, name)
 
     async def primary_target(self, db: str, *, create: bool) -> Target:
-        if db == _LOCAL:
+        if db == LOCAL:
             return self.own_target()
         return await super().primary_target(db, create=create)
 
@@ -53,7 +52,7 @@ class LocalRouter(Router):
         self.optimizations.share_counts(shard.optimizations)
 
     def check_database(self, name: str) -> None:
-        if name != _LOCAL:
+        if name != LOCAL:
             super().check_database(name)
 
     def status_sections(self) -> Document:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from psdb.launch import data_directory
 from psdb.launch.data_directory import Classification, State
-from psdb_store.files.inventory import LOCAL
+from psdb_base.identifiers.namespaces import LOCAL
 from psdb_store.repair.salvage import Salvage
 from psdb_world.ports import World
 

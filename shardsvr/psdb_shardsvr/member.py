@@ -54,7 +54,8 @@ from psdb_shardsvr.migration import recovery
 from psdb_shardsvr.migration.context import Migrations
 from psdb_shardsvr.migration.range_deletion import RangeDeleter
 from psdb_shardsvr.pipelines import spill
-from psdb_shardsvr.replication.oplog.local_collections import HIDDEN_FIELDS, LocalCollections
+from psdb_shardsvr.replication.config import ReplSetConfig
+from psdb_shardsvr.replication.oplog.local_collections import LocalCollections
 from psdb_shardsvr.search.registry import SearchIndexes
 from psdb_shardsvr.sharding import config_servers
 from psdb_shardsvr.sharding.documents import Records
@@ -461,7 +462,7 @@ class Member(Node):
         self._reaper.expires_sessions = False
         local, config = LocalCollections(self.storage), self.engine.state.memberships[-1][1]
         local.show()
-        local.take_config({name: config[name] for name in config if name not in HIDDEN_FIELDS})
+        local.take_config(ReplSetConfig.parse(config).document())
         await self.local_database.start()
         await super().start()
 

@@ -274,6 +274,11 @@ def test_long_work_yields_only_through_the_pausing_module() -> None:
     allowed = {
         "sleep(0)": {"lib/psdb_base/scheduling/pausing.py"},
         ".call_soon(": SCHEDULES_CALLBACKS,
+        "off_loop(": {
+            "lib/psdb_base/scheduling/pausing.py",
+            "lib/psdb_query/regex/engine.py",
+            "lib/psdb_store/log/applier.py",
+        },
     }
     wrong = [
         f"{name} has {call}"
@@ -282,6 +287,12 @@ def test_long_work_yields_only_through_the_pausing_module() -> None:
         if call in text and name not in names
     ]
     assert not wrong, "use yield_point, pace or in_background: " + ", ".join(wrong)
+
+
+def test_no_module_has_its_own_slice_budget() -> None:
+    own_budget = re.compile(r"^(?:\w*_)?SLICE(?:_\w+)?\b", re.MULTILINE)
+    wrong = [path for path in modules().values() if own_budget.search(path.read_text("utf-8"))]
+    assert not wrong, "use PAUSE_STEPS, or its equivalents YIELD_DOCUMENTS and YIELD_BYTES"
 
 
 def test_few_imports_are_inside_functions() -> None:

@@ -20,7 +20,7 @@ pytestmark = pytest.mark.slow
 EARLY_YIELDS = {
     "psdb_base.limits.YIELD_DOCUMENTS": 1,
     "psdb_base.scheduling.pausing.PAUSE_STEPS": 100,
-    "psdb_shardsvr.planning.execution.SLICE_MAX": 4,
+    "psdb_shardsvr.planning.execution.PULL_MAX": 4,
     "psdb_shardsvr.writes.units.DOCUMENTS_MAX": 2,
 }
 

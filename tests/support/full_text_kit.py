@@ -30,7 +30,7 @@ SMALL_THRESHOLDS = {
     "psdb_query.search.segments.contents._MEASURE_STEPS": 40,
     "psdb_query.search.slices.BATCH": 7,
     "psdb_query.search.vector.scan._EXACT_ELEMENTS": 1,
-    "psdb_query.search.vector.scan._SLICE_ROWS": 20,
+    "psdb_query.search.vector.scan._BLOCK_ROWS": 20,
 }
 """With these, a few documents fill several pages, runs and segments, and every search pauses."""
 

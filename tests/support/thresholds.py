@@ -123,7 +123,7 @@ _BY_MODULE = {
         "_SAMPLE_STRIDE": SEVERAL,
     },
     "psdb_query.search.slices": {"BATCH": FEW},
-    "psdb_query.search.vector.scan": {"_EXACT_ELEMENTS": FEW, "_SLICE_ROWS": FEW},
+    "psdb_query.search.vector.scan": {"_EXACT_ELEMENTS": FEW, "_BLOCK_ROWS": FEW},
     "psdb_query.sorting": {"_TOP_K_SLACK": FEW},
     "psdb_query.stages.grouping.facet": {"_PARTS_COUNTED": FEW},
     "psdb_query.stages.grouping.group": {"_COALESCED_DOCUMENTS": FEW},
@@ -134,7 +134,6 @@ _BY_MODULE = {
     "psdb_query.stages.spilling": {"_CHUNK_BYTES": SIZES, "_OUT_RECORDS": FEW},
     "psdb_query.steps": {"LONG_ARRAY": FEW},
     "psdb_query.stages.streaming.unwind": {"_OUTPUT_FIELDS": (1, 30, 100)},
-    "psdb_query.text.words": {"_SLICE_CHARACTERS": FEW},
     "psdb_query.updates.nodes": {"_POSITION_CACHE_MAX": FEW},
     "psdb_query.updates.templates": {"_TEMPLATES_MAX": FEW},
     "psdb_router.catalog.targeting": {"_COMBINATIONS_MAX": FEW},
@@ -158,7 +157,6 @@ _BY_MODULE = {
         "_READ_BYTES": SIZES,
         "_READ_LINE_BYTES": SIZES,
     },
-    "psdb_shardsvr.change_streams.stream": {"_SLICE_BYTES": SIZES, "_SLICE_EVENTS": FEW},
     "psdb_shardsvr.commands.maintenance.validate": {"_CACHED_KEYS_MIN": FEW},
     "psdb_shardsvr.commands.writes.bulk_write": {"_STEP_OPERATIONS_MAX": FEW},
     "psdb_shardsvr.fast_path.reads": {
@@ -181,7 +179,7 @@ _BY_MODULE = {
     },
     "psdb_shardsvr.planning.access_paths.text": {"SCAN_TERMS": FEW},
     "psdb_shardsvr.planning.cardinality": {"_RANGES_MAX": FEW},
-    "psdb_shardsvr.planning.execution": {"SLICE_MAX": FEW},
+    "psdb_shardsvr.planning.execution": {"PULL_MAX": FEW},
     "psdb_shardsvr.planning.javascript": {"BATCH_SIZE_MAX": FEW},
     "psdb_shardsvr.planning.lookups": {"KEYS_MAX": FEW, "SORTED_BYTES_MAX": SIZES},
     "psdb_shardsvr.planning.multi_planner": {
@@ -212,7 +210,7 @@ _BY_MODULE = {
         "_RECORDS_MIN": FEW,
     },
     "psdb_shardsvr.reads.projector": {"_COPIED_FIELDS_MAX": FEW},
-    "psdb_shardsvr.search.backlog": {"SLICE_DOCUMENTS": FEW, "_SLICE_BYTES": SIZES},
+    "psdb_shardsvr.search.backlog": {"BATCH_DOCUMENTS": FEW},
     "psdb_shardsvr.search.pages": {"_RECENT_TICKS": FEW},
     "psdb_shardsvr.search.upkeep": {"SPILL_BYTES": SIZES},
     "psdb_shardsvr.writes.units": {
@@ -246,7 +244,6 @@ _BY_MODULE = {
     "psdb_store.log.lines": {"LONG_LINE_BYTES": (600, 2000)},
     "psdb_store.records.collection": {"_ORDER_SLACK": FEW},
     "psdb_store.records.mvcc": {"COLLECT_VERSIONS": FEW},
-    "psdb_store.records.past_entries": {"_SLICE_VERSIONS": FEW},
     "psdb_store.records.record": {"_INHERITED_BYTES_MIN": SIZES},
     "psdb_store.records.record_cache": {
         "_GAP_BYTES": SIZES,
@@ -269,7 +266,7 @@ THRESHOLDS = {
 ALWAYS_EARLY = (
     "psdb_base.limits.YIELD_DOCUMENTS",
     "psdb_server.dispatch.templates.LEARN_EVERY",
-    "psdb_shardsvr.planning.execution.SLICE_MAX",
+    "psdb_shardsvr.planning.execution.PULL_MAX",
     "psdb_shardsvr.writes.units.DOCUMENTS_MAX",
 )
 """Without these, an operation on a few documents would hardly ever yield or repeat."""

@@ -7,6 +7,8 @@ from typing import Final
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import DATABASE_NAME_BYTES_MAX, NAMESPACE_BYTES_MAX
 
+LOCAL: Final = "local"
+"""The database that belongs to one member, and the name of its directory."""
 _VALID_NAMES: Final[dict[str, None]] = {}
 """A cache of valid database names, because every command needs one checked."""
 _VALID_NAMES_MAX: Final = 1024

@@ -172,7 +172,8 @@ def off_loop(work: Callable[[], T]) -> Callable[[], T] | None:
     """Pause while a thread runs one long call that releases the interpreter lock.
 
     Return a function that gives the call's result or raises its error, or None if the callers allow
-    no pause or there is no thread.
+    no pause or there is no thread. This is not a general way to yield: it is reserved for regular
+    expressions and the hash of a large log entry, which cannot be divided.
     """
     runner, submit = getcurrent(), Pause.submit
     if submit is None or type(runner) is not _Runner or not may_pause(sys._getframe()):  # noqa: SLF001

@@ -9,7 +9,7 @@ from functools import cache, lru_cache
 from typing import Final
 
 from psdb_base import libraries
-from psdb_base.scheduling.pausing import pace, paced
+from psdb_base.scheduling.pausing import PAUSE_STEPS, pace, paced
 from psdb_query.text.languages import Language
 
 _DELIMITERS: Final = (
@@ -30,7 +30,7 @@ _ENGLISH_WORD: Final = f"(?V1)[{_LETTER}']+"
 _ASCII_DELIMITERS: Final = r" \f\v\t\r\n~`!@#$%^&*()\-=+\[\]{}|\\;:\"<>,./?"
 _ASCII_WORD: Final = f"[^{_ASCII_DELIMITERS}']+"
 _ASCII_ENGLISH_WORD: Final = f"[^{_ASCII_DELIMITERS}]+"
-_SLICE_CHARACTERS: Final = 16_384
+_CHARACTERS_PER_STEP: Final = 4
 _ASCII_LOWER: Final = {ord(letter): letter.lower() for letter in string.ascii_uppercase}
 
 
@@ -55,9 +55,9 @@ def words(text: str, language: Language) -> list[str]:
         find = _finder(_ENGLISH_WORD if language.name == "english" else _WORD)
     found: list[str] = []
     start = 0
-    while (end := text.find(" ", start + _SLICE_CHARACTERS)) >= 0:
+    while (end := text.find(" ", start + PAUSE_STEPS)) >= 0:
         found += find(text[start:end])
-        pace(_SLICE_CHARACTERS // 4)
+        pace((end - start) // _CHARACTERS_PER_STEP)
         start = end
     return found + find(text[start:]) if found else find(text[start:])
 

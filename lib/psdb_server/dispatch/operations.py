@@ -83,6 +83,8 @@ INTERRUPTION_CODES: Final = frozenset(
 
 They are raised by `Operation.check`, or abort a transaction in favor of another.
 """
+CHECK_SECONDS: Final = 0.5
+"""How often a waiting operation checks whether it was killed or its client disconnected."""
 STEPS_MAX: Final = 2_000_000
 """The limit on loop steps in expressions between two yields. It takes about two seconds."""
 

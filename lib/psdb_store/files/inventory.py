@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from psdb_base.identifiers.namespaces import LOCAL
 from psdb_store.errors import StorageDamagedError
 from psdb_store.files import data_file, relocation
 from psdb_store.files import manifest as manifests
@@ -25,7 +26,6 @@ from psdb_world.ports import Disk
 
 LOCK_NAME: Final = "psdb.lock"
 JOURNAL: Final = "journal"
-LOCAL: Final = "local"
 RESTORING: Final = "restore.incomplete"
 """A file that exists while `psdb restore` writes the directory."""
 METADATA: Final = (manifests.NAME, hard_state.NAME)

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 from sortedcontainers import SortedDict, SortedList
 
 from psdb_base.errors import MongoError
+from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.scheduling.pausing import pace, pausable, uninterrupted
 from psdb_store.indexes.index import Index
 from psdb_store.records.collection import Collection
@@ -20,7 +21,7 @@ from psdb_store.records.record import Record
 if TYPE_CHECKING:
     from psdb_store.records.mvcc import MvccStore, TailEntry
 
-_SLICE_VERSIONS: Final = 512
+_STEPS_PER_VERSION: Final = 20
 
 
 class PastEntries:
@@ -51,7 +52,7 @@ class PastEntries:
                 self._kept[id(index)] = index, c, SortedDict(), [0]
             _, _, tree, counted = self._kept[id(index)]
             start = max(0, counted[0] - versions.discarded)
-            end = min(start + _SLICE_VERSIONS, len(superseded))
+            end = min(start + YIELD_DOCUMENTS, len(superseded))
             for at in range(start, end):
                 *_, collection, new, old = superseded[at]
                 if collection is c:
@@ -60,7 +61,8 @@ class PastEntries:
             counted[0] = versions.discarded + end
             if end == len(superseded):
                 return tree
-            pace(20 * _SLICE_VERSIONS)  # the state is consistent here, and is read again afterward
+            # The state is consistent here, and is read again afterward.
+            pace(_STEPS_PER_VERSION * (end - start))
         return None
 
     def _uncommitted(self, c: Collection, index: Index) -> Any:

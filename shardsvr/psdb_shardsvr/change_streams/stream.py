@@ -10,7 +10,7 @@ from psdb_base.documents.values import MISSING, Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers import resume_tokens
-from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX
+from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX, YIELD_DOCUMENTS
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import Env
 from psdb_query.event_pipeline import EventPipeline, check_size, with_full_document
@@ -35,9 +35,6 @@ _PART_BYTES_MAX: Final = 47_000_000
 """The size limit of an event sent to a router, whose stages may shrink it: one wire message."""
 _SCANNED_MAX: Final = 4096
 """The maximum number of entries that a fetch scans without an event, to honor time limits."""
-_SLICE_EVENTS: Final = 1024
-_SLICE_BYTES: Final = 256 * 1024
-"""Events are built in slices of up to this many events and bytes of looked-up documents."""
 _BYTES_PER_DOCUMENT: Final = 1024
 """This many bytes count as one document toward the operation's next yield."""
 
@@ -266,7 +263,7 @@ class ChangeStreamSource:
     async def _build_slice(self, op: Operation) -> None:
         """Build the events of the next queued changes, so that a backlog is never built at once."""
         wanted, queued = self._wanted, self._queued
-        count = min(len(queued), _SLICE_EVENTS)
+        count = min(len(queued), YIELD_DOCUMENTS)
         if (
             queued
             and self._pipeline.passes
@@ -279,7 +276,7 @@ class ChangeStreamSource:
             return
         events: list[Document] = []
         looked_up_bytes = 0
-        while len(events) < count and looked_up_bytes < _SLICE_BYTES:
+        while len(events) < count and looked_up_bytes < _BYTES_PER_DOCUMENT * YIELD_DOCUMENTS:
             change = queued.popleft()
             record = self._look_up(change) if self._looks_up(change) else None
             looked_up_bytes += 0 if record is None else len(record.raw)

@@ -9,15 +9,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator
-from typing import Final
 
 from psdb_base.errors import Code, MongoError
-from psdb_server.dispatch.operations import Operation
+from psdb_server.dispatch.operations import CHECK_SECONDS, Operation
 from psdb_server.sessions.transactions import ENDING
 from psdb_store.latch import Latch
-
-_SLICE_SECONDS: Final = 0.5
-"""How often a waiting write checks whether it was killed or its client disconnected."""
 
 
 class FsyncLock:
@@ -58,7 +54,7 @@ class FsyncLock:
         op.waiting = True
         while self.locks:
             try:
-                async with asyncio.timeout(_SLICE_SECONDS):
+                async with asyncio.timeout(CHECK_SECONDS):
                     await self._opened
             except TimeoutError:
                 pass

@@ -17,6 +17,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.identifiers.namespaces import LOCAL
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.middleware import Run
 from psdb_server.node import Node
@@ -27,7 +28,6 @@ from psdb_store.log.hard_state import LOCAL_LOG_END
 from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import World
 
-LOCAL: Final = "local"
 _USE_FILES: Final = ("compact", "validate")
 """Commands that do not write, but work on the files of their collection's engine."""
 _LOG_BYTES: Final = 1024 * 1024

@@ -46,7 +46,7 @@ from psdb_store.records.sessions import Run
 
 _BATCH_BYTES: Final = 4 * 1024 * 1024
 _BATCH_DOCUMENTS: Final = 4096
-_LOG_SLICE: Final = 1000
+_MESSAGE_ENTRIES_MAX: Final = 1000
 _CATCH_UP_ENTRIES: Final = 200
 _CATCH_UP_ROUNDS: Final = 50
 _RETRY_SECONDS: Final = 0.5
@@ -321,7 +321,9 @@ class MigrationSource(SectionHolder):
         engine = self.context.storage.engine
         await engine.committed(end)
         while self._at < end:
-            entries = await engine.log_reader.read(self._at, min(_LOG_SLICE, end - self._at))
+            entries = await engine.log_reader.read(
+                self._at, min(_MESSAGE_ENTRIES_MAX, end - self._at)
+            )
             if not entries:
                 break
             self._at = entries[-1].index

@@ -17,7 +17,7 @@ from psdb_store.records.record import Record
 if TYPE_CHECKING:
     from psdb_query.columnar.column import Column
 
-SLICE_MAX: Final = 1024
+PULL_MAX: Final = 1024
 """The maximum number of keys or documents that one pull examines."""
 
 
@@ -68,16 +68,16 @@ class Execution:
         if self._guard is not None:
             self._guard.verify()
         batch = self._from_buffer(count) if self._buffer else []
-        budget = max(count, SLICE_MAX)
+        budget = max(count, PULL_MAX)
         while len(batch) < count and budget > 0 and not self.done and not self._buffer:
             if self.root.done:
                 self.done = True
                 break
             missing = count - len(batch)
-            want = min(max(self._slice, min(missing, SLICE_MAX)), SLICE_MAX)
+            want = min(max(self._slice, min(missing, PULL_MAX)), PULL_MAX)
             rows = self.root.pull(want)
             budget -= want
-            self._slice = min(self._slice * 2, SLICE_MAX)
+            self._slice = min(self._slice * 2, PULL_MAX)
             batch += rows[:missing]
             self._buffer = rows[missing:]
         if not self._buffer and self.root.done:
@@ -111,7 +111,7 @@ class Execution:
         if self.root.done or self.failed is not None:
             return
         try:
-            self._buffer += self.root.pull(min(work, SLICE_MAX))
+            self._buffer += self.root.pull(min(work, PULL_MAX))
         except SortOverflowError as error:
             self.failed = error
 

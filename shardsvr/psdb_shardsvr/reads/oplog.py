@@ -6,7 +6,6 @@ starting at its filter's bound on `ts`. Any other query runs as a pipeline over 
 
 from __future__ import annotations
 
-import asyncio
 from collections import deque
 from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING, Any, Final
@@ -16,21 +15,19 @@ from bson.timestamp import Timestamp
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
-from psdb_base.errors import MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_query.context import Env
 from psdb_query.filters import Filter
 from psdb_query.projection import Projection
 from psdb_query.stages.ports import Batch
 from psdb_server.dispatch.operations import Operation
+from psdb_shardsvr.reads.await_data import wait_for_next_commit
 from psdb_shardsvr.replication.oplog.entries import documents_of
 from psdb_world.hybrid_clock import timestamp_to_int
 
 if TYPE_CHECKING:
     from psdb_store.engine import Engine
 
-_SLICE_SECONDS: Final = 0.5
-"""How often a waiting `getMore` checks whether it was killed or its client disconnected."""
 _LAST: Final = (1 << 64) - 1
 _ORDERS: Final = ({"$natural": 1}, {"ts": 1}, {"$natural": -1}, {"ts": -1})
 
@@ -172,15 +169,7 @@ class OplogSource:
             left = deadline - clock.monotonic()
             if left <= 0:
                 return False
-            try:
-                async with asyncio.timeout(min(left, _SLICE_SECONDS)):
-                    await engine.committed(engine.commit_index + 1)
-            except TimeoutError:
-                pass
-            except MongoError:  # a step-down does not affect readers
-                if engine.writer.failure is not None:
-                    raise
-            op.check()
+            await wait_for_next_commit(engine, op, left)
         return not self.exhausted
 
     async def close(self) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from typing import Any, Final
 
 from bson.int64 import Int64
@@ -16,13 +15,12 @@ from psdb_query.filters import Filter
 from psdb_query.projection import Projection
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.core.storage import Storage
+from psdb_shardsvr.reads.await_data import wait_for_next_commit
 from psdb_store.records.collection import Collection, Record
 from psdb_store.records.states import State
 from psdb_world.ports import Clock
 
 AWAIT_MS_DEFAULT: Final = 1000
-_SLICE_SECONDS: Final = 0.5
-"""How often a waiting `getMore` checks whether it was killed or its client disconnected."""
 _NATURAL: Final = {"$natural": 1}
 
 
@@ -149,15 +147,7 @@ class TailSource:
             left = deadline - clock.monotonic()
             if self.state.next_rid != seen or left <= 0:
                 return self.state.next_rid != seen
-            try:
-                async with asyncio.timeout(min(left, _SLICE_SECONDS)):
-                    await engine.committed(engine.commit_index + 1)
-            except TimeoutError:
-                pass
-            except MongoError:  # a step-down does not affect readers
-                if engine.writer.failure is not None:
-                    raise
-            op.check()
+            await wait_for_next_commit(engine, op, left)
             self._check_position()
         return False
 

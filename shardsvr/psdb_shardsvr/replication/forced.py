@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_shardsvr.replication import incarnations, membership
+from psdb_shardsvr.replication import incarnations, log_format, membership
 from psdb_shardsvr.replication.config import NO_LINEAGE, Fork, MemberConfig, ReplSetConfig
 from psdb_shardsvr.replication.peer_view import PeerView
 from psdb_world.futures import shield
@@ -97,11 +97,7 @@ def _check_members(replica_set: ReplicaSet, new: ReplSetConfig, views: dict[str,
         raise membership.same_server(own[1])
     for host, view in views.items():
         membership.check_same_set(replica_set, host, view)
-        if not view.knows_incarnations:
-            raise MongoError(
-                Code.INCOMPATIBLE_SERVER_VERSION,
-                f"{host} is of a version without forced reconfiguration: upgrade it first",
-            )
+        log_format.check_reads_forced_configuration(host, view)
     _survivors(replica_set, new, views)
 
 

@@ -50,17 +50,24 @@ def upgrade(replica_set: ReplicaSetState) -> None:
 
 def check(replica_set: ReplicaSetState, host: str, view: PeerView) -> None:
     """Raise IncompatibleServerVersion (188) if a new member cannot read the log."""
-    if replica_set.incarnation and not view.knows_incarnations:
-        raise MongoError(
-            Code.INCOMPATIBLE_SERVER_VERSION,
-            f"{host} is of an older version, which cannot read a configuration that was forced",
-        )
+    if replica_set.incarnation:
+        check_reads_forced_configuration(host, view)
     needed = _needed(replica_set)
     if view.entry_format < needed:
         raise MongoError(
             Code.INCOMPATIBLE_SERVER_VERSION,
             f"{host} is of an older version: it reads entries up to format {view.entry_format}, "
             f"the log of this replica set has format {needed}",
+        )
+
+
+def check_reads_forced_configuration(host: str, view: PeerView) -> None:
+    """Raise IncompatibleServerVersion (188) if a member predates forced reconfiguration."""
+    if not view.knows_incarnations:
+        raise MongoError(
+            Code.INCOMPATIBLE_SERVER_VERSION,
+            f"{host} is of an older version, which cannot read a forced configuration: "
+            "upgrade it first",
         )
 
 

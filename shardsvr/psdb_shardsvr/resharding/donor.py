@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final
 from bson.binary import Binary
 
 from psdb_base.documents.values import Document
+from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.sharding.shard_keys import KeyPattern, Ranges
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
@@ -26,7 +27,6 @@ if TYPE_CHECKING:
 
 BATCH_DOCUMENTS: Final = 1000
 _BATCH_BYTES: Final = 4 * 2**20
-_LOG_SLICE: Final = 500
 _PIN_SECONDS: Final = 60.0
 """How long the log is retained for the next request."""
 
@@ -102,7 +102,7 @@ async def _add_changes(
 ) -> None:
     """Add the current versions of the records that changed after they were copied."""
     uuid = bytes(collection.uuid)
-    for entry in await engine.log_reader.read(position["entry"], _LOG_SLICE):
+    for entry in await engine.log_reader.read(position["entry"], YIELD_DOCUMENTS):
         effects = [] if entry.kind == "prepare" else entry.effects  # repeated in the commit
         for effect in effects[position["effect"] :]:
             rid = effect.rid

@@ -6,11 +6,11 @@ from collections import OrderedDict, deque
 from collections.abc import Callable, Iterable
 from typing import Final
 
+from psdb_base.limits import YIELD_BYTES
 from psdb_store.records.record import Record
 from psdb_world.ports import Clock
 
-SLICE_DOCUMENTS: Final = 1024
-_SLICE_BYTES: Final = 1024 * 1024
+BATCH_DOCUMENTS: Final = 1024
 
 
 def first_slice(changes: Iterable[tuple[int, Record | None]]) -> dict[int, Record | None]:
@@ -19,7 +19,7 @@ def first_slice(changes: Iterable[tuple[int, Record | None]]) -> dict[int, Recor
     for rid, record in changes:
         taken[rid] = record
         size += 0 if record is None else len(record.raw)
-        if size > _SLICE_BYTES or len(taken) == SLICE_DOCUMENTS:
+        if size > YIELD_BYTES or len(taken) == BATCH_DOCUMENTS:
             break
     return taken
 

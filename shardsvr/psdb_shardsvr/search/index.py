@@ -285,7 +285,7 @@ class SearchIndex:
         while records := [one for one in collection.scan(after, limit) if one.rid < end_rid]:
             changes = first_slice((record.rid, record) for record in records)
             after, done = max(changes), done + len(changes)
-            limit = min(2 * len(changes), backlog.SLICE_DOCUMENTS)
+            limit = min(2 * len(changes), backlog.BATCH_DOCUMENTS)
             await self._apply(opened, changes)
             await opened.upkeep.step()
             message = f"Search Index Build: scanning collection: {done}/{total}"

@@ -16,7 +16,7 @@ from psdb_query.search.vector.similarity import Similarity
 Eligible: TypeAlias = Callable[[Placed, Meter], Steps[Array]]
 """Returns which documents of a column's level and segment may be returned."""
 
-_SLICE_ROWS: Final = 1 << 16
+_BLOCK_ROWS: Final = 1 << 16
 _EXACT_ELEMENTS: Final = 1 << 18
 """The size of one step of exact scoring, which is about ten times as slow as an estimate."""
 _GATHER_FRACTION: Final = 0.25
@@ -114,8 +114,8 @@ def _slices(column: VectorColumn, passes: Array) -> Iterator[tuple[Array, Array,
         if not mask.any():
             continue
         vectors, norms = column.vectors.read(page, end), column.norms.read(page, end)
-        for start in range(0, len(docs), _SLICE_ROWS):
-            part = slice(start, start + _SLICE_ROWS)
+        for start in range(0, len(docs), _BLOCK_ROWS):
+            part = slice(start, start + _BLOCK_ROWS)
             if len(rows := mask[part].nonzero()[0]):
                 yield docs[part], vectors[part], norms[part], rows
 

@@ -8,6 +8,7 @@ from typing import Any, Final
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
+from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Handler, Reply, Request
@@ -19,7 +20,7 @@ from psdb_shardsvr.migration.recipient import store_session
 from psdb_shardsvr.resharding import donor, recipient
 from psdb_store.records.collection import Collection
 
-_SLICE: Final = 1000
+_KEYS_MAX: Final = 1000
 _KEYS_BYTES_MAX: Final = 4 * 2**20
 
 
@@ -37,13 +38,13 @@ async def sample_keys(request: Request[Member]) -> Reply:
     pattern, own = KeyPattern(args["key"]), member.sharding.ownership(collection.ns)
     values: list[Document] = []
     size = 0
-    for rids in collection.rid_slices(args["after"], _SLICE):
+    for rids in collection.rid_slices(args["after"], YIELD_DOCUMENTS):
         for rid in rids:
             record = collection.get(rid) if member.world.random.random() < args["rate"] else None
             if record is not None and (own is None or own.owns(record.document())):
                 values.append(pattern.values(record.document()))
                 size += len(bson_codec.encode(values[-1]))
-                if size > _KEYS_BYTES_MAX or len(values) == _SLICE:
+                if size > _KEYS_BYTES_MAX or len(values) == _KEYS_MAX:
                     return {"values": values, "after": rid}
         await request.op.yield_point(len(rids))
     return {"values": values, "after": None}

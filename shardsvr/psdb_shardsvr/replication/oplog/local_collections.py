@@ -17,8 +17,6 @@ from psdb_store.records.collection import Collection, Record
 OPLOG: Final = "oplog.rs"
 CONFIG: Final = "system.replset"
 VIRTUAL: Final = (OPLOG, CONFIG)
-HIDDEN_FIELDS: Final = ("memberIds", "fork")
-"""The fields of the stored configuration that clients do not see."""
 
 
 class LocalCollections:
