@@ -28,6 +28,7 @@ from psdb.launch.cluster_setup import AS_CLIENT, BootstrapTimeoutError, ClusterB
 from psdb.launch.fork_server import Child, ForkServer, Main
 from psdb.launch.key_file import KeyFileError, read_keys
 from psdb.launch.layout import HOST, Layout, Process
+from psdb.launch.ports import Ports
 from psdb.launch.shape import Shape
 from psdb_base.errors import MongoError
 from psdb_wire.handshake import member_handshake
@@ -50,11 +51,15 @@ _FATAL_EXIT_CODES: Final = frozenset({EXIT_BAD_OPTIONS, EXIT_CANNOT_LISTEN, EXIT
 def supervise(options: argparse.Namespace, shape: Shape, main: Main) -> int:
     """Run the cluster until a stop signal and return the exit code. Each server runs `main`."""
     dbpath = Path(options.dbpath).absolute()
+    ports = Ports()
     try:
         data_directory.require_whole(dbpath, "processes")
         ownership.preserve(str(dbpath))
-        layout = Layout.plan(dbpath, shape, options.port, free_port)
-        options.sharedPort = _shared_port(options, layout)
+        layout = Layout.plan(dbpath, shape, options.port, ports.reserve)
+        for process in layout.processes:
+            with suppress(OSError):  # the server reports that its port is in use
+                ports.reserve(process.port)
+        options.sharedPort = _shared_port(options, layout, ports)
         layout.write(real_world().secrets)
         if options.keyFile is None and layout.key_file.exists():
             options.keyFile = str(layout.key_file)
@@ -82,15 +87,7 @@ def supervise(options: argparse.Namespace, shape: Shape, main: Main) -> int:
     return asyncio.run(_Supervisor(options, layout, fork_server).run())
 
 
-def free_port() -> int:
-    """Return a port that is currently unused."""
-    with socket.socket() as probe:
-        probe.bind((HOST, 0))
-        port: int = probe.getsockname()[1]
-        return port
-
-
-def _shared_port(options: argparse.Namespace, layout: Layout) -> int | None:
+def _shared_port(options: argparse.Namespace, layout: Layout, ports: Ports) -> int | None:
     """Return the routers' shared port, or None if they have none.
 
     The port is probed first, because SO_REUSEPORT would let two clusters share it unnoticed.
@@ -99,7 +96,7 @@ def _shared_port(options: argparse.Namespace, layout: Layout) -> int | None:
     requested: int | None = options.sharedPort
     if requested is None and (options.replset or not isinstance(options.routers, AutoRouterCount)):
         return None
-    port = requested or next(free for free in iter(free_port, 0) if free not in taken)
+    port = requested or next(free for free in iter(ports.reserve, 0) if free not in taken)
     if port not in taken:
         with suppress(OSError), socket.create_server((HOST, port)):
             return port

@@ -18,8 +18,8 @@ from psdb.launch.child_arguments import command_line
 from psdb.launch.cluster_setup import BootstrapTimeoutError, ClusterBootstrap
 from psdb.launch.fork_server import Child, Launcher
 from psdb.launch.layout import Layout, Process
+from psdb.launch.ports import Ports
 from psdb.launch.shape import MEMBERS_MAX, Shape
-from psdb.testserver.ports import Ports
 from psdb_base.collection_definitions import INTERNAL_DATABASES
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError

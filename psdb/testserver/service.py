@@ -18,10 +18,10 @@ from pathlib import Path
 from typing import Any, Final
 
 from psdb.launch.fork_server import Launcher
+from psdb.launch.ports import Ports
 from psdb.testserver import restoring, snapshots
 from psdb.testserver.deployment import Deployment, DeploymentError, Spec
 from psdb.testserver.faults import FaultInjector
-from psdb.testserver.ports import Ports
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_world.futures import shield

@@ -62,7 +62,7 @@ TESTS = {  # They run servers for users' tests, in a temporary directory.
     "psdb/testing/scans.py",
     "psdb/testserver/command.py",
     "psdb/testserver/deployment.py",
-    "psdb/testserver/ports.py",
+    "psdb/launch/ports.py",
     "psdb/testserver/run.py",
     "psdb/testserver/service.py",
 }

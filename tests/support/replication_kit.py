@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import socket
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import TracebackType
@@ -11,22 +10,26 @@ from typing import Any, Self
 from pymongo import MongoClient
 from pymongo.errors import PyMongoError
 
+from psdb.launch.ports import Ports
 from support.servers import Server
 from support.waiting import wait_until
 
 Client = MongoClient[dict[str, Any]]
 
 
+_PORTS, _RESERVED, _RESERVED_MAX = Ports(), [], 32
+
+
 def free_ports(count: int) -> list[int]:
-    """Return currently free ports, because a member's address must be known before it starts."""
-    sockets = [socket.socket() for _ in range(count)]
-    try:
-        for one in sockets:
-            one.bind(("127.0.0.1", 0))
-        return [one.getsockname()[1] for one in sockets]
-    finally:
-        for one in sockets:
-            one.close()
+    """Return free ports, because a member's address must be known before it starts.
+
+    The latest ones stay reserved, so that no connection of another test takes them.
+    """
+    ports = [_PORTS.reserve() for _ in range(count)]
+    _RESERVED.extend(ports)
+    while len(_RESERVED) > _RESERVED_MAX:
+        _PORTS.release(_RESERVED.pop(0))
+    return ports
 
 
 class Replicas:

@@ -14,7 +14,7 @@ import pytest
 from pymongo import MongoClient
 
 from e2e.cluster.up import Cluster
-from psdb.launch.supervisor import free_port
+from support.replication_kit import free_ports
 from support.servers import Server
 from support.waiting import wait_until
 
@@ -28,7 +28,7 @@ def figures(port: int) -> dict[str, float]:
 
 
 def test_a_router(tmp_path: Path) -> None:
-    port = free_port()
+    (port,) = free_ports(1)
     flags = ("--metricsPort", str(port), "--auth")
     with Server.up(tmp_path / "data", *flags) as server, MongoClient(server.uri) as client:
         inserts = 'mongodb_ss_opcounters{cl_role="mongos",legacy_op_type="insert"}'

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import signal
+import socket
 import subprocess
 import sys
 import sysconfig
@@ -12,9 +14,11 @@ from urllib.request import urlopen
 import pytest
 from pymongo import MongoClient
 
+from e2e.cluster.up import Cluster, runs
 from psdb_world import javascript
 from support.replication_kit import free_ports
 from support.sources import ROOT
+from support.waiting import wait_until
 
 
 @contextmanager
@@ -87,3 +91,19 @@ def test_processes_that_ignore_sigchld_open_one_directory_at_once(tmp_path):
         for process in processes:
             process.stdin.write(b"\n")
         assert [process.wait(100) for process in processes] == [0] * 4
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux can reserve a port")
+def test_the_port_of_a_stopped_member_stays_reserved(tmp_path):
+    """Otherwise the kernel could give it to any outgoing connection before the member listens."""
+    with Cluster(tmp_path / "data", "--replset", "rs0", "--replicas", "2") as cluster:
+        address, member = next(iter(cluster.pids().items()))
+        os.kill(cluster.process.pid, signal.SIGSTOP)  # so that it does not restart the member
+        try:
+            os.kill(member, signal.SIGKILL)
+            wait_until(lambda: not runs(member), "the member has ended")
+            with socket.socket() as other, pytest.raises(OSError, match="in use"):
+                other.bind(("127.0.0.1", int(address.rpartition(":")[2])))
+        finally:
+            os.kill(cluster.process.pid, signal.SIGCONT)

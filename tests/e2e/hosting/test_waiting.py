@@ -12,9 +12,9 @@ import pytest
 from psdb.cli.options import parse
 from psdb.container import initdb
 from psdb.launch import activity
+from psdb.launch.ports import Ports
 from psdb.testserver import deployment
 from psdb.testserver.deployment import Deployment, DeploymentError, Spec
-from psdb.testserver.ports import Ports
 
 pytestmark = pytest.mark.slow
 

@@ -1,4 +1,4 @@
-"""Port reservation, so that a restarted test server can listen on the same port again."""
+"""Port reservation, so that a server finds its port free when it starts or restarts."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ class Ports:
     """Ports that stay reserved until they are released.
 
     Another process can take a port right after a probe has found it free. Keeping the port bound
-    here stops the kernel from assigning it to a socket that binds port 0, while a server that names
-    the port can still listen on it.
+    here stops the kernel from assigning it to an outgoing connection or to a socket that binds
+    port 0, while a server that names the port can still listen on it.
     """
 
     def __init__(self) -> None:
@@ -34,6 +34,7 @@ class Ports:
             raise OSError(f"port {wanted} is not available: {error.strerror}") from None
         port: int = holder.getsockname()[1]
         if _CAN_HOLD:
+            self.release(port)
             self._held[port] = holder
         else:
             holder.close()
