@@ -15,7 +15,7 @@ from collections import Counter
 from parity.generators import bulk
 from parity.generators.areas import AREAS, Area, generate
 from parity.seeds import run_seeds
-from parity.simulated import simulated
+from parity.simulated import fails_on_different_documents, simulated
 from psdb.compat.cases import DATABASE, Case, Effect, Leeway, Step, View
 from psdb.compat.comparison import first_difference
 from psdb.compat.report import describe
@@ -59,7 +59,11 @@ def compare(seed, uses):
             for _ in range(2):
                 actual, counted = _run(*subject, batch, case)
                 if (difference := first_difference(case, answers, actual)) is not None:
-                    differences.append("\n".join(describe(case, difference)))
+                    runner = subject[1]
+                    if not fails_on_different_documents(
+                        runner, batch.collections, case, difference
+                    ):
+                        differences.append("\n".join(describe(case, difference)))
                     break
                 if area in WATCHED and _has_no_errors(answers) and counted != counters:
                     differences.append(f"{case}\n  counts {counted}, not {counters}")

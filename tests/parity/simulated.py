@@ -8,7 +8,9 @@ from types import SimpleNamespace
 
 import bson
 from bson.binary import Binary
+from msgspec.structs import replace
 
+from psdb.compat.cases import Leeway
 from psdb.compat.runner import Runner
 from sim.deployment import Deployment
 from sim.loop import SimLoop, running
@@ -33,6 +35,17 @@ class SimulatedClient:
 
     def start_session(self, **_):
         return {"id": Binary(next(self._numbers).to_bytes(16, "big"), 4)}
+
+
+def fails_on_different_documents(runner, collections, case, difference):
+    """Return whether two errors may differ only because scans met the documents in other orders."""
+    position = difference.position
+    if "error" not in difference.expected or "error" not in difference.actual:
+        return False
+    if Leeway.SCAN_ORDER not in case.steps[position].leeway:
+        return False
+    empty = tuple(replace(each, documents=()) for each in collections)
+    return "error" not in runner.run(empty, case)[position]
 
 
 @contextlib.contextmanager

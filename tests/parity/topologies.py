@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from parity.generators.areas import generate
 from parity.seeds import run_seeds
-from parity.simulated import simulated
+from parity.simulated import fails_on_different_documents, simulated
 from parity.topology_commands import CATALOG_CHANGES, CHUNKS, COLLECTION, COMMANDS, case_of, summary
 from psdb.compat.cases import Collection, Topology
 from psdb.compat.comparison import first_difference
@@ -86,17 +86,23 @@ def compare_reads(seed):
                 answers[placement] = [runner.run(collections, case) for case in cases]
             except SetupError:  # the generated documents can conflict with the indexes
                 return 0, []
-    differences = []
+        differences = [
+            "\n".join([title, *describe(case, difference)])
+            for title, case, difference in _differences(batch.collections[0], cases, answers)
+            if not fails_on_different_documents(runner, batch.collections, case, difference)
+        ]
+    return len(cases) * len(PLACEMENTS), differences
+
+
+def _differences(collection, cases, answers):
     for one, other in ((0, 1), (0, 2), (2, 3)):
         pairs = zip(cases, answers[PLACEMENTS[one]], answers[PLACEMENTS[other]], strict=True)
         for case, expected, actual in pairs:
             difference = first_difference(case, expected, actual)
-            if difference is None or _is_null_from_index(batch.collections[0], case, difference):
+            if difference is None or _is_null_from_index(collection, case, difference):
                 continue
             if not _may_differ(case, difference, on_view=other == 2):
-                title = f"{PLACEMENTS[one]} against {PLACEMENTS[other]}"
-                differences.append("\n".join([title, *describe(case, difference)]))
-    return len(cases) * len(PLACEMENTS), differences
+                yield f"{PLACEMENTS[one]} against {PLACEMENTS[other]}", case, difference
 
 
 def _is_null_from_index(collection, case, difference):
@@ -112,8 +118,6 @@ def _is_null_from_index(collection, case, difference):
 
 def _may_differ(case, difference, *, on_view):
     """Return whether MongoDB's answers depend on the placement in such a case too."""
-    if "duringExecution" in difference.expected or "duringExecution" in difference.actual:
-        return True  # the plan decides which documents an expression is evaluated for
     command = case.steps[0].command
     if on_view and difference.actual.get("error", {}).get("code") == 167:
         return "collation" in command  # OptionNotSupportedOnView: a view's collation is fixed

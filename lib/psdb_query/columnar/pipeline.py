@@ -6,8 +6,6 @@ import importlib
 from collections.abc import AsyncIterator, Sequence
 from typing import Any, Final
 
-from msgspec.structs import replace
-
 from psdb_base.documents.values import Document
 from psdb_query.columnar.bson_writer import encode_documents
 from psdb_query.columnar.fallback import attempt
@@ -59,10 +57,7 @@ class ColumnPipeline:
         """Run only the vectorized stages."""
         streams = [source]
         for stage in self.stages:
-            is_limited = any(later.name == "$limit" for later in stage.later)
-            streams.append(
-                stage.run(streams[-1], replace(run, limited=True) if is_limited else run)
-            )
+            streams.append(stage.run(streams[-1], run))
         try:
             async for batch in streams[-1]:
                 yield batch

@@ -48,8 +48,6 @@ class Run(Struct, frozen=True):
         nearest_first: The field and query point, if the source already returns the documents of a
             leading `$geoNear` in order of distance.
         scripted: Whether expressions may call JavaScript and must run through `ports.apply`.
-        limited: Whether a later `$limit` may stop reading. A stage must then yield the documents
-            that precede a failing one before it raises the error.
     """
 
     ports: PipelinePorts
@@ -58,7 +56,6 @@ class Run(Struct, frozen=True):
     memory_bytes: int = SORT_MEMORY_BYTES_MAX
     nearest_first: tuple[str, NearPoint] | None = None
     scripted: bool = False
-    limited: bool = False
 
     def binding(self, values: Mapping[str, Any]) -> Run:
         """Return a copy with additional variables."""
@@ -202,7 +199,9 @@ class Transform(Stage):
                 try:
                     result = await self._apply(batch, run)
                 except MongoError as error:
-                    if run.limited and len(batch) > 1 and not is_interruption(error):
+                    # As in MongoDB, the documents before the failing one go on first. A later
+                    # stage may fail on them or reach its limit, whatever the size of the batch.
+                    if len(batch) > 1 and not is_interruption(error):
                         for at in range(len(batch)):
                             if result := await self._apply(cut(batch, at, at + 1), run):
                                 yield result

@@ -7,7 +7,6 @@ from itertools import takewhile
 from typing import Any
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
 from psdb_base.scheduling.pausing import paced
@@ -74,10 +73,8 @@ class Pipeline(Struct, frozen=True):
                 output, run = await stages[0].begin(source, run)
                 streams += _observed(output, counts)
                 stages = stages[1:]
-            last_limit = max((at for at, s in enumerate(stages) if s.name == "$limit"), default=0)
-            limited = replace(run, limited=True) if last_limit else run
-            for at, stage in enumerate(stages):
-                output = stage.run(streams[-1], limited if at < last_limit else run)
+            for stage in stages:
+                output = stage.run(streams[-1], run)
                 streams += _observed(output, counts)
             async for batch in streams[-1]:
                 yield batch

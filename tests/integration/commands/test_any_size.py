@@ -195,3 +195,14 @@ def test_the_switches_reach_the_shard_of_a_single_process_cluster(fresh_server):
         assert uses > 0
         client.admin.command("setParameter", 1, disabledOptimizations=["bulkInsert"])
         assert bulk_inserts() == uses
+
+
+@pytest.mark.parametrize("count", [3, 1500])
+@pytest.mark.parametrize("is_one_stage", [True, False])
+def test_the_earliest_failing_document_decides_the_error(db, count, is_one_stage):
+    documents = [{"_id": n, "a": [], "i": 1} for n in range(count)]
+    documents[1]["i"], documents[2]["a"] = [], "text"
+    db.c.insert_many(documents)
+    first, second = {"x": {"$anyElementTrue": ["$a"]}}, {"y": {"$mod": ["$i", 7]}}
+    sets = [first | second] if is_one_stage else [first, second]
+    assert code_of(db.c.aggregate, [{"$set": fields} for fields in sets]) == 16611

@@ -307,8 +307,10 @@ class Pipeline:
         self.ordered = False
 
     def malformed(self):
-        self.establish_order()
+        is_ordered = self.establish_order()
         self.add(MALFORMED_STAGES)
+        if not is_ordered and self.stages[-1].keys() & {"$limit", "$skip"}:
+            self.add({"$count": "i"})  # the stage may be valid, and then selects arbitrarily
         self.ordered = self.keyed = self.numbered = False
 
     def command(self, collection):

@@ -8,6 +8,7 @@ from typing import ClassVar, Final, Generic, TypeAlias, TypeVar
 from msgspec import Struct
 
 from psdb_base.documents.values import Document
+from psdb_base.errors import MongoError, is_interruption
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_query.columnar.column import Column, batch_of
 from psdb_query.columnar.fallback import attempt
@@ -161,6 +162,10 @@ async def as_columns(source: AsyncIterator[Batch]) -> Batches:
                 pending, size = [], 0
         if pending:
             yield batch_of(pending)
+    except MongoError as error:
+        if pending and not is_interruption(error):  # see `Transform.run`
+            yield batch_of(pending)
+        raise
     finally:
         await close(source)
 
