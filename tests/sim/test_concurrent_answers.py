@@ -156,6 +156,17 @@ async def test_a_blocking_sort_returns_the_versions_that_it_sorted(db):
     assert [doc["k"] for doc in found] == [0, 1, 2, 3, 4, 5]
 
 
+@racing(thresholds=EARLY_YIELDS | {"psdb_query.stages.spilling._OUT_RECORDS": 2})
+async def test_a_spilled_sort_outlives_the_connection_that_opened_its_cursor(db):
+    await db.insert({"_id": n, "k": -n, "padding": "x" * 200} for n in range(40))
+    await db.run({"setParameter": 1, "internalQueryMaxBlockingSortMemoryUsageBytes": 1500}, "admin")
+    opener = db.deployment.client("opener")
+    cursor = (await opener.command("d", {"find": "c", "sort": {"k": 1}, "batchSize": 1}))["cursor"]
+    await opener.close()
+    more = await db.run({"getMore": Int64(cursor["id"]), "collection": "c"})
+    assert [doc["k"] for doc in more["cursor"]["nextBatch"]] == list(range(-38, 1))
+
+
 @racing(thresholds={})
 async def test_a_limit_is_filled_after_deletes(db):
     await db.insert({"_id": n, "s": n % 3} for n in range(300))

@@ -40,16 +40,15 @@ class SpilledSort:
         self._query = query
         self._left = query.limit
         self._skip = query.skip
-        self._op: Operation | None = None
         self._rows: AsyncIterator[list[Record]] | None = None
         self._held: list[Record] = []
         self._sort: ExternalSort | None = None
 
     async def next_records(self, op: Operation, count: int) -> list[Record]:
         """Return the next records. The list is empty only at the end."""
-        self._op = op
+        self._ports.op = op
         if self._rows is None:
-            self._rows = self._run()
+            self._rows = self._run(op)
         while not self._held and not self.done:
             found = await anext(self._rows, None)
             if found is None:
@@ -71,13 +70,11 @@ class SpilledSort:
             self._left -= len(records)
         return records
 
-    async def _run(self) -> AsyncIterator[list[Record]]:
-        query, op = self._query, self._op
+    async def _run(self, op: Operation) -> AsyncIterator[list[Record]]:
+        """Sort within the first operation, `op`. Later ones only merge the sorted runs."""
+        query = self._query
         assert query.sort is not None
-        assert op is not None
-        ports = self._ports
-        ports.op = op
-        run = Run(ports, query.env, memory_bytes=query.sort_memory_bytes)
+        run = Run(self._ports, query.env, memory_bytes=query.sort_memory_bytes)
         self._sort = ExternalSort("Sort", run)
         plain = replace(query, sort=None, projection=None, skip=0, limit=None,
                         meta=query.needs_meta)  # fmt: skip
@@ -96,7 +93,6 @@ class SpilledSort:
             await self._sort.add(rows, size)
             await op.yield_point()
         async for batch in self._sort.sorted():
-            ports.op = self._op or op
             if query.filter.guard is not None:
                 query.filter.guard.verify()
             yield [
