@@ -1,8 +1,9 @@
 """Conversion of index bounds to ranges of encoded keys, with a skip scan for the other fields.
 
 A compound key is the concatenation of its components. Ranges cover the leading fields that have
-point bounds and then one field with intervals. Bounds on later fields are checked for each key. A
-key that fails the check yields the next possible key, to which the scan can seek.
+point bounds and then one field with intervals, as long as their combinations are few. The bounds on
+later fields are checked against the keys that the scan meets. A key outside the bounds yields the
+next possible key, to which the scan seeks.
 
 Ranges are half-open: `low <= key < high`. No component starts with the byte FF, even when inverted,
 so `prefix + FF` sorts after every key that starts with `prefix`.
@@ -12,6 +13,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
+from operator import itemgetter
 from typing import Any, Final, TypeAlias
 
 from msgspec import Struct
@@ -26,8 +28,12 @@ from psdb_query.bounds.keys import component_ends
 Range: TypeAlias = tuple[bytes, bytes]
 
 PREFIX_END: Final = b"\xff"
-RANGES_MAX: Final = 100_000
-"""Above this number of ranges, one enclosing range and a per-key check are used instead."""
+RANGES_MAX: Final = 256
+"""The bounds of two fields are multiplied out only if that gives at most this many ranges."""
+_low_of: Final = itemgetter(0)
+
+Run: TypeAlias = tuple[bool, bytes]
+"""Whether a key is in bounds, and the edge up to which the following keys share that answer."""
 
 PointKey: TypeAlias = Callable[[Any], bytes]
 
@@ -57,6 +63,20 @@ class KeyRanges(Struct, frozen=True):
     check: KeyCheck | None
     points: int
 
+    def ahead(self, key: bytes) -> Run:
+        """Return the run `[key, edge)`. The key must lie below the end of the last range."""
+        at = bisect_right(self.ranges, key, key=_low_of)
+        if not at or key >= (high := self.ranges[at - 1][1]):
+            return False, self.ranges[at][0]
+        return (True, high) if self.check is None else self.check.ahead(key)
+
+    def behind(self, key: bytes) -> Run:
+        """Return the run `[edge, key]`. The key must not lie below the first range."""
+        low, high = self.ranges[bisect_right(self.ranges, key, key=_low_of) - 1]
+        if key >= high:
+            return False, high
+        return (True, low) if self.check is None else self.check.behind(key)
+
 
 def is_point(low: bytes, high: bytes) -> bool:
     """Return whether a range of a single-field index holds exactly one key."""
@@ -67,15 +87,17 @@ def key_ranges(bounds: Sequence[FieldBounds], columns: Sequence[FieldEncoding]) 
     """Convert the bounds of an index's fields to ranges of encoded keys."""
     fields = [_byte_intervals(part, column) for part, column in zip(bounds, columns, strict=True)]
     prefixes, at = [b""], 0
-    while at < len(fields) and bounds[at].is_points:
-        if len(prefixes) * len(fields[at]) > RANGES_MAX:
-            break
-        prefixes = [prefix + low for prefix in paced(prefixes) for low, _ in fields[at]]
+    while at < len(fields) and _are_few(prefixes, fields[at]) and bounds[at].is_points:
+        prefixes = [prefix + low for prefix in paced(prefixes) for low, _ in paced(fields[at])]
         at += 1
     points = at
     ranges: Sequence[Range]
-    if at < len(fields) and len(prefixes) * len(fields[at]) <= RANGES_MAX:
-        ranges = [(prefix + low, prefix + high) for prefix in prefixes for low, high in fields[at]]
+    if at < len(fields) and _are_few(prefixes, fields[at]):
+        ranges = [
+            (prefix + low, prefix + high)
+            for prefix in paced(prefixes)
+            for low, high in paced(fields[at])
+        ]
         at += 1
     else:
         ranges = [(prefix, prefix + PREFIX_END) for prefix in paced(prefixes)]
@@ -85,6 +107,11 @@ def key_ranges(bounds: Sequence[FieldBounds], columns: Sequence[FieldEncoding]) 
         retain(fields)
     check = KeyCheck(fields, columns, checked) if checked else None
     return KeyRanges(tuple(ranges), check, points)
+
+
+def _are_few(prefixes: list[bytes], intervals: list[Range]) -> bool:
+    """Return whether the combinations are few, or no more than the query itself lists."""
+    return len(prefixes) * len(intervals) <= max(RANGES_MAX, len(prefixes), len(intervals))
 
 
 def _byte_intervals(bounds: FieldBounds, column: FieldEncoding) -> list[Range]:
@@ -139,29 +166,24 @@ class KeyCheck:
             for number in checked
         ]
 
-    def ahead(self, key: bytes) -> bytes | None:
-        """Return None if a key is in bounds, else the key at which a forward scan resumes."""
+    def ahead(self, key: bytes) -> Run:
+        """Return the run `[key, edge)`, for a key that lies in one of the ranges."""
         ends = component_ends(key, self._descending)
         for number, lows, highs in self._fields:
             start = ends[number - 1] if number else 0
             part = key[start : ends[number]]
             at = bisect_right(lows, part)
-            if at and part < highs[at - 1]:
-                continue
-            prefix = key[:start]
-            return prefix + lows[at] if at < len(lows) else prefix + PREFIX_END
-        return None
+            if not at or part >= highs[at - 1]:
+                return False, key[:start] + (lows[at] if at < len(lows) else PREFIX_END)
+        return True, key[:start] + highs[at - 1]
 
-    def behind(self, key: bytes) -> bytes | None:
-        """Return None if a key is in bounds, else the key below which a backward scan resumes."""
+    def behind(self, key: bytes) -> Run:
+        """Return the run `[edge, key]`, for a key that lies in one of the ranges."""
         ends = component_ends(key, self._descending)
         for number, lows, highs in self._fields:
             start = ends[number - 1] if number else 0
             part = key[start : ends[number]]
             at = bisect_right(lows, part)
-            if at and part < highs[at - 1]:
-                continue
-            prefix = key[:start]
-            below = bisect_right(highs, part)
-            return prefix + highs[below - 1] if below else prefix
-        return None
+            if not at or part >= highs[at - 1]:
+                return False, key[:start] + (highs[at - 1] if at else b"")
+        return True, key[:start] + lows[at - 1]

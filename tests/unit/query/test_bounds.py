@@ -282,24 +282,14 @@ def test_ranges_and_checks_hold_what_the_bounds_hold(
 
 def _walk(keys: list[bytes], ranges: Any, *, forward: bool) -> list[bytes]:
     found = []
-    for low, high in ranges.ranges if forward else reversed(ranges.ranges):
-        while True:
-            left = [key for key in keys if low <= key < high]
-            if not left:
-                break
-            key = left[0] if forward else left[-1]
-            target = None
-            if ranges.check is not None:
-                target = ranges.check.ahead(key) if forward else ranges.check.behind(key)
-            if target is None:
-                found.append(key)
-                low, high = (key + b"\0", high) if forward else (low, key)
-            elif forward:
-                assert target > key
-                low = max(low, target)
-            else:
-                assert target <= key
-                high = min(high, target)
+    low, high = (ranges.ranges[0][0], ranges.ranges[-1][1]) if ranges.ranges else (b"", b"")
+    left = [key for key in keys if low <= key < high][:: 1 if forward else -1]
+    while left:
+        is_inside, edge = ranges.ahead(left[0]) if forward else ranges.behind(left[0])
+        run = [key for key in left if (key < edge) == forward]
+        assert run[0] == left[0]
+        found += run if is_inside else []
+        left = left[len(run) :]
     return found
 
 

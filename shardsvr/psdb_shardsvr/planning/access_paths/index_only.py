@@ -108,7 +108,7 @@ def _distinct(query: Query, access: Access) -> nodes.Node | None:
         return None  # MongoDB fetches the documents to compare with null
     if index.partial is not None and not access.is_useful:
         return None
-    if access.ranges.check is not None or index.collation is not None:
+    if index.collation is not None:
         return None
     if position and access.bounds.fields[0].is_full:
         return None

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from heapq import heappop, heappush, heapreplace
 from typing import Any, Final
+
+from msgspec import Struct
 
 from psdb_base.documents import order
 from psdb_base.documents.values import Document
@@ -73,6 +76,26 @@ class Union(Stage):
         return {"dupsTested": len(self._seen) + self.dups_dropped, "dupsDropped": self.dups_dropped}
 
 
+class _MergeInput(Struct):
+    """A scan and its buffered entries.
+
+    Attributes:
+        number: Its position among the inputs, which breaks ties.
+        keys: The merge key of each row.
+        at: The position of the next row.
+        read_at: The value of `works` when the rows were read, which identifies that pull.
+        size: The number of rows last requested. It grows while the merge keeps using this input.
+    """
+
+    scan: IndexScan
+    number: int
+    rows: list[tuple[bytes, int]] = []
+    keys: list[bytes] = []
+    at: int = 0
+    read_at: int = 0
+    size: int = 0
+
+
 class MergeSorted(Stage):
     """Merges scans of one index by the key components that follow the fixed prefix.
 
@@ -83,70 +106,92 @@ class MergeSorted(Stage):
         reverse: Whether the scans run backward.
     """
 
-    __slots__ = ("_descending", "_fixed", "_heads", "_reverse", "_scans", "_seen", "dups_dropped")
+    __slots__ = (
+        "_descending", "_dups_dropped", "_fixed", "_heap", "_inputs", "_reverse", "_seen",
+        "_starved",
+    )  # fmt: skip
 
     def __init__(
         self, scans: list[IndexScan], descending: tuple[bool, ...], fixed: int, *, reverse: bool
     ) -> None:
         super().__init__(*scans)
-        self._scans = scans
         self._descending = descending
         self._fixed = fixed
         self._reverse = reverse
-        self._heads: list[list[tuple[bytes, tuple[bytes, int], int]]] = [[] for _ in scans]
+        self._inputs = [_MergeInput(scan, number) for number, scan in enumerate(scans)]
+        self._starved = list(self._inputs)
+        self._heap: list[tuple[bytes, int]] = []
         self._seen: set[int] = set()
-        self.dups_dropped = 0
+        self._dups_dropped = 0
 
     def pull(self, want: int) -> list[tuple[bytes, int]]:
-        """Return the next entries. Merging requires a buffered entry from each unfinished child."""
+        """Return the next entries. Merging requires a buffered entry from each unfinished scan."""
         found: list[tuple[bytes, int]] = []
+        share = max(want // len(self._inputs), 1)
         while want > 0:
-            want -= self._fill(max(want // len(self._heads), 1))
-            if any(
-                not heads and not child.done
-                for heads, child in zip(self._heads, self.children, strict=True)
-            ):
+            want -= self._fill(share, want)
+            if self._starved:
                 break
-            nonempty = [heads for heads in self._heads if heads]
-            if not nonempty:
+            if not self._heap:
                 self.done = True
                 break
-            want -= 1
-            _key, row, read_at = min(nonempty, key=lambda heads: heads[-1][0]).pop()
-            # A write may have removed an entry that an earlier pull buffered.
-            if read_at != self.works and not self._scans[0].has_entry(*row):
-                continue
-            if row[1] in self._seen:
-                self.dups_dropped += 1
-            else:
-                self._seen.add(row[1])
-                found.append(row)
+            want -= self._merge(max(want, 1), found)
         self.works += max(len(found), 1)
-        self.advanced += len(found)
-        return found
+        unseen = first_occurrences(found, list(map(rid_of_entry, found)), self._seen)
+        self._dups_dropped += len(found) - len(unseen)
+        self.advanced += len(unseen)
+        return unseen
 
-    def _fill(self, size: int) -> int:
-        """Pull the children whose buffers are empty, and return the work done.
+    def _fill(self, share: int, want: int) -> int:
+        """Pull the scans whose buffers are empty, and return how many of them gave nothing."""
+        starved, self._starved = self._starved, []
+        for source in starved:
+            source.size = min(max(share, 2 * source.size), want)
+            self._buffer(source, source.scan.pull(source.size))
+        return len(self._starved)
 
-        Each entry is buffered with the value of `works`, which identifies the current pull.
-        """
-        work = 0
-        for heads, child in zip(self._heads, self.children, strict=True):
-            if heads or child.done:
-                continue
-            rows = child.pull(size)
-            work += max(len(rows), 1)
-            heads.extend((self._merge_key(row[0]), row, self.works) for row in reversed(rows))
-        return work
+    def _buffer(self, source: _MergeInput, rows: list[tuple[bytes, int]]) -> None:
+        """Make entries the buffer of an input that is not in the heap."""
+        source.rows, source.at, source.read_at = rows, 0, self.works
+        if rows:
+            source.keys = self._merge_keys(rows)
+            heappush(self._heap, (source.keys[0], source.number))
+        elif not source.scan.done:
+            self._starved.append(source)
 
-    def _merge_key(self, key: bytes) -> bytes:
-        """Return the merge key: the components that follow the fixed prefix."""
-        ends = component_ends(key, self._descending)
-        rest = key[ends[self._fixed - 1] if self._fixed else 0 : ends[-1]]
-        return order.descending(rest) if self._reverse else rest
+    def _merge(self, want: int, found: list[tuple[bytes, int]]) -> int:
+        """Move up to `want` entries to `found`, until an input is starved. Return the work done."""
+        heap, inputs, current = self._heap, self._inputs, self.works
+        for count in range(1, want + 1):
+            source = inputs[heap[0][1]]
+            at = source.at
+            if source.read_at != current:  # a write may have removed what an earlier pull read
+                heappop(heap)
+                self._buffer(source, source.scan.remaining(source.rows[at:]))
+                return count - 1
+            found.append(source.rows[at])
+            source.at = at = at + 1
+            if at == len(source.rows):
+                heappop(heap)
+                self._buffer(source, [])
+                return count
+            heapreplace(heap, (source.keys[at], source.number))
+        return want
+
+    def _merge_keys(self, rows: list[tuple[bytes, int]]) -> list[bytes]:
+        """Return the sort components of the keys of one scan."""
+        descending, first = self._descending, rows[0][0]
+        ends = component_ends(first, descending)
+        start = ends[self._fixed - 1] if self._fixed else 0
+        if ends[-1] == len(first):  # the index has no further fields
+            keys = [key[start:] for key, _ in rows]
+        else:
+            keys = [key[start : component_ends(key, descending)[-1]] for key, _ in rows]
+        return list(map(order.descending, keys)) if self._reverse else keys
 
     def counters(self) -> Document:
-        return {"dupsTested": len(self._seen) + self.dups_dropped, "dupsDropped": self.dups_dropped}
+        dropped = self._dups_dropped
+        return {"dupsTested": len(self._seen) + dropped, "dupsDropped": dropped}
 
 
 class SortOverflowError(MongoError):

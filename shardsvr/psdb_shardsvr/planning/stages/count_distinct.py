@@ -33,7 +33,7 @@ class DistinctKeys(Stage):
     Args:
         collection: The source of the records.
         index: The index to scan.
-        ranges: The key ranges. They must not need a check of later components.
+        ranges: The key ranges.
         descending: The directions of the leading fields, up to and including the distinct field.
         guard: The shard filter. A value counts only if it accepts one of the value's documents.
         fetched: The field, if a document that has no value there must not represent a key.
@@ -47,7 +47,6 @@ class DistinctKeys(Stage):
         "_fetched",
         "_guard",
         "_index",
-        "_range_index",
         "_ranges",
         "seeks",
     )
@@ -64,15 +63,14 @@ class DistinctKeys(Stage):
         super().__init__()
         self._collection = collection
         self._index = index
-        self._ranges = ranges.ranges
+        self._ranges = ranges
         self._descending = descending
         self._guard = guard
         self._fetched = None if fetched is None else paths.split(fetched)
         self._after: tuple[bytes, int] | None = None
-        self._range_index = 0
-        self._bound = b""
         self.seeks = 0
-        self.done = not self._ranges
+        self.done = not ranges.ranges
+        self._bound = b"" if self.done else ranges.ranges[0][0]
 
     def pull(self, want: int) -> list[Record]:
         check_index(self._collection, self._index)
@@ -80,14 +78,15 @@ class DistinctKeys(Stage):
         for _ in range(want):
             if self.done:
                 break
-            low, high = self._ranges[self._range_index]
-            entry = self._first(max(low, self._bound), high)
+            entry = self._first(self._bound, self._ranges.ranges[-1][1])
             if entry is None:
-                self._after = None
-                self._range_index += 1
-                self.done = self._range_index >= len(self._ranges)
-                continue
+                self.done = True
+                break
             key, rid = entry
+            is_inside, edge = self._ranges.ahead(key)
+            if not is_inside:
+                self._bound, self._after = edge, None
+                continue
             record = self._collection.get(rid)
             if record is None or not self._represents_key(record):
                 self._after = entry

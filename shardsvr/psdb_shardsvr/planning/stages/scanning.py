@@ -12,7 +12,9 @@ A pull that filters or sorts large documents can pause, so a writer rechecks its
 
 from __future__ import annotations
 
-from bisect import bisect_right
+from bisect import bisect_left
+from collections.abc import Iterator
+from itertools import islice, starmap
 from operator import itemgetter
 from typing import Any, Final
 
@@ -28,7 +30,7 @@ from psdb_base.scheduling.pausing import (
     paced,
     pausable,
 )
-from psdb_query.bounds.ranges import KeyRanges, is_point
+from psdb_query.bounds.ranges import KeyRanges, Range, is_point
 from psdb_query.context import Env
 from psdb_query.filters import Filter
 from psdb_store.indexes.index import IdIndex, Index
@@ -38,6 +40,8 @@ from psdb_store.records.states import State
 
 rid_of_entry: Final = itemgetter(1)
 _AFTER_ALL_KEYS: Final = b"\xff" * 8
+_CHUNK_MIN: Final = 8
+"""The entries that an index scan reads after a seek. Reading this many costs less than a seek."""
 _SELECTED_FIELDS_MAX: Final = 4
 _SEARCH_SPEEDUP: Final = 4
 """Locating that many fields in a document is at least this much faster than decoding it."""
@@ -263,15 +267,22 @@ class IdLookup(Stage):
 
 
 class IndexScan(Stage):
-    """A scan of key ranges in an index that returns each record at most once."""
+    """A scan of key ranges in an index that returns each record at most once.
+
+    Entries are read in chunks, which may span many ranges. A key outside the bounds gives the next
+    possible key. The scan looks for that in the chunk, and otherwise seeks to it in the index. The
+    work is therefore bounded by the keys that exist, however many the bounds allow.
+    """
 
     __slots__ = (
         "_after",
-        "_bound",
         "_chunk",
         "_collection",
+        "_high",
+        "_ids",
         "_index",
-        "_range_index",
+        "_low",
+        "_range_ends",
         "_ranges",
         "_reverse",
         "_seen",
@@ -287,33 +298,51 @@ class IndexScan(Stage):
         self._index = index
         self._ranges = ranges
         self._reverse = reverse
-        self._range_index = 0
         self._after: tuple[bytes, int] | None = None
-        self._bound: bytes | None = None
-        self._chunk = 16
+        self._chunk = _CHUNK_MIN
+        self._range_ends = 0
         self._seen: set[int] = set()
+        self._ids: Iterator[Range] | None = None
         self.seeks = 0
         self.dups_dropped = 0
         self.done = not ranges.ranges
+        if not self.done:
+            self._low, self._high = ranges.ranges[0][0], ranges.ranges[-1][1]
+        if isinstance(index, IdIndex) and not index.is_built:
+            if all(starmap(is_point, ranges.ranges)):
+                self._ids = reversed(ranges.ranges) if reverse else iter(ranges.ranges)
 
     @pausable
     def pull(self, want: int) -> list[tuple[bytes, int]]:
         check_index(self._collection, self._index)
         found: list[tuple[bytes, int]] = []
         while want > 0 and not self.done:
-            pairs = self._next(want)
-            want -= max(len(pairs), 1)
-            self.works += max(len(pairs), 1)
-            found += pairs
+            examined = self.keys_examined + self._range_ends
+            found += self._next(want) if self._ids is None else self._next_ids(self._ids, want)
+            work = max(self.keys_examined + self._range_ends - examined, 1)
+            want -= work
+            self.works += work
         if found and (self._index.multikey or self._index.kind == "wildcard"):
             found = self._deduplicate(found)
         self.advanced += len(found)
         return found
 
-    def has_entry(self, key: bytes, rid: int) -> bool:
-        """Return whether the index still has an entry that a scan of it has returned."""
-        found = self._collection.index_scan(self._index, key, key, after=(key, rid - 1), limit=1)
-        return found[:1] == [(key, rid)]
+    def remaining(self, pairs: list[tuple[bytes, int]]) -> list[tuple[bytes, int]]:
+        """Return those of some entries that the index still has. This scan has returned them."""
+        first, last = (pairs[-1], pairs[0]) if self._reverse else (pairs[0], pairs[-1])
+        present = set(self._entries_from(first, last[0], len(pairs)))
+        return [
+            pair
+            for pair in pairs
+            if pair in present or self._entries_from(pair, pair[0], 1)[:1] == [pair]
+        ]
+
+    def _entries_from(
+        self, pair: tuple[bytes, int], high: bytes, limit: int
+    ) -> list[tuple[bytes, int]]:
+        key, rid = pair
+        after = key, rid - 1
+        return self._collection.index_scan(self._index, key, high, after=after, limit=limit)
 
     def _deduplicate(self, pairs: list[tuple[bytes, int]]) -> list[tuple[bytes, int]]:
         """Drop the entries of records that were already returned under another key."""
@@ -321,107 +350,82 @@ class IndexScan(Stage):
         self.dups_dropped += len(pairs) - len(unseen)
         return unseen
 
-    @pausable
-    def _next(self, want: int) -> list[tuple[bytes, int]]:
-        """Return entries from the current range, and advance to the next range at its end."""
-        ranges = self._ranges.ranges
-        low, high = ranges[-1 - self._range_index if self._reverse else self._range_index]
-        if self._bound is not None:
-            if self._reverse:
-                high = min(high, self._bound)
-            else:
-                low = max(low, self._bound)
-            if low >= high:
-                self._leave_range()
-                return []
-        if self._after is None:
-            self.seeks += 1
-        limit = want if self._ranges.check is None else min(want, self._chunk)
-        pairs = self._scan(low, high, limit)
-        if pairs:
-            self._after = pairs[-1]
-        ended = len(pairs) < limit
-        if self._ranges.check is not None:
-            pairs, ended = self._filter_keys(pairs, ended=ended)
-        else:
-            self.keys_examined += len(pairs)
-        if ended:
-            self._leave_range()
+    def _next_ids(self, points: Iterator[Range], want: int) -> list[tuple[bytes, int]]:
+        """Look up `_id` values without the index's tree, which is built on demand."""
+        keys = [key for key, _ in islice(points, want)]
+        rids = map(self._collection.rid_of, keys)
+        pairs = [(key, rid) for key, rid in zip(keys, rids, strict=True) if rid is not None]
+        self.seeks += len(keys)
+        self.keys_examined += len(pairs)
+        self.done = self.seeks == len(self._ranges.ranges)
         return pairs
 
     @pausable
-    def examine_range_ends(self) -> None:
-        is_ordered = not isinstance(self._index, IdIndex) or self._index.is_built
-        # MongoDB's cursor stops at the end of a single range.
-        if is_ordered and len(self._ranges.ranges) > 1:
-            self.keys_examined += len(self._keys_after_ranges())
+    def _next(self, want: int) -> list[tuple[bytes, int]]:
+        """Read one chunk, and return its entries that are in bounds."""
+        is_contiguous = self._ranges.check is None and len(self._ranges.ranges) == 1
+        limit = want if is_contiguous else min(want, self._chunk)
+        pairs = self._read(self._low, self._high, self._after, limit)
+        self.seeks = self.seeks or 1
+        self.done = len(pairs) < limit
+        if pairs:
+            self._after = pairs[-1]
+        if is_contiguous or not pairs:
+            self.keys_examined += len(pairs)
+            return pairs
+        return self._in_bounds(pairs)
 
     @pausable
-    def _keys_after_ranges(self) -> set[bytes]:
-        """Return the keys that follow the finished ranges and are in no range."""
-        ranges = self._ranges.ranges[::-1] if self._reverse else self._ranges.ranges
-        keys = set()
-        for low, high in paced(ranges[: self._range_index], 20):
-            rest = (b"", low) if self._reverse else (high, _AFTER_ALL_KEYS)
-            for key, _rid in self._collection.index_scan(
-                self._index, *rest, high_inclusive=False, after=None, reverse=self._reverse, limit=1
-            ):
-                at = bisect_right(self._ranges.ranges, key, key=itemgetter(0))
-                if not at or key >= self._ranges.ranges[at - 1][1]:
-                    keys.add(key)
-        return keys
-
-    def _leave_range(self) -> None:
-        self._after = self._bound = None
-        self._range_index += 1
-        if self._range_index >= len(self._ranges.ranges):
-            self.done = True
-
-    @pausable
-    def _scan(self, low: bytes, high: bytes, limit: int) -> list[tuple[bytes, int]]:
-        index = self._index
-        if isinstance(index, IdIndex) and not index.is_built and is_point(low, high):
-            rid = self._collection.rid_of(low)
-            return [] if rid is None or self._after is not None else [(low, rid)]
+    def _read(
+        self, low: bytes, high: bytes, after: tuple[bytes, int] | None, limit: int
+    ) -> list[tuple[bytes, int]]:
         return self._collection.index_scan(
-            index,
+            self._index,
             low,
             high,
             high_inclusive=False,
-            after=self._after,
+            after=after,
             reverse=self._reverse,
             limit=limit,
         )
 
-    def _filter_keys(
-        self, pairs: list[tuple[bytes, int]], *, ended: bool
-    ) -> tuple[list[tuple[bytes, int]], bool]:
-        """Keep entries whose later components are in bounds, and seek past runs that are not."""
-        check = self._ranges.check
-        assert check is not None
-        step = check.behind if self._reverse else check.ahead
+    def _in_bounds(self, pairs: list[tuple[bytes, int]]) -> list[tuple[bytes, int]]:
+        """Filter a chunk, and seek past a gap at its end."""
+        reverse = self._reverse
+        run_of = self._ranges.behind if reverse else self._ranges.ahead
+        keys = [key for key, _ in pairs]
         kept: list[tuple[bytes, int]] = []
-        at, count = 0, len(pairs)
-        while at < count:
-            pair = pairs[at]
-            self.keys_examined += 1
-            target = step(pair[0])
-            at += 1
-            if target is None:
-                kept.append(pair)
-                continue
-            if self._reverse:
-                while at < count and pairs[at][0] >= target:
-                    at += 1
+        end, count, gaps = 0, len(keys), 0
+        while end < count:
+            start = end
+            is_inside, edge = run_of(keys[start])
+            end += 1
+            if end < count and (keys[end] >= edge) is reverse:  # the run has a second key
+                end = bisect_left(keys, True, end, key=edge.__gt__ if reverse else edge.__le__)
+            if is_inside:
+                kept += pairs[start:end]
             else:
-                while at < count and pairs[at][0] < target:
-                    at += 1
-            if at == count and not ended:
-                self._bound, self._after = target, None
-                self._chunk = 16
-                return kept, False
-        self._chunk = min(self._chunk * 2, 1024)
-        return kept, ended
+                gaps += 1
+        self.keys_examined += len(kept)
+        if self._ranges.check is None:
+            self._range_ends += gaps
+        else:
+            self.keys_examined += gaps
+        self.seeks += gaps
+        self._chunk = max(_CHUNK_MIN, 2 * (end if is_inside else start))
+        if not is_inside:
+            self._low, self._high = (self._low, edge) if reverse else (edge, self._high)
+            self.done = self.done or self._low >= self._high
+        return kept
+
+    @pausable
+    def examine_range_ends(self) -> None:
+        self.keys_examined += self._range_ends
+        # MongoDB's cursor stops at the end of a single range.
+        ranges = self._ranges.ranges
+        if self.done and self._ids is None and len(ranges) > 1:
+            rest = (b"", ranges[0][0]) if self._reverse else (ranges[-1][1], _AFTER_ALL_KEYS)
+            self.keys_examined += bool(self._read(*rest, None, 1))
 
     def counters(self) -> Document:
         return {

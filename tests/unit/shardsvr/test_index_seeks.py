@@ -1,0 +1,89 @@
+"""Index scans that seek between bounds, and merges of scans, compared with a plain filter."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from psdb_store.indexes.index import Index
+from support.planner_kit import Kit, stages_of
+from support.thresholds import shrunk
+
+VALUES = [*range(8), 2.5, "", "a", "ab", "b"]
+SMALL = {
+    "psdb_query.bounds.ranges.RANGES_MAX": 2,
+    "psdb_shardsvr.planning.stages.scanning._CHUNK_MIN": 2,
+}
+
+
+def _kit(rng):
+    key = {name: rng.choice((1, -1)) for name in "abc"}
+    documents = [{name: rng.choice(VALUES) for name in "abc"} for _ in range(rng.randrange(300))]
+    return Kit(documents, [{"key": key, "name": "abc"}]), key
+
+
+def _condition(rng):
+    return rng.choice(
+        [
+            {"$in": rng.sample(VALUES, rng.randint(1, 9))},
+            {"$in": rng.sample(VALUES, rng.randint(1, 9))},
+            {"$nin": rng.sample(VALUES, 3)},
+            {"$gt": rng.randrange(4), "$lte": rng.randrange(3, 8)},
+            {"$exists": True},
+        ]
+    )
+
+
+@pytest.mark.parametrize("thresholds", [{}, SMALL], ids=["default", "small"])
+def test_a_scan_returns_the_keys_in_bounds_in_order(thresholds):
+    rng = random.Random(1)
+    with shrunk(thresholds):
+        for _ in range(15):
+            kit, key = _kit(rng)
+            for _ in range(8):
+                query = {name: _condition(rng) for name in "abc"}
+                sign = rng.choice((1, -1))
+                sort = {name: sign * direction for name, direction in key.items()}
+                found = kit.find(query, sort=sort, hint="abc", batch=rng.choice((1, 7, 500)))
+                plain = kit.find(query, sort=sort, hint={"$natural": sign})
+                assert found == plain, (query, sort)
+
+
+def test_a_merge_returns_the_order_of_a_sort():
+    rng = random.Random(2)
+    for _ in range(40):
+        kit, key = _kit(rng)
+        query = {"a": {"$in": rng.sample(VALUES, rng.randint(2, 9))}}
+        sign = rng.choice((1, -1))
+        sort = {name: sign * key[name] for name in rng.choice(("b", "bc"))}
+        assert "SORT_MERGE" in stages_of(kit.winning(query, sort=sort))
+        found = kit.find(query, sort=sort, batch=rng.choice((1, 7, 500)))
+        plain = kit.find(query, sort=sort, hint={"$natural": 1})
+        assert sorted(row["_id"] for row in found) == sorted(row["_id"] for row in plain)
+        assert [[row[name] for name in sort] for row in found] == [
+            [row[name] for name in sort] for row in plain
+        ]
+
+
+def test_a_merge_drops_buffered_entries_that_a_write_removed():
+    kit = Kit([{"a": n % 2, "b": n} for n in range(40)], [{"key": {"a": 1, "b": 1}}])
+    execution = kit.plan({"a": {"$in": [0, 1]}}, sort={"b": 1}).open()
+    found = execution.next_batch(9)
+    for record in kit.collection.scan(None, 40, False):
+        if record.document()["b"] in range(9, 20):
+            kit.update(record, {"a": 2, "b": 0})
+    while not execution.done:
+        found += execution.next_batch(5)
+    assert [record.document()["b"] for record in found] == [*range(9), *range(20, 40)]
+
+
+def test_two_lists_cost_the_keys_that_exist_not_their_combinations(monkeypatch):
+    kit = Kit([{"a": n // 50, "b": n} for n in range(1000)], [{"key": {"a": 1, "b": 1}}])
+    reads, scan = [], Index.scan
+    monkeypatch.setattr(
+        Index, "scan", lambda *args, **options: reads.append(1) or scan(*args, **options)
+    )
+    query = {"a": {"$in": list(range(300))}, "b": {"$in": list(range(990, 1400))}}
+    assert len(kit.find(query)) == 10
+    assert len(reads) < 50
