@@ -13,6 +13,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX
 from psdb_query.context import CompileContext
+from psdb_query.event_prefilter import Prefilter
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.stages.events.change_stream import (
     SPLIT,
@@ -32,6 +33,7 @@ class EventPipeline:
     Attributes:
         wanted: The options of the `$changeStream` stage.
         passes: Whether events pass through unchanged because no other stage follows.
+        prefilter: Rejects events by their headers, before they are built.
         splits: Whether oversized events are split into fragments.
     """
 
@@ -55,6 +57,7 @@ class EventPipeline:
             spec[1:], context, database=database, collection=collection or "", place="internal"
         )
         self.passes = not self._rest.stages
+        self.prefilter = Prefilter(self._rest.stages)
         self.splits = SPLIT in spec[-1]
 
     async def run(self, events: Batch, run: Run) -> Batch:

@@ -90,6 +90,7 @@ _BY_MODULE = {
         "_FEW_ROWS": FEW,
         "_PREFETCHED_FIELDS_MAX": FEW,
     },
+    "psdb_query.event_prefilter": {"_STAGES_MAX": (0, 1)},
     "psdb_query.expressions.containers.array_loops": {"_SIZE_CHECK_MIN_STEPS": FEW},
     "psdb_query.expressions.core": {
         "_CACHED_PATH_MAX": FEW,
@@ -203,7 +204,7 @@ _BY_MODULE = {
         "_SCAN_KEYS": FEW,
         "_WORK_MIN": FEW,
     },
-    "psdb_shardsvr.planning.stages.scanning": {"_SELECTED_FIELDS_MAX": FEW},
+    "psdb_shardsvr.planning.stages.scanning": {"_CHUNK_MIN": FEW, "_SELECTED_FIELDS_MAX": FEW},
     "psdb_shardsvr.reads.field_copying": {
         "_BYTES_MAX": SIZES,
         "_RECORDS_MAX": FEW,

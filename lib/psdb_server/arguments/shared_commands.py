@@ -80,6 +80,7 @@ SHARED_COMMANDS: Final[dict[str, SharedCommand]] = {
             Field("let", "object"),
             Field("collectionUUID", "uuid"),
             Field("fromRouter", "bool"),
+            Field("routerStages", "objects"),
             Field(ORIGINAL_SHAPE_HASH, "string"),
         ),
     ),

@@ -113,7 +113,7 @@ class MergedEvents:
             token = first.events[0][0]
             behind = self._behind(token)
             if behind:
-                self._request_progress(behind, token)
+                self._request_progress(behind, max(stream.events[-1][0] for stream in ready))
                 break
             taken.append(first.events.popleft())
             self.exhausted = first.at_end and not first.events

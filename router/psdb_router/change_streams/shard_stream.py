@@ -19,6 +19,8 @@ from psdb_router.servers.messages import decoded, read_batch
 from psdb_router.servers.shards import Shard
 
 _AWAIT_MS: Final = 1000
+_ADVANCE_INTERVAL_SECONDS: Final = 0.02
+"""The least time between two no-ops on a shard. Under steady writes one releases many events."""
 
 
 class ShardStream:
@@ -96,6 +98,7 @@ class ShardStream:
         moment = Timestamp(time >> 32, time & 0xFFFFFFFF)
         try:
             await self._channel.command("admin", {"_shardsvrPassTime": 1, "time": moment})
+            await asyncio.sleep(_ADVANCE_INTERVAL_SECONDS)
         except MongoError:
             # Allow a retry. If the shard is down, its cursor reports the failure.
             self._time_sent = 0

@@ -31,6 +31,7 @@ from psdb_world.hybrid_clock import timestamp_to_int
 
 _MOVES: Final = ("migration", "rangeDeletion")
 _INTERNAL: Final = ("admin", "config", "local")
+_WITH_CHANGES: Final = ("catalogue", "commit", "write")
 _KEYS: Final = f"config.{KEYS}"
 _PLACE_BITS: Final = 32
 _STAGED_BITS: Final = 18
@@ -111,14 +112,9 @@ class Change:
             return False
         if self.databases is not None and wanted.database not in self.databases:
             return False
-        if wanted.collection is not None:
-            ns = wanted.scope
-            return ns in self.ends or (
-                self.collection == wanted.collection and self.db == wanted.database
-            )
-        if self.collection.startswith("system."):
-            return False
-        return wanted.database is None or self.db == wanted.database
+        if wanted.collection is not None and wanted.scope in self.ends:
+            return True
+        return watches(wanted, self.db, self.collection)
 
     def invalidates(self, wanted: ChangeStreamOptions) -> bool:
         """Return whether this change invalidates a stream."""
@@ -185,6 +181,13 @@ class Change:
         }
 
 
+def watches(wanted: ChangeStreamOptions, db: str, collection: str) -> bool:
+    """Return whether a namespace lies in a stream's scope."""
+    if wanted.collection is not None:
+        return collection == wanted.collection and db == wanted.database
+    return not collection.startswith("system.") and wanted.database in (None, db)
+
+
 def _ids(entry: LogEntry) -> Iterator[int]:
     for run in entry.body.get("statements", ()):
         yield run[0]
@@ -204,7 +207,7 @@ def _described(kind: str, details: Document) -> Document:
 @pausable
 def changes_of(entry: LogEntry) -> list[Change]:
     """Return the changes in a log entry, in order."""
-    if entry.kind not in ("catalogue", "commit", "write"):
+    if entry.kind not in _WITH_CHANGES:
         return []
     changes: list[Change] = []
     effects = entry.effects
@@ -212,7 +215,7 @@ def changes_of(entry: LogEntry) -> list[Change]:
         place = _place(entry, effect, at)
         if effect.ns == _KEYS and effect.op in "iu":
             changes.append(_of_shard_key(entry, effect, place))
-        if effect.by in _MOVES or effect.ns.partition(".")[0] in _INTERNAL:
+        if _is_hidden(effect.ns, effect.by):
             continue
         if effect.op != "c":
             if not effect.is_of_series:
@@ -222,6 +225,34 @@ def changes_of(entry: LogEntry) -> list[Change]:
             if change.kind == "rename" and change.details["to"]["db"] != change.db:
                 changes.append(_left_database(entry, change, place))
     return changes
+
+
+def headers_of(entry: LogEntry) -> set[tuple[str, str]] | None:
+    """Return the kinds and namespaces of an entry's changes, without building the changes.
+
+    The result is None unless all of them are changes to documents.
+    """
+    headers: set[tuple[str, str]] = set()
+    if entry.kind not in _WITH_CHANGES:
+        return headers
+    origin = entry.body.get("by", "")
+    for op, ns, by, has_diff, is_of_series in {
+        (body["op"], body["ns"], body.get("by", origin), "diff" in body, "series" in body)
+        for body in entry.body["effects"]
+    }:
+        if op == "c" or ns == _KEYS:
+            return None
+        if not is_of_series and not _is_hidden(ns, by):
+            headers.add((_kind_of(op, has_diff=has_diff), ns))
+    return headers
+
+
+def _is_hidden(ns: str, origin: str) -> bool:
+    return origin in _MOVES or ns.partition(".")[0] in _INTERNAL
+
+
+def _kind_of(op: str, *, has_diff: bool) -> str:
+    return "replace" if op == "u" and not has_diff else _KINDS[op]
 
 
 def _left_database(entry: LogEntry, rename: Change, place: int) -> Change:
@@ -253,9 +284,7 @@ def _place(entry: LogEntry, effect: Effect, at: int) -> int:
 
 @pausable
 def _of_document(entry: LogEntry, effect: Effect, place: int) -> Change:
-    kind = _KINDS[effect.op]
-    if kind == "update" and "diff" not in effect.body:
-        kind = "replace"
+    kind = _kind_of(effect.op, has_diff="diff" in effect.body)
     return Change(entry, effect, place, kind, key=effect.document_key, uuid=effect.uuid)
 
 

@@ -25,7 +25,7 @@ from psdb_base.scheduling.pausing import (
 )
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog.settings import OPLOG_NOTE
-from psdb_shardsvr.change_streams.events import Change, changes_of
+from psdb_shardsvr.change_streams.events import Change, changes_of, headers_of
 from psdb_store.log.entry import LogEntry
 from psdb_store.transactions.prepared import KINDS
 from psdb_world.hybrid_clock import timestamp_to_int
@@ -55,31 +55,54 @@ class ParsedEntry:
 
     Attributes:
         index, time: The entry's log index and its cluster time as an integer.
-        changes: The changes that it contains.
+        commit_time: The time of its changes, which is earlier for a prepared transaction.
+        headers: The kinds and namespaces of its changes, or None if one is not to a document.
         size: An estimate of its memory in bytes.
         is_mark: The entry may advance a stream's high-water mark even without an event.
         transaction: The id of the transaction that it prepares or decides, or else None.
         prepares: For a prepare entry, the stream scopes that the transaction affects.
     """
 
-    __slots__ = ("changes", "index", "is_mark", "prepares", "size", "time", "transaction")
+    __slots__ = (
+        "_changes", "_entry", "commit_time", "headers", "index", "is_mark", "prepares", "size",
+        "time", "transaction",
+    )  # fmt: skip
 
     @pausable
     def __init__(self, entry: LogEntry) -> None:
+        self._entry = entry
+        self._changes: list[Change] | None = None
         self.index = entry.index
-        self.time = timestamp_to_int(entry.time)
+        self.time = self.commit_time = timestamp_to_int(entry.time)
         self.is_mark = entry.kind in ("abort", "commit", "noop") or _NOTE in entry.line
         self.transaction: Any = None
         self.prepares: frozenset[str] = frozenset()
         if entry.kind in KINDS:
             self.transaction = entry.lsid, entry.txn_number
+            self.commit_time = timestamp_to_int(entry.commit_time)
         if entry.kind == "prepare":
             names = {effect.ns for effect in entry.effects}
             self.prepares = frozenset(names | {ns.partition(".")[0] for ns in names} | {""})
         if entry.format == 1 and entry.kind != "noop" and entry.kind != "config":
             raise history_lost()
-        self.changes: list[Change] = changes_of(entry)
-        self.size = _decoded_size(entry.line) + _CHANGE_BYTES * len(self.changes)
+        self.headers = headers_of(entry)
+        self.size = _decoded_size(entry.line) + _CHANGE_BYTES * len(entry.body["effects"])
+        if self.headers is None:
+            self.changes()  # `scopes` needs them, and cannot pause
+
+    @pausable
+    def changes(self) -> list[Change]:
+        """Return the changes that it contains. They are built when a stream first needs them."""
+        if self._changes is None:
+            self._changes = changes_of(self._entry)
+        return self._changes
+
+    @property
+    def scopes(self) -> list[str]:
+        """The stream scopes that may include its changes."""
+        if self.headers is None:
+            return [scope for change in self.changes() for scope in change.scopes]
+        return [scope for _, ns in sorted(self.headers) for scope in (ns, ns.partition(".")[0], "")]
 
 
 def _decoded_size(line: bytes) -> int:
@@ -260,7 +283,7 @@ class Feed:
             self._wake(entry)
 
     def _wake(self, entry: ParsedEntry) -> None:
-        scopes = {scope: None for change in entry.changes for scope in change.scopes}
+        scopes = dict.fromkeys(entry.scopes)
         scopes |= dict.fromkeys(sorted(entry.prepares))
         if entry.is_mark:
             scopes[_MARKS] = None

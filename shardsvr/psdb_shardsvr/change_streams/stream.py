@@ -14,13 +14,14 @@ from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX, YIELD_DOCUMENTS
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import Env
 from psdb_query.event_pipeline import EventPipeline, check_size, with_full_document
+from psdb_query.event_prefilter import Prefilter
 from psdb_query.stages.events.change_stream import ChangeStreamOptions
 from psdb_query.stages.model import Run
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog import compatibility
 from psdb_shardsvr.catalog.settings import CHANGE_STREAM_OPTIONS, Settings
 from psdb_shardsvr.change_streams import images
-from psdb_shardsvr.change_streams.events import Change
+from psdb_shardsvr.change_streams.events import Change, watches
 from psdb_shardsvr.change_streams.feed import Feed, ParsedEntry
 from psdb_shardsvr.core.storage import Storage
 from psdb_store.engine import Engine
@@ -126,8 +127,14 @@ class ChangeStreamSource:
         start: Start,
         *,
         is_part: bool,
+        prefilter: Prefilter | None = None,
     ) -> None:
-        """`is_part` is true if a router merges this stream with those of other shards."""
+        """`is_part` is true if a router merges this stream with those of other shards.
+
+        The router then runs the client's stages, and `prefilter` is derived from those.
+        """
+        self._prefilter = prefilter or pipeline.prefilter
+        self._start_time = resume_tokens.parse({"_data": start.returned_up_to}).time
         self._streams = streams
         self._feed = streams.feed
         self._pipeline = pipeline
@@ -162,6 +169,7 @@ class ChangeStreamSource:
         """The token that resumes the stream after the events returned so far."""
         return self._given if self._ready or self._has_unbuilt else max(self._last, self._given)
 
+    @pausable
     async def fetch(self, op: Operation, count: int) -> list[bytes]:
         """Return up to `count` events, or none if none is available yet."""
         self._ports.op = op
@@ -193,13 +201,15 @@ class ChangeStreamSource:
             self._moved = False
         return found
 
+    @pausable
     async def _check_resumed(self, entries: list[ParsedEntry]) -> None:
         """Raise ChangeStreamFatalError (280) if the stream omits the event that it resumes after.
 
         The event may be on another shard, so it is no error if the log does not have it.
         """
         token = self._resumed
-        found = [change for entry in entries for change in entry.changes if change.data == token]
+        entries = [entry for entry in entries if entry.commit_time == self._start_time]
+        found = [change for entry in entries for change in entry.changes() if change.data == token]
         if not found:
             return
         self._resumed = None
@@ -212,6 +222,20 @@ class ChangeStreamSource:
                 return
         raise resume_tokens.not_found(found[0].data)
 
+    def _skips(self, entry: ParsedEntry) -> bool:
+        """Return whether an entry's headers show that it has no event for this stream."""
+        if entry.headers is None:
+            return False
+        # A router checks the event that it resumes after against its stages, so it must get it.
+        may_reject = entry.commit_time > self._start_time
+        for kind, ns in entry.headers:
+            db, _, collection = ns.partition(".")
+            if watches(self._wanted, db, collection):
+                if not (may_reject and self._prefilter.rejects(kind, ns)):
+                    return False
+        return True
+
+    @pausable
     def _take(self, entries: list[ParsedEntry]) -> None:
         """Queue the changes of entries, stopping at one that invalidates the stream."""
         changes: list[Change] = []
@@ -220,7 +244,7 @@ class ChangeStreamSource:
                 self._undecided[entry.transaction] = entry.time
             elif entry.transaction is not None:
                 self._undecided.pop(entry.transaction, None)
-            for change in entry.changes:
+            for change in () if self._skips(entry) else entry.changes():
                 if not change.concerns(self._wanted):
                     continue
                 if change.data > self._bound:

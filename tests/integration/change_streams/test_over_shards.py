@@ -301,3 +301,30 @@ def test_append_oplog_note_reaches_every_shard():
         for (address,) in cluster.shards.values():
             with MongoClient(address) as shard:
                 assert len(list(shard.local["oplog.rs"].find({"op": "n", "o": {"a": 1}}))) == 2
+
+
+def test_shards_omit_the_events_that_the_stages_reject(db: Db) -> None:
+    spread(db)
+    named = [
+        {"$replaceWith": {"name": {"$concat": ["$ns.db", ".", "$ns.coll"]}, "event": "$$ROOT"}},
+        {"$match": {"name": f"{db.name}.THINGS", "event.operationType": "insert"}},
+        {"$replaceWith": "$event"},
+    ]
+    options = {"collation": {"locale": "en", "strength": 2}}  # PyMongo's `watch` omits it
+    with db.aggregate([{"$changeStream": {}}, *named], **options) as stream, db.watch() as whole:
+        for key in (1, KEYS):
+            db.others.insert_one({"_id": key})
+            db.things.insert_one({"_id": key})
+        events = [stream.next(), stream.next()]
+        rejected = whole.next()
+    assert [(event["ns"]["coll"], event["documentKey"]["_id"]) for event in events] == [
+        ("things", 1),
+        ("things", KEYS),
+    ]
+    only_things = [{"$match": {"ns.coll": "things"}}]
+    with (
+        pytest.raises(OperationFailure) as caught,
+        db.watch(only_things, resume_after=rejected["_id"]) as stream,
+    ):
+        stream.next()
+    assert caught.value.code == 280

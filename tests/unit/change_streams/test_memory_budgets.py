@@ -112,7 +112,7 @@ def test_the_first_event_parses_only_part_of_a_backlog(recent_bytes: int) -> Non
         stream = member.watch()
         (first,) = await stream.fetch(member.op, 1)
         parsed = [
-            change for entry in member.streams.feed._kept.values() for change in entry.changes
+            change for entry in member.streams.feed._kept.values() for change in entry.changes()
         ]
         assert [change.kind for change in parsed] == ["create", "insert", "insert", "insert"]
         events = [decode(first), *await member.drain(stream)]

@@ -72,8 +72,9 @@ async def open_stream(request: Request[Router]) -> Any:
         source.resumed = start["token"]
         again = resume_tokens.fragment_token(start["token"], 0)  # makes a shard resend the event
         start["stage"] = {"startAfter": resume_tokens.document(again)}
+    command = _shard_command(ports.passthrough, start["stage"], pipeline, router.clock)
     try:
-        await _open_on_all(ports.passthrough, router.clock, source, body, start["stage"], shards)
+        await _open_on_all(ports.passthrough, source, request.db, command, shards)
         return await _first_batch(request, source, ns, size)
     except BaseException:
         await source.close()
@@ -139,16 +140,11 @@ def _start(router: Router, pipeline: EventPipeline) -> Document:
     return {"token": resume_tokens.high_water_mark(time), "stage": {"startAtOperationTime": moment}}
 
 
-async def _open_on_all(
-    passthrough: Passthrough,
-    clock: HybridClock,
-    source: MergedEvents,
-    body: Document,
-    start: Document,
-    shards: list[tuple[str, Shard]],
-) -> None:
-    """Open a cursor on each shard, then verify that the list of shards has not changed."""
-    db = body["$db"]
+def _shard_command(
+    passthrough: Passthrough, start: Document, pipeline: EventPipeline, clock: HybridClock
+) -> Document:
+    """Return the command that opens a shard's part of a stream."""
+    body = passthrough.body
     spec = {name: value for name, value in body["pipeline"][0][NAME].items() if name not in _STARTS}
     # The router does the lookup, because the document may have moved to another shard.
     if spec.get("fullDocument") == "updateLookup":
@@ -162,7 +158,21 @@ async def _open_on_all(
         # Ensure that every later write has a later time, even on an idle shard.
         "$clusterTime": {"clusterTime": clock.now},
     }
-    target = body["aggregate"]
+    if pipeline.prefilter.is_useful:  # the shard can then omit events that the stages reject
+        command["routerStages"] = body["pipeline"][1:]
+        command |= {name: body[name] for name in ("collation", "let") if name in body}
+    return command
+
+
+async def _open_on_all(
+    passthrough: Passthrough,
+    source: MergedEvents,
+    db: str,
+    command: Document,
+    shards: list[tuple[str, Shard]],
+) -> None:
+    """Open a cursor on each shard, then verify that the list of shards has not changed."""
+    target = command["aggregate"]
     collection = target if type(target) is str else "$cmd.aggregate"
     replies = await asyncio.gather(
         *(passthrough.send(channel, db, command) for _, channel in shards), return_exceptions=True

@@ -36,6 +36,10 @@ async def open_stream(request: Request[Member], name: str | None, size: int) -> 
         args.get("collation"), args.get("let"), api_strict=request.generic.api_strict, scripts=True
     )
     pipeline = EventPipeline(args["pipeline"], context, request.db, name)
+    prefilter = None
+    if "routerStages" in args:
+        whole = [*args["pipeline"], *args["routerStages"]]
+        prefilter = EventPipeline(whole, context, request.db, name).prefilter
     ports = ports_for(request, name)
     try:
         is_part = bool(args.get("fromRouter"))
@@ -47,6 +51,7 @@ async def open_stream(request: Request[Member], name: str | None, size: int) -> 
             member.contexts.env(args.get("let"), request.op),
             start,
             is_part=is_part,
+            prefilter=prefilter,
         )
         cursor = Cursor(0, op.ns, source, request.generic.lsid)
         try:
