@@ -18,8 +18,7 @@ DISABLED: Final = "disabledOptimizations"
 Name: TypeAlias = Literal[
     "bulkInsert",
     "fastPath",
-    "indexLookups",
-    "pipelineCache",
+    "preparedStatements",
     "statementBatches",
     "updateBatches",
     "vectorized",
@@ -30,9 +29,8 @@ Name: TypeAlias = Literal[
 OPTIMIZATIONS: Final[dict[Name, str]] = {
     "bulkInsert": "Checks, indexes and logs the documents of an insert together",
     "fastPath": "Serves a repeated request without parsing it",
-    "indexLookups": "Reuses the plan of a simple filter without compiling the filter",
-    "pipelineCache": "Reuses the compiled stages that follow a leading `$match`",
-    "statementBatches": "Runs consecutive single-document statements in one write unit",
+    "preparedStatements": "Reuses the plan and the compiled parts of a statement's shape",
+    "statementBatches": "Runs consecutive prepared statements in one write unit",
     "updateBatches": "Changes the documents of a multi-document update or delete together",
     "vectorized": "Runs scans, sorts and stages on columns",
     "wideDocuments": "Stores a document with very many fields without decoding it",

@@ -39,7 +39,7 @@ from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.core.tasks import BackgroundTasks
 from psdb_shardsvr.maintenance import profiler, status, ttl
-from psdb_shardsvr.maintenance.accounting import account, account_plan
+from psdb_shardsvr.maintenance.accounting import account, account_lookup, account_plan
 from psdb_shardsvr.maintenance.backups import Backups
 from psdb_shardsvr.maintenance.profiler import Profiler, ProfileWriter
 from psdb_shardsvr.maintenance.reaper import Reaper
@@ -274,7 +274,9 @@ class Member(Node):
     def statement_batches(self) -> StatementBatches:
         from psdb_shardsvr.writes.statement_batches import StatementBatches
 
-        return StatementBatches(self.collections, self.versions, self.validators, self.preparer)
+        return StatementBatches(
+            self.collections, self.contexts, self.versions, self.validators, self.preparer
+        )
 
     @cached_property
     def pipelines(self) -> PipelineRunner:
@@ -369,6 +371,8 @@ class Member(Node):
             self.fsync_lock,
             self.preparer,
             self.validators,
+            self.contexts,
+            self.versions,
         )
 
     @property
@@ -564,7 +568,7 @@ class Member(Node):
 
     def slow_fields(self, op: Operation) -> Document:
         """Return the plan summary and the examined counts for the slow-operation log."""
-        if op.execution is None and not (op.by_id or op.counted):
+        if op.execution is None and not (op.by_id or op.counted or op.lookup):
             return {}
         return profiler.summary_field(op) | profiler.examined_counts(op)
 
@@ -584,6 +588,8 @@ class Member(Node):
         account(self.operations.counters, collection, op.name, micros, keys, docs, op.returned)
         if op.execution is not None and op.name not in ("explain", "getMore"):
             account_plan(self.operations.counters, op.execution.node)
+        elif op.lookup is not None:
+            account_lookup(self.operations.counters, op.lookup)
         if op.profiled:
             self._profile_writer.record(
                 op,

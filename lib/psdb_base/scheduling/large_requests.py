@@ -38,6 +38,10 @@ def retain(value: T) -> T:
     return value
 
 
+def is_large_request() -> bool:
+    return _RETAINED.get() is not None
+
+
 def retained() -> list[Any] | None:
     """Return what a large request has retained so far, for an owner that outlives the request."""
     values = _RETAINED.get()

@@ -43,6 +43,7 @@ class Filter:
         is_trivial: Whether every document matches.
         is_costly: Whether one document may take long, as with JavaScript or a backtracking regular
             expression. A scan should then yield frequently.
+        cached_bytes: The size of `spec` if a statement cache reuses this object, otherwise 0.
         guard: The server's additional condition, or None. An incremental reader calls its `verify`
             method before each step.
         near: The `$near` or `$nearSphere` condition, by which the executor sorts, or None.
@@ -55,6 +56,7 @@ class Filter:
         "_is_long",
         "_paths",
         "_position",
+        "cached_bytes",
         "guard",
         "has_expression",
         "is_costly",
@@ -76,6 +78,7 @@ class Filter:
         self._paths: frozenset[str] | None = None
         self.is_trivial = _is_trivial(node)
         self.is_costly = self.is_scripted = False
+        self.cached_bytes = 0
         self.guard: tree.GuardRule | None = None
         self.near: Near | None = None
         self.text: tree.Text | None = None

@@ -102,11 +102,14 @@ class ObjectNode:
         self._items: Iterable[tuple[str, Node]] | None = None
         self._cache: dict[str, tuple[tuple[str, Node], ...]] = {}
 
+    def keep_order(self) -> None:
+        """Declare that the children are already in the order of application."""
+        self._items = self.children.items()
+
     def items(self, state: UpdateState, path: Path) -> Iterable[tuple[str, Node]]:
         """Return (name, node) pairs in application order, with `$` resolved."""
         items = self._items
         if items is None:
-            # A view, so that it reflects the children that `UpdateTemplates` replaces.
             if len(self.children) > 1:
                 self.children = dict(paced(in_order(self.children)))
             items = self._items = self.children.items()

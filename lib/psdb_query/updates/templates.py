@@ -1,61 +1,96 @@
-"""Reuse of compiled updates that differ only in their operands."""
+"""Update templates: compiled operator-style updates that take their operands as parameters."""
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
-from psdb_query.context import DEFAULT_CONTEXT
-from psdb_query.updates.context import ParseContext
-from psdb_query.updates.nodes import Path
+from psdb_base.documents.values import Document
+from psdb_query.context import CompileContext
+from psdb_query.updates.context import ParseContext, is_array_filter
+from psdb_query.updates.nodes import ArrayNode, Leaf, Node, ObjectNode, in_order
 from psdb_query.updates.parse import parse_operators
 from psdb_query.updates.table import MODIFIERS
 from psdb_query.updates.update import OperatorUpdate
 
-_SELF_CONTAINED: Final = frozenset(
-    (
-        "$addToSet", "$bit", "$inc", "$max", "$min", "$mul", "$pop", "$pullAll", "$push", "$set",
-        "$setOnInsert", "$unset",
-    )
-)  # fmt: skip
-"""The operators that have one path, and need neither the clock nor a filter."""
-_TEMPLATES_MAX: Final = 32
-_CONTEXT: Final = ParseContext(DEFAULT_CONTEXT)
+_OPERATORS: Final = frozenset(name for name, row in MODIFIERS.items() if not row.renames)
+"""The operators that have one leaf for each field."""
+_FIELDS_MAX: Final = 128
+
+_Layout: TypeAlias = "int | tuple[bool, tuple[tuple[str, _Layout], ...], _Layout | None]"
+"""A leaf's number, or a node's kind (whether it is an `ArrayNode`), children and `$` child."""
 
 
-class UpdateTemplates:
-    """Compiles simple operator-style updates without a collation, keeping one tree per shape."""
-
-    def __init__(self) -> None:
-        self._known: dict[tuple[Any, ...], tuple[OperatorUpdate, list[Path]]] = {}
-
-    def bind(self, spec: Any) -> OperatorUpdate | None:
-        """Return the compiled update, which is valid until the next call, or None if not simple.
-
-        It needs no variables and no array position. Raises MongoError if the update is invalid.
-        """
-        if type(spec) is not dict or not spec or not _SELF_CONTAINED.issuperset(spec):
+def shape_of_update(spec: Any) -> tuple[Any, ...] | None:
+    """Return an update's operators and paths, or None if it can have no template."""
+    if type(spec) is not dict or not spec or not _OPERATORS.issuperset(spec):
+        return None
+    shape: list[Any] = []
+    for operator, operands in spec.items():
+        if type(operands) is not dict or len(operands) > _FIELDS_MAX:
             return None
-        shape: list[Any] = []
-        for operator, operands in spec.items():
-            if type(operands) is not dict:
-                return None
-            shape += operator, tuple(operands)
-        known = self._known.get(tuple(shape))
-        if known is None:
-            return self._compile(spec, tuple(shape))
-        update, paths = known[0], iter(known[1])
+        shape += operator, tuple(operands)
+    return tuple(shape)
+
+
+class UpdateTemplate:
+    """The tree of all updates of one shape that have no array filters.
+
+    Raises MongoError if the update from which it is created is invalid.
+
+    Attributes:
+        source_bytes: The approximate size of the shape. The template keeps no operands.
+    """
+
+    __slots__ = ("_layout", "_logged", "_update", "source_bytes")
+
+    def __init__(self, spec: Document, ctx: CompileContext) -> None:
+        root = parse_operators(spec, ctx, None)
+        fields = [field for operands in spec.values() for field in operands]
+        leaves = [_leaf_at(root, field) for field in fields]
+        self.source_bytes = sum(map(len, fields))
+        self._layout = _layout_of(root, {id(leaf): at for at, leaf in enumerate(leaves)})
+        self._logged = [leaf.logged for leaf in leaves]
+        self._update = OperatorUpdate(root, ctx).without_operands()
+
+    def bind(self, spec: Document, ctx: CompileContext) -> OperatorUpdate:
+        """Return the update with the operands of `spec`. Raises MongoError for an invalid one."""
+        context, leaves, logged = ParseContext(ctx), [], []
         for operator, operands in spec.items():
             make = MODIFIERS[operator].make
             for field, value in operands.items():
-                update.replace_leaf(next(paths), make(field, value, _CONTEXT))
-        return update
+                leaves.append(leaf := make(field, value, context))
+                logged.append(leaf.logged)
+        root: Any = _built(self._layout, leaves)
+        return self._update.with_root(root, ctx, logs_alike=logged == self._logged)
 
-    def _compile(self, spec: Any, shape: tuple[Any, ...]) -> OperatorUpdate | None:
-        fields = [field for operands in spec.values() for field in operands]
-        if any("$" in field for field in fields):
-            return None
-        update = OperatorUpdate(parse_operators(spec, DEFAULT_CONTEXT, None), DEFAULT_CONTEXT)
-        if len(self._known) >= _TEMPLATES_MAX:
-            self._known.clear()
-        self._known[shape] = update, [tuple(field.split(".")) for field in fields]
-        return update
+
+def _leaf_at(root: ObjectNode, field: str) -> Leaf:
+    node: Any = root
+    for part in field.split("."):
+        name = part[2:-1] if is_array_filter(part) else part
+        node = node.positional if part == "$" else node.children[name]
+    assert isinstance(node, Leaf)
+    return node
+
+
+def _layout_of(node: Node, numbers: dict[int, int]) -> _Layout:
+    if isinstance(node, Leaf):
+        return numbers[id(node)]
+    children = tuple((name, _layout_of(child, numbers)) for name, child in in_order(node.children))
+    if isinstance(node, ArrayNode):
+        return True, children, None
+    positional = None if node.positional is None else _layout_of(node.positional, numbers)
+    return False, children, positional
+
+
+def _built(layout: _Layout, leaves: list[Leaf]) -> Node:
+    if isinstance(layout, int):
+        return leaves[layout]
+    is_array, children, positional = layout
+    node = ArrayNode({}) if is_array else ObjectNode()
+    for name, child in children:
+        node.children[name] = leaves[child] if type(child) is int else _built(child, leaves)
+    if isinstance(node, ObjectNode):
+        node.positional = None if positional is None else _built(positional, leaves)
+        node.keep_order()
+    return node

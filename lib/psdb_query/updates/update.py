@@ -14,12 +14,12 @@ from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.large_requests import retain
 from psdb_base.scheduling.pausing import paced
-from psdb_query.context import CompileContext, Env
+from psdb_query.context import DEFAULT_CONTEXT, CompileContext, Env
 from psdb_query.describe import text_of
 from psdb_query.filters import tree
 from psdb_query.sizes import GUARDED_STAGES, check_expanded
 from psdb_query.updates import upserts
-from psdb_query.updates.nodes import Leaf, Node, ObjectNode, Path, has_positional, in_order, places
+from psdb_query.updates.nodes import Node, ObjectNode, has_positional, in_order, places
 from psdb_query.updates.parse import parse_array_filters, parse_operators
 from psdb_query.updates.pipeline import compile_stages
 from psdb_query.updates.state import UpdateState, element_text, immutable_id
@@ -105,14 +105,24 @@ class OperatorUpdate(Update):
             self._places = places(self._root)
         return self._places
 
-    def replace_leaf(self, path: Path, leaf: Leaf) -> None:
-        """Replace the operator at the end of a path that has no positional component."""
-        node: Any = self._root
-        for name in path[:-1]:
-            node = node.children[name]
-        if leaf.logged != node.children[path[-1]].logged:
-            self._places = None
-        node.children[path[-1]] = leaf
+    def without_operands(self) -> OperatorUpdate:
+        """Return a prototype for `with_root`, which cannot be applied itself."""
+        self.along()
+        return self.with_root(ObjectNode(), DEFAULT_CONTEXT, logs_alike=True)
+
+    def with_root(
+        self, root: ObjectNode, ctx: CompileContext, *, logs_alike: bool
+    ) -> OperatorUpdate:
+        """Return the update of a tree with the same paths.
+
+        `logs_alike` means that the leaves also have the same `logged` values.
+        """
+        other = object.__new__(OperatorUpdate)
+        other._ctx, other._root = ctx, root
+        other.names, other.needs_position = self.names, self.needs_position
+        other._has_checked_names = self._has_checked_names
+        other._places = self._places if logs_alike else None
+        return other
 
     def apply(
         self, doc: Document, env: Env, *, position: str | None = None, is_insert: bool = False

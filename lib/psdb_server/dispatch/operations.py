@@ -109,6 +109,8 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         idle_seconds: The time it spent in `idle`, which is not part of its reported duration.
         execution: Its current or most recent query plan.
         by_id: It looked up a document by `_id`, without a plan.
+        may_look_up: It may use prepared lookups, since no report needs the stages of its plans.
+        lookup: The prepared lookup that it used last, in place of a plan.
         counted: It returned the collection's document count, without a plan.
         returned: The number of documents in its reply, or None if the command returns none.
         origin: For a `getMore`, the command that opened the cursor.
@@ -137,6 +139,8 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
     execution: ExecutionT | None = None
     by_id = False
     counted = False
+    may_look_up = False
+    lookup: Any = None
     returned: int | None = None
     origin: Document | None = None
     profiled = False
@@ -417,6 +421,7 @@ class Operations:
                 micros = int((self._clock.monotonic() - op.started) * 1_000_000)
             self.counters.finished(op.name, micros)
         op.command, op.execution, op.statements, op.report = _NO_COMMAND, None, (), None
+        op.lookup = None
 
     def kill(self, opid: int) -> bool:
         """Kill an operation by id, and return whether it exists."""

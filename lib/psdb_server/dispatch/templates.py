@@ -2,7 +2,7 @@
 
 A small request spends most of its time decoding and validating fields that never change. After a
 command has succeeded on the general path, its connection may keep a template: the message's bytes,
-with placeholders for the documents, session id, transaction number and cluster time. A later
+with placeholders for the documents, session, cluster times, time limit and comment. A later
 message whose other bytes are identical would pass the same validation, so it is offered to the
 node's fast path (`Node.open_fast_path`).
 
@@ -15,9 +15,9 @@ including any error, to the general path.
 from __future__ import annotations
 
 import struct
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
@@ -38,41 +38,41 @@ if TYPE_CHECKING:
     from psdb_server.auth.grants import Grants
 
 _GENERIC: Final = frozenset(
-    {
-        "$clusterTime",
-        "$db",
-        "$readPreference",
-        "apiVersion",
-        "databaseVersion",
-        "lsid",
-        "shardVersion",
-        "txnNumber",
-        "writeConcern",
-    }
-)
+    (
+        "$clusterTime", "$db", "$readPreference", "apiDeprecationErrors", "apiStrict", "apiVersion",
+        "autocommit", "comment", "databaseVersion", "lsid", "maxTimeMS", "readConcern",
+        "shardVersion", "startTransaction", "txnNumber", "writeConcern",
+    )
+)  # fmt: skip
+_FIND_OPTIONS: Final = (
+    "allowDiskUse", "batchSize", "hint", "limit", "noCursorTimeout", "projection", "singleBatch",
+    "skip", "sort",
+)  # fmt: skip
 _FIELDS: Final[dict[str, tuple[tuple[str, ...], tuple[str, ...]]]] = {
-    "_shardsvrDecideTransaction": (("commitTimestamp",), ("autocommit",)),
-    "_shardsvrPrepareTransaction": ((), ("autocommit",)),
-    "aggregate": (("pipeline",), ("cursor",)),
-    "commitTransaction": ((), ("autocommit", "recoveryToken")),
+    "_shardsvrDecideTransaction": (("commitTimestamp",), ()),
+    "_shardsvrPrepareTransaction": ((), ()),
+    "aggregate": (("pipeline",), ("allowDiskUse", "cursor", "hint")),
+    "commitTransaction": ((), ("recoveryToken",)),
     "delete": (("deletes",), ("ordered",)),
-    "find": (("filter",), ("batchSize", "limit", "projection", "singleBatch", "skip", "sort")),
-    "findAndModify": (("new", "query", "sort", "update", "upsert"), ()),
-    "insert": (("documents",), ("autocommit", "ordered", "readConcern", "startTransaction")),
+    "find": (("filter",), _FIND_OPTIONS),
+    "findAndModify": (("fields", "new", "query", "remove", "sort", "update", "upsert"), ()),
+    "insert": (("documents",), ("bypassDocumentValidation", "ordered")),
     "ping": ((), ()),
-    "update": (("updates",), ("ordered",)),
+    "update": (("updates",), ("bypassDocumentValidation", "ordered")),
 }
 """For each command: the fields whose values may vary, and the constant fields it may have."""
-_CONCERNS: Final[tuple[Document, ...]] = ({}, {"w": 1}, {"w": "majority"})
 _PLACEHOLDERS: Final = {
     "$clusterTime": (
         ("time", b"\x11clusterTime\0", "Q"),
         ("proof", b"\x03signature\0\x33\0\0\0\x05hash\0\x14\0\0\0\0", "20s"),
     ),
     "lsid": (("session", b"\x05id\0\x10\0\0\0\x04", "16s"),),
-    "readConcern": (("after", b"\x11afterClusterTime\0", "Q"),),
 }
 """The consecutive placeholders in each field: name, preceding bytes and `struct` format."""
+_AFTER: Final = b"\x11afterClusterTime\0"
+_INTEGERS: Final = {0x10: "i", 0x12: "q"}
+_STRING: Final = 0x02
+_MAX_TIME_MS_MAX: Final = 2**31 - 1
 _OPENING: Final = struct.Struct("<4xi4x9si")
 """The request id, then the opcode, flags and first section's kind, then that section's size."""
 _FIELDS_AT: Final = _OPENING.size
@@ -112,9 +112,11 @@ class RequestTemplate:
 
     __slots__ = (
         "_after",
+        "_comment",
         "_constants",
         "_grants",
         "_is_from_server",
+        "_limit",
         "_number",
         "_sequence",
         "_session",
@@ -157,7 +159,8 @@ class RequestTemplate:
         self.lsid, self.txn_number = self.generic.lsid, self.generic.txn_number
         raw, varying = message.body, _FIELDS[self.name][0]
         first, *rest = bson_codec.iterate(raw)
-        while rest and rest[0][0] in _FIELDS[self.name][1] and rest[0][0] not in _PLACEHOLDERS:
+        constant = (*_FIELDS[self.name][1], "writeConcern")
+        while rest and rest[0][0] in constant:
             first = rest.pop(0)
         self.varying = tuple(name for name, *_ in rest if name in varying)
         self.body = {name: value for name, value in body.items() if name not in varying}
@@ -178,20 +181,7 @@ class RequestTemplate:
 
     def _compile_tail(self, raw: bytes, at: int, fields: list[tuple[str, int, int, int]]) -> None:
         """Compile the bytes after the varying fields to alternating constants and placeholders."""
-        placeholders: list[tuple[str, int, str]] = []
-        for name, kind, start, _ in fields:
-            if name == "txnNumber":
-                if kind != _LONG:
-                    raise ValueError
-                placeholders.append(("number", start, "q"))
-            start += 4
-            for placeholder, before, form in _PLACEHOLDERS.get(name, ()):
-                if not raw.startswith(before, start):
-                    if placeholder == "proof":  # servers send no signature
-                        break
-                    raise ValueError
-                placeholders.append((placeholder, start + len(before), form))
-                start += len(before) + struct.calcsize(form)
+        placeholders = [each for field in fields for each in _placeholders_of(raw, *field)]
         layout = "<"
         for _, start, form in placeholders:
             layout += f"{start - at}s{form}"
@@ -208,8 +198,9 @@ class RequestTemplate:
         places = {
             placeholder: 2 * number + 1 for number, (placeholder, _, _) in enumerate(placeholders)
         }
-        self._session, self._number, self._time, self._after = (
-            places.get(placeholder, 0) for placeholder in ("session", "number", "time", "after")
+        self._session, self._number, self._time, self._after, self._limit, self._comment = (
+            places.get(name, 0)
+            for name in ("session", "number", "time", "after", "limit", "comment")
         )
 
     def match(self, raw: bytes) -> bool:
@@ -231,6 +222,8 @@ class RequestTemplate:
                 return False
         if self._after:
             self.after = parts[self._after]
+        if (self._limit or self._comment) and not self._take_options(parts):
+            return False
         if self._sequence:
             self.is_batch = is_batch = parts[-1] != left + 4
             if parts[-3] != left + 8 + len(self._sequence) or (is_batch and self.name != "insert"):
@@ -249,6 +242,23 @@ class RequestTemplate:
             self.txn_number = number = parts[self._number]
             return bool(number >= 0)
         return True
+
+    def _take_options(self, parts: tuple[Any, ...]) -> bool:
+        """Put the latest request's time limit and comment into `body`, if they are valid."""
+        if self._limit:
+            self.body["maxTimeMS"] = limit = parts[self._limit]
+            if not 0 <= limit <= _MAX_TIME_MS_MAX:
+                return False
+        if self._comment:
+            if not parts[self._comment].isascii():
+                return False
+            self.body["comment"] = parts[self._comment].decode()
+        return True
+
+    def may(self, action: str) -> bool:
+        """Return whether the first request was authorized for an action on its collection."""
+        grants = self._grants
+        return grants is None or any(action == required for _, required in grants.required)
 
     def is_still_authorized(self) -> bool:
         """Return whether the authorization of the first request also holds for the latest one."""
@@ -271,7 +281,10 @@ class RequestTemplate:
     @property
     def read_concern(self) -> Document:
         """The read concern of the latest request."""
-        return {} if self.after is None else {"afterClusterTime": int_to_timestamp(self.after)}
+        concern = self.generic.read_concern
+        if self.after is None:
+            return concern
+        return {**concern, "afterClusterTime": int_to_timestamp(self.after)}
 
     def _adopt_time(self, time: int) -> bool:
         """Adopt a newer cluster time if a server sent it, and return whether the clock has it."""
@@ -279,6 +292,32 @@ class RequestTemplate:
             with suppress(MongoError):
                 self.node.clock.observe_number(time)
         return time <= self.node.clock.number
+
+
+def _placeholders_of(
+    raw: bytes, name: str, kind: int, start: int, end: int
+) -> Iterator[tuple[str, int, str]]:
+    """Yield the name, position and `struct` format of the parts of a field that may vary."""
+    if name == "txnNumber":
+        if kind != _LONG:
+            raise ValueError
+        yield "number", start, "q"
+    elif name == "maxTimeMS" and kind in _INTEGERS:
+        yield "limit", start, _INTEGERS[kind]
+    elif name == "comment" and kind == _STRING and raw[start + 4 : end].isascii():
+        yield "comment", start + 4, f"{end - start - 5}s"
+    elif name == "readConcern" and raw.count(_AFTER, start, end):
+        if raw.count(_AFTER, start, end) > 1:
+            raise ValueError
+        yield "after", raw.index(_AFTER, start) + len(_AFTER), "Q"
+    start += 4
+    for placeholder, before, form in _PLACEHOLDERS.get(name, ()):
+        if not raw.startswith(before, start):
+            if placeholder == "proof":  # servers send no signature
+                return
+            raise ValueError
+        yield placeholder, start + len(before), form
+        start += len(before) + struct.calcsize(form)
 
 
 def try_fast_path(connection: Connection, raw: bytes, send: Send) -> Answer:
@@ -373,15 +412,13 @@ async def _handle_and_learn(node: FastPathNode, connection: Connection, message:
         or type(reply) is not bytes
         or message.generic is None
         or not body.keys() <= _GENERIC.union((name,), *_FIELDS[name])
-        or body.get("writeConcern", {}) not in _CONCERNS
-        or body.get("batchSize", 1) != 1
+        or not _has_ordinary_concerns(message.generic)
         or (
             node.enforces_auth
             and connection.account is None
             and connection.kind is not PeerKind.SERVER
         )
         or (name != "insert" and any(len(documents) != 1 for _, documents in message.sequences))
-        or not message.generic.read_concern.keys() <= {"afterClusterTime"}
         or not _has_succeeded(reply[BODY_AT:])
         or (name == "aggregate" and not _reads_collection(body))
     ):
@@ -393,6 +430,17 @@ async def _handle_and_learn(node: FastPathNode, connection: Connection, message:
     _keep(connection.templates, _target_of(message.raw), template)
     connection.shortcut, connection.latest_templates = try_fast_path, ()
     return reply
+
+
+def _has_ordinary_concerns(generic: Generic) -> bool:
+    """Return whether a commit meets the write concern, and a read needs no snapshot or quorum."""
+    read = generic.read_concern
+    levels = ("local", "majority", "snapshot")[: 3 if generic.start_transaction else 2]
+    return (
+        generic.write_concern.get("w", 1) in (1, "majority")
+        and read.keys() <= {"afterClusterTime", "level"}
+        and read.get("level", "local") in levels
+    )
 
 
 def _target_of(raw: bytes) -> bytes:

@@ -164,6 +164,11 @@ class Index:
         return paths
 
     @property
+    def array_state(self) -> tuple[int, ...]:
+        """A value that changes whenever a document has an array on a new indexed path."""
+        return (*self._masks, len(self.array_paths))
+
+    @property
     def key_maker(self) -> KeyMaker:
         """A faster equivalent of `keys_and_paths`, for bulk use."""
         return self._make_keys if self.partial is None else self.keys_and_paths

@@ -81,6 +81,7 @@ class Collection:
         column_cache: The columns that scans have read, or None. Every change notifies it.
         scans: Number of collection scans, maintained by the planner.
         usage: The server's usage statistics. Reset by a rename.
+        statement_cache: The server's prepared statements. Reset when the list of indexes changes.
         collation: The compiled default collation; None means binary comparison.
     """
 
@@ -127,6 +128,7 @@ class Collection:
     def rename(self, db: str, name: str, uuid: bytes) -> None:
         """Set the name and UUID, and precompute the prefixes of log effects."""
         self.usage: Any = None
+        self.statement_cache: Any = None
         self.db = db
         self.name = name
         self.ns = f"{db}.{name}"
@@ -505,6 +507,7 @@ class Collection:
         """Recompute `secondary` after a change to `indexes` or `building`."""
         ready = [index for name, index in self.indexes.items() if name != "_id_"]
         self.secondary = ready + list(self.building.values())
+        self.statement_cache = None
 
 
 def join_options(options: Document, search_indexes: Document | None) -> Document:

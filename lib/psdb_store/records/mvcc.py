@@ -108,6 +108,7 @@ class MvccStore:
         held_ms: History younger than this is retained regardless of size, because transactions that
             began on other shards may still read it.
         past: The index entries of old versions.
+        superseded_at: When a retained version was last superseded, by `id` of its collection.
         discarded: The number of superseded versions that `collect` has removed so far.
         commit_index: Index of the last committed entry.
         committed_at, committed_wall, committed_line: The cluster time, wall time and line of that
@@ -127,6 +128,7 @@ class MvccStore:
         self.horizon = 0
         self._views: dict[int, ReadView] = {}
         self._superseded: deque[Superseded] = deque()
+        self.superseded_at: dict[int, int] = {}
         self._kept_bytes = 0
         self.discarded = 0
         self._is_deferred = False
@@ -195,6 +197,7 @@ class MvccStore:
         for c, new, old in applied:
             if old is not None:
                 self._superseded.append((index, at, wall, c, new, old))
+                self.superseded_at[id(c)] = at
                 self._kept_bytes += len(old.raw) + _VERSION_OVERHEAD_BYTES
 
     def open_view(self, at: int) -> ReadView:
@@ -261,7 +264,7 @@ class MvccStore:
                 return
             superseded.popleft()
             self._kept_bytes -= len(old.raw) + _VERSION_OVERHEAD_BYTES
-            self.past.dropped(self.discarded, c, new, old)
+            self.past.dropped(self.discarded)
             self.discarded += 1
             if new is None:
                 c.purge_tombstone(old.rid)
@@ -270,6 +273,7 @@ class MvccStore:
             self.horizon = max(self.horizon, at)
         if not superseded:
             self.past.clear()
+            self.superseded_at.clear()
         if not self.history_ms:
             self.horizon = max(self.horizon, limit)
 

@@ -9,10 +9,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
+from msgspec import Struct
 from sortedcontainers import SortedDict, SortedList
 
 from psdb_base.errors import MongoError
-from psdb_base.limits import YIELD_DOCUMENTS
+from psdb_base.limits import YIELD_BYTES, YIELD_DOCUMENTS
 from psdb_base.scheduling.pausing import pace, pausable, uninterrupted
 from psdb_store.indexes.index import Index
 from psdb_store.records.collection import Collection
@@ -22,6 +23,14 @@ if TYPE_CHECKING:
     from psdb_store.records.mvcc import MvccStore, TailEntry
 
 _STEPS_PER_VERSION: Final = 20
+
+
+class _Kept(Struct):
+    """An index's entries with their reference counts, from the first `counted` versions."""
+
+    index: Index
+    tree: Any
+    counted: int = 0
 
 
 class PastEntries:
@@ -34,14 +43,36 @@ class PastEntries:
 
     def __init__(self, versions: MvccStore) -> None:
         self._versions = versions
-        self._kept: dict[int, tuple[Index, Collection, Any, list[int]]] = {}
+        self._kept: dict[int, _Kept] = {}
+        self._added: dict[int, list[tuple[Any, bytes]]] = {}
         self._tail_cache: tuple[tuple[TailEntry, TailEntry, int], dict[int, Any]] | None = None
 
     @pausable
-    def entries(self, c: Collection, index: Index) -> list[Any]:
-        """Return the old entries of an index, as up to two sorted collections that may overlap."""
-        committed = self._committed(c, index)
-        return [tree for tree in (committed, self._uncommitted(c, index)) if tree]
+    def entries(self, c: Collection, index: Index, at: int) -> list[Any]:
+        """Return up to two sorted collections, which may overlap, with the old entries of an index.
+
+        They include all that a view at time `at` can see. Nothing is computed for a collection that
+        has not changed since then.
+        """
+        versions, trees = self._versions, []
+        if versions.superseded_at.get(id(c), 0) > at and (tree := self._committed(c, index)):
+            trees.append(tree)
+        if not versions.tail:
+            self._tail_cache = None
+        elif versions.tail[-1].at > at and (tree := self._uncommitted(c, index)):
+            trees.append(tree)
+        return trees
+
+    def is_behind(self, c: Collection, index: Index, at: int) -> bool:
+        """Return whether `entries` has too much work for a caller that cannot pause."""
+        versions = self._versions
+        if versions.tail_bytes > YIELD_BYTES:
+            return True
+        if versions.superseded_at.get(id(c), 0) <= at:
+            return False
+        kept = self._kept.get(id(index))
+        counted = 0 if kept is None else max(0, kept.counted - versions.discarded)
+        return len(versions.superseded) - counted > YIELD_DOCUMENTS
 
     @pausable
     def _committed(self, c: Collection, index: Index) -> Any:
@@ -49,16 +80,17 @@ class PastEntries:
         superseded = versions.superseded
         while superseded:
             if id(index) not in self._kept:
-                self._kept[id(index)] = index, c, SortedDict(), [0]
-            _, _, tree, counted = self._kept[id(index)]
-            start = max(0, counted[0] - versions.discarded)
+                self._kept[id(index)] = _Kept(index, SortedDict())
+            kept, first = self._kept[id(index)], versions.discarded
+            tree, start = kept.tree, max(0, kept.counted - first)
             end = min(start + YIELD_DOCUMENTS, len(superseded))
             for at in range(start, end):
-                *_, collection, new, old = superseded[at]
+                _, _, _, collection, new, old = superseded[at]
                 if collection is c:
                     for entry in _removed_entries(index, new, old):
                         tree[entry] = tree.get(entry, 0) + 1
-            counted[0] = versions.discarded + end
+                        self._added.setdefault(first + at, []).append((tree, entry))
+            kept.counted = first + end
             if end == len(superseded):
                 return tree
             # The state is consistent here, and is read again afterward.
@@ -68,9 +100,6 @@ class PastEntries:
     def _uncommitted(self, c: Collection, index: Index) -> Any:
         """Return the old entries from the uncommitted tail, cached until the tail changes."""
         tail = self._versions.tail
-        if not tail:
-            self._tail_cache = None
-            return None
         same = self._tail_cache is not None and all(
             a is b for a, b in zip(self._tail_cache[0], (tail[0], tail[-1], len(tail)), strict=True)
         )
@@ -86,23 +115,28 @@ class PastEntries:
             )
         return known[id(index)]
 
-    def dropped(self, number: int, c: Collection, new: Record | None, old: Record) -> None:
+    def dropped(self, number: int) -> None:
         """Remove the entries of a version that is being discarded after `number` others."""
-        for index, collection, tree, counted in self._kept.values():
-            if collection is c and number < counted[0]:
-                for entry in _removed_entries(index, new, old):
-                    if tree[entry] > 1:
-                        tree[entry] -= 1
-                    else:
-                        del tree[entry]
+        for tree, entry in self._added.pop(number, ()):
+            if tree[entry] > 1:
+                tree[entry] -= 1
+            else:
+                del tree[entry]
 
     def clear(self) -> None:
         """Remove all entries, because no old versions remain."""
         self._kept.clear()
+        self._added.clear()
+        if not self._versions.tail:
+            self._tail_cache = None
 
 
 def _removed_entries(index: Index, new: Record | None, old: Record) -> list[bytes]:
     """Return the entries of a version that its successor lacks."""
+    if new is not None and uninterrupted(
+        lambda: index.has_same_keys(old.document(), new.document())
+    ):
+        return []
     tail = old.rid.to_bytes(8, "big")
     kept = dict.fromkeys(version_keys(index, new)) if new is not None else {}
     return [key + tail for key in version_keys(index, old) if key not in kept]

@@ -89,13 +89,10 @@ class ReadView:
         The arguments are those of `Index.scan`. An empty list signals the end. Entries of old
         versions can make the result exceed `limit`.
         """
-        assert self._versions is not None, "the view is closed"
         bounds: dict[str, Any] = {
             "low_inclusive": low_inclusive, "high_inclusive": high_inclusive, "reverse": reverse,
         }  # fmt: skip
-        old = self._versions.past.entries(c, index)
-        if self._versions is None:  # closed during a pause
-            raise MongoError(Code.NO_SUCH_TRANSACTION, "Transaction has been aborted.")
+        old = self.old_entries(c, index)
         while True:
             batches = [
                 index.scan(low, high, after=after, limit=limit, tree=tree, **bounds)
@@ -109,8 +106,21 @@ class ReadView:
                 pairs = dict.fromkeys(up_to(list(chain(*batches)), edge, reverse=reverse))
             found = [pair for pair in pairs if self._is_visible(c, index, pair, latest)]
             if found or edge is None:
-                return sorted(found, key=entry_of, reverse=reverse)
+                return sorted(found, key=entry_of, reverse=reverse) if old else found
             after = edge
+
+    @pausable
+    def old_entries(self, c: Collection, index: Index) -> list[Any]:
+        """Return sorted collections with the entries that the view may see and the index lacks."""
+        assert self._versions is not None, "the view is closed"
+        old = self._versions.past.entries(c, index, self.at)
+        if self._versions is None:  # closed during a pause
+            raise MongoError(Code.NO_SUCH_TRANSACTION, "Transaction has been aborted.")
+        return old
+
+    def is_behind(self, c: Collection, index: Index) -> bool:
+        """Return whether `old_entries` has too much work for a caller that cannot pause."""
+        return self._versions is None or self._versions.past.is_behind(c, index, self.at)
 
     def _is_visible(
         self, c: Collection, index: Index, pair: tuple[bytes, int], latest: dict[Any, None]
@@ -130,8 +140,7 @@ class ReadView:
 
     def was_key_added_since(self, c: Collection, index: Index, key: bytes) -> bool:
         """Return whether a superseded version that is newer than the view had this index key."""
-        assert self._versions is not None, "the view is closed"
-        old = self._versions.past.entries(c, index)
+        old = self.old_entries(c, index)
         found = (index.scan(key, key, limit=sys.maxsize, tree=tree) for tree in old)
         for _, rid in chain.from_iterable(found):
             record: Record | None = c.records[rid] if rid in c.records else c.tombstones[rid][1]

@@ -5,13 +5,17 @@
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Container, Iterator
+from itertools import islice
+from typing import Any, Final
 
 from psdb_base.scheduling.pausing import pausable
 from psdb_store.indexes.index import Index
 from psdb_store.records.collection import Collection
 from psdb_store.records.read_view import ReadView
 from psdb_store.records.record import Record
+
+_MERGED_ENTRIES: Final = 16
 
 
 class Snapshot:
@@ -93,3 +97,43 @@ class Snapshot:
             found += more
             after = found[-1]
         return found
+
+    def is_behind(self, index: Index) -> bool:
+        """Return whether `index_records` has too much work for a caller that cannot pause."""
+        return self.view.is_behind(self.collection, index)
+
+    def _differences(self, index: Index) -> tuple[list[Any], Container[int]]:
+        """Return the sets of entries that the index lacks, and the ids of the staged records."""
+        return self.view.old_entries(self.collection, index), ()
+
+    def index_records(
+        self, index: Index, ranges: list[tuple[bytes, bytes]], *, reverse: bool
+    ) -> Iterator[Record]:
+        """Iterate over the records in ranges [low, high) of an index, while nothing changes.
+
+        A range is read like one of the latest state until it has an entry of another version.
+        """
+        trees, staged = self._differences(index)
+        latest, at = self.collection.records, self.view.at
+        for low, high in ranges:
+            taken = 0
+            if not (trees and any(next(tree.irange(low, high), None) for tree in trees)):
+                for rid in index.rids(low, high, reverse=reverse):
+                    record = latest[rid]
+                    if record.at > at or rid in staged:
+                        break
+                    taken += 1
+                    yield record
+                else:
+                    continue
+            yield from islice(self._merged_records(index, low, high, reverse=reverse), taken, None)
+
+    def _merged_records(
+        self, index: Index, low: bytes, high: bytes, *, reverse: bool
+    ) -> Iterator[Record]:
+        after, bounds = None, {"high_inclusive": False, "reverse": reverse}
+        while pairs := self.index_scan(
+            index, low, high, after=after, limit=_MERGED_ENTRIES, **bounds
+        ):
+            yield from filter(None, [self.get(rid) for _, rid in pairs])
+            after = pairs[-1]

@@ -9,11 +9,13 @@ from __future__ import annotations
 
 import sys
 from bisect import bisect_left, bisect_right
+from collections.abc import Container
 from typing import TYPE_CHECKING, Any, Final
 
 from sortedcontainers import SortedSet
 
 from psdb_base.documents.values import Document
+from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_base.scheduling.pausing import chunks, paced, pausable
 from psdb_store.indexes.index import Index, duplicate_key_error
@@ -141,6 +143,17 @@ class StagedCollection(Snapshot):
                 up_to(pairs, edge, reverse=reverse) for pairs in (found, from_staged)
             )
         return sorted(found + from_staged, key=entry_of, reverse=reverse)
+
+    def is_behind(self, index: Index) -> bool:
+        is_long = len(self.records) > YIELD_DOCUMENTS and index.name not in self._by_index
+        return is_long or self._transaction.has_large_steps or super().is_behind(index)
+
+    def _differences(self, index: Index) -> tuple[list[Any], Container[int]]:
+        self._transaction.check()
+        trees = self.view.old_entries(self.collection, index)
+        if self.records and (staged := self._entries(index)):
+            trees.append(staged)
+        return trees, self.records
 
     @pausable
     def _entries(self, index: Index) -> Any:

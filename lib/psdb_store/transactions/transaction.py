@@ -54,6 +54,7 @@ class Transaction:
         prepared: The prepared transaction that replaced it, if any.
         on_end: Called when it ends for any reason.
         steps: The staged writes, in order.
+        has_large_steps: Whether it has staged a large document.
         next_rid: The temporary record id of its next insert.
         made: The collections that it created, by namespace.
         time: Always None: unlike a snapshot read, it adds no `atClusterTime` to replies.
@@ -85,7 +86,7 @@ class Transaction:
         self._in_catalog: dict[Collection, Collection] = {}
         self._states: dict[Collection, StagedCollection] = {}
         self.next_rid = FIRST_TEMPORARY_RID
-        self._has_planned_steps = False
+        self.has_large_steps = False
         self._planned: tuple[WritePlan, Writes] | None = None
 
     def check(self) -> None:
@@ -193,7 +194,7 @@ class Transaction:
             state.note_insert(record.rid, c.key_of(doc, record.rid))
             self.next_rid += 1
         self.steps.append(step._replace(at=self._next_timestamp()))
-        self._has_planned_steps = True
+        self.has_large_steps = True
         return True
 
     def _next_timestamp(self) -> int:
@@ -390,7 +391,7 @@ class Transaction:
         self.is_open = False
         self._release()
         # Free the staged data: the session refers to this object until its next transaction.
-        if len(self.steps) > _SMALL_STEPS or self._has_planned_steps:
+        if len(self.steps) > _SMALL_STEPS or self.has_large_steps:
             release_later([self._states, self.steps, self._planned])
         self._states, self.steps, self.made, self._in_catalog = {}, [], {}, {}
         self._planned = None

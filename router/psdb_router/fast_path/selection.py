@@ -36,4 +36,4 @@ class FastPathSelector:
         shard_path = None if shard is None else shard.open_fast_path(template, target.routed)
         if shard_path is None or template.generic.autocommit is None:
             return shard_path
-        return partial(self._transactions.write, target, shard_path)
+        return partial(self._transactions.statement, target, shard_path)

@@ -11,6 +11,7 @@ from psdb_router.transactions.sessions import (
     with_recovery_token,
 )
 from psdb_server.dispatch.templates import Answer, FastPath, RequestTemplate
+from psdb_server.sessions.transactions import WRITES
 from psdb_wire.connection import Connection
 
 
@@ -32,14 +33,14 @@ class TransactionFastPath:
             return None
         return transaction
 
-    def write(
+    def statement(
         self,
         target: Target,
         shard_path: FastPath,
         template: RequestTemplate,
         connection: Connection,
     ) -> Answer:
-        """Run a write that starts a transaction or goes to an existing participant."""
+        """Run a statement that starts a transaction or goes to an existing participant."""
         lsid, number, latest = template.lsid, template.txn_number, self._transactions.latest
         if lsid is None or number is None:
             return None
@@ -49,6 +50,8 @@ class TransactionFastPath:
             if earlier is not None and (earlier.number >= number or not earlier.ended):
                 return None
             transaction = self._transactions.create(lsid.document, number, template.read_concern)
+            if transaction.chooses_time:  # the shard must be given the router's time
+                return None
             transaction.participants[target.channel] = Participant(target.channel, target.shard)
         elif transaction is None or target.channel not in transaction.participants:
             return None
@@ -56,7 +59,8 @@ class TransactionFastPath:
         if reply is None:
             return None
         participant = transaction.participants[target.channel]
-        participant.begun = participant.writes = True
+        participant.begun = True
+        participant.writes = participant.writes or template.name in WRITES
         latest[lsid] = transaction
         return bytes(with_recovery_token(reply, transaction))
 

@@ -1,8 +1,8 @@
 """Fast path: the conditions for taking it, and the accounting and reply around its commands.
 
 See `psdb_server.dispatch.templates`. A request takes the fast path when no admission or middleware
-has work to do and the collection is ordinary. It is then executed in the loop iteration in which
-it arrived, through the same write unit as on the general path, and its reply waits for the same
+has work to do. It is then decoded and passed to the same prepared statement that its command
+handler would try, in the loop iteration in which it arrived, and its reply waits for the same
 commit. The reply is sent as early as possible; the counters are updated afterward in the same
 iteration, before any other request is read.
 
@@ -12,7 +12,7 @@ fast path writes none of those. Its checks of them are therefore valid for a `Me
 
 from __future__ import annotations
 
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar
 
 from msgspec import Struct
 
@@ -28,27 +28,28 @@ from psdb_server.dispatch.templates import Answer, RequestTemplate
 from psdb_server.node import Node
 from psdb_shardsvr.concurrency.fsync_lock import FsyncLock
 from psdb_shardsvr.core.metadata_epoch import MetadataEpoch
+from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.core.storage import Storage
-from psdb_shardsvr.maintenance.accounting import account
+from psdb_shardsvr.maintenance.accounting import account, account_lookup
+from psdb_shardsvr.middleware.admissions import allows_lookups
 from psdb_shardsvr.middleware.no_op import DeclaredStack
-from psdb_shardsvr.planning.lookups import BoundLookup, Order, bind_lookup
+from psdb_shardsvr.planning.lookup_plans import has_lookups
 from psdb_shardsvr.replication import replicated_writes
 from psdb_shardsvr.replication.replica_set import ReplicaSet
 from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_shardsvr.sharding.state import ShardingState
+from psdb_shardsvr.sharding.versions import ShardVersionCheck
 from psdb_shardsvr.transactions.sessions import Transactions
 from psdb_shardsvr.writes.documents import Target
 from psdb_shardsvr.writes.new_documents import DocumentPreparer
+from psdb_shardsvr.writes.statement_runs import NotSimpleError
 from psdb_shardsvr.writes.validation import Validators
 from psdb_store.engine import Engine
 from psdb_store.records.collection import Collection
+from psdb_store.records.states import Committed, State
+from psdb_store.transactions.transaction import Transaction
 from psdb_wire.connection import SENT, Connection
 from psdb_wire.frames import BODY_AT, OP_MSG, Message
-
-_SORT_MEMORY_BYTES_MIN: Final = 1024 * 1024
-"""Far above what a lookup sorts. With a lower limit, the general path might spill or fail."""
-_LOOKUP_MICROS_MAX: Final = 4_000
-"""A generous bound on the duration of an index lookup."""
 
 
 class FastPathContext(Struct, frozen=True):
@@ -71,12 +72,32 @@ class FastPathContext(Struct, frozen=True):
     fsync_lock: FsyncLock
     preparer: DocumentPreparer
     validators: Validators
+    contexts: QueryContexts
+    versions: ShardVersionCheck
 
 
 def varying_fields(template: RequestTemplate) -> Document:
     """Return the request's variable fields, or {} if their names differ from the template's."""
     fields = bson_codec.decode(close_body(template.elements))
     return fields if tuple(fields) == template.varying else {}
+
+
+class _RepeatedOperation(Operation):
+    """Stands for each request of a template in turn, to collect the work of its statement."""
+
+    nodes: tuple[Any, ...]
+
+    @property
+    def may_look_up(self) -> bool:  # type: ignore[override]
+        return allows_lookups(self.nodes[0]) and not self.nodes[-1].slow_log.logs_all
+
+    def take_examined(self) -> tuple[int, int]:
+        """Return the numbers of keys and documents examined, and begin the next request."""
+        examined = self._keys, self._docs
+        self._keys = self._docs = 0
+        self.by_id = False
+        self.lookup = self.moment = None
+        return examined
 
 
 class FastPathCommand:
@@ -87,7 +108,7 @@ class FastPathCommand:
 
     Attributes:
         returns: The number of documents in the latest cursor reply.
-        looks_up: The latest request looked up a document by `_id`.
+        op: Collects the work of the latest request.
         statements: The number of statements in the latest request.
         is_unsharded: The log identifies the collection's documents by `_id` alone.
         serves_sharded: The command respects `ownership`, so it may run on sharded collections.
@@ -96,7 +117,6 @@ class FastPathCommand:
 
     returns: int | None = None
     writes: ClassVar[bool] = True
-    looks_up = True
     statements = 1
     is_statement: ClassVar[bool] = False
     serves_sharded: ClassVar[bool] = False
@@ -106,8 +126,8 @@ class FastPathCommand:
     ) -> None:
         self.context = context
         node = context.node
-        self._in_transaction = template.generic.autocommit is not None
-        stack = context.transaction_stack if self._in_transaction else context.stack
+        self.in_transaction = template.generic.autocommit is not None
+        stack = context.transaction_stack if self.in_transaction else context.stack
         self._per_request, self._per_epoch = stack.fast_path_conditions(node.table[template.name])
         self.is_unsharded = False
         self.ownership: Ownership | None = None
@@ -121,51 +141,32 @@ class FastPathCommand:
         self.wall_ms = node.world.clock.now_ms
         self._epoch = -1
         self._sent = b""
-        self._examined = (int(self.looks_up), int(self.looks_up))
+        self.op = _RepeatedOperation(0, node.world.clock, None, template.name, template.db)
+        self.op.ns, self.op.nodes, self.op.optimizations = (
+            template.ns,
+            self._nodes,
+            node.optimizations,
+        )
+        is_majority = template.generic.read_concern.get("level") == "majority"
+        self.op.committed = is_majority and not self.in_transaction
+        self._validators = (
+            None if template.body.get("bypassDocumentValidation") else context.validators
+        )
 
-    def execute(self, collection: Collection, template: RequestTemplate) -> bytes | None:
+    def execute(
+        self, state: State, template: RequestTemplate, transaction: Transaction | None
+    ) -> bytes | None:
         """Return the reply's elements. If it returns None or raises, nothing has changed."""
         raise NotImplementedError
+
+    def prepare(self, collection: Collection, template: RequestTemplate) -> None:
+        """Derive what depends on the collection's definition, at the start of an epoch."""
 
     def count_result(self, counters: Counters) -> None:
         """Count the documents that the latest request wrote."""
 
     def target(self, collection: Collection) -> Target:
-        return Target(collection, self.context.validators, None, self.ownership)
-
-    def lookup(self, collection: Collection, spec: Any, wanted: Order = ()) -> BoundLookup | None:
-        """Return a filter's index lookup, unless the log is likely to need its plan."""
-        if self.may_log_plan:
-            return None
-        lookup = bind_lookup(self.context.node.optimizations, collection, spec, wanted)
-        if wanted and lookup is not None and lookup.sorts:
-            allowed = self.context.node.parameters["internalQueryMaxBlockingSortMemoryUsageBytes"]
-            return lookup if allowed >= _SORT_MEMORY_BYTES_MIN else None
-        return lookup
-
-    @property
-    def may_log_plan(self) -> bool:
-        return (
-            self.context.node.slow_log.is_slow(_LOOKUP_MICROS_MAX)
-            or self._nodes[-1].slow_log.logs_all
-        )
-
-    def used(self, lookup: BoundLookup | None) -> None:
-        """Note how the request found its documents: by a lookup, or else by `_id`."""
-        self.looks_up = lookup is None
-        if lookup is None:
-            self._examined = (1, 1)
-        else:
-            self._examined = (lookup.keys_examined, lookup.docs_examined)
-            lookup.count_access()
-            if lookup.sorts:
-                self.context.node.operations.counters.sorts += 1
-
-    def scanned(self, collection: Collection, documents: int) -> None:
-        """Note that the request found its documents by a collection scan."""
-        self.looks_up, self._examined = False, (0, documents)
-        self.context.node.operations.counters.collection_scans += 1
-        collection.scans += 1
+        return Target(collection, self._validators, None, self.ownership)
 
     def answer(self, template: RequestTemplate, connection: Connection) -> Answer:
         """Execute a request, or return None if it must take the general path."""
@@ -182,33 +183,83 @@ class FastPathCommand:
                 return None
         if self._epoch != epoch.number and not self._admit(template):
             return None
-        if self.writes:
-            return self._write(template, connection, engine)
         collection, started = engine.catalog.by_name[template.db][template.target], self._now()
+        if self.in_transaction:
+            return self._in_its_transaction(template, connection, collection, started)
+        if self.writes:
+            return self._write(template, connection, collection, started)
+        op = self.op
+        is_behind = op.committed and engine.versions.tail
         try:
-            elements = self.execute(collection, template)
+            state = Committed(collection, engine.versions) if is_behind else collection
+            elements = self.execute(state, template, None)
         except MongoError as error:
             without_traceback(error)
             return None
         if elements is None:
             return None
-        reply = node.success(template.request_id, elements)
-        if self._in_transaction:  # a router may extend the reply
-            self._count(template, connection, collection, started, reply)
-            return reply
+        reply = node.success(template.request_id, elements, op)
         template.send(reply)
         self._count(template, connection, collection, started, reply)
         return SENT
 
-    def _write(self, template: RequestTemplate, connection: Connection, engine: Engine) -> Answer:
+    def _in_its_transaction(
+        self,
+        template: RequestTemplate,
+        connection: Connection,
+        collection: Collection,
+        started: float,
+    ) -> bytes | None:
+        """Execute a statement of a transaction, possibly its first. It logs nothing."""
+        context, lsid, number = self.context, template.lsid, template.txn_number
+        assert lsid is not None, "checked with the generic arguments"
+        assert number is not None, "checked with the generic arguments"
+        transactions, starts = context.transactions, template.generic.start_transaction
+        earlier = transactions.latest.get(lsid)
+        if not starts:
+            current = transactions.open_and_plain(lsid, number)
+        elif transactions.active(lsid) < number and (earlier is None or not earlier.is_open):
+            current = transactions.begin(lsid, number, template.read_concern)
+        else:
+            current = None
+        if current is None:
+            return None
+        work, elements = current.work, None
+        try:
+            if collection.changed_at <= work.view.at:
+                if work.reads_at_time or not (starts or collection in work.touched):
+                    context.versions.check_snapshot_time(collection, work.view.at)
+                elements = self.execute(work.state(collection), template, work)
+        except (MongoError, NotSimpleError) as error:
+            without_traceback(error)
+        if elements is None:
+            if starts:
+                transactions.rollback(current, earlier)
+            return None
+        current.connection = connection
+        current.active_seconds += self._now() - started
+        reply = context.node.success(template.request_id, elements)  # a router may extend it
+        self._count(template, connection, collection, started, reply)
+        return reply
+
+    def _write(
+        self,
+        template: RequestTemplate,
+        connection: Connection,
+        collection: Collection,
+        started: float,
+    ) -> Answer:
         """Execute a request that appends to the log, and reply once its entry is committed."""
-        context, journal = self.context, engine.journal
+        context = self.context
+        engine = context.storage.engine
+        journal = engine.journal
         if not self._is_plain_write(template, engine):
             return None
-        collection, started = engine.catalog.by_name[template.db][template.target], self._now()
         journal.hold(connection.id)
         try:
-            elements = self.execute(collection, template)
+            elements = self.execute(collection, template, None)
+        except NotSimpleError:
+            return None
         except MongoError as error:
             without_traceback(error)
             return self._failure(template, error) if journal.failure else None
@@ -264,10 +315,15 @@ class FastPathCommand:
                     template.fast_path = None
                 return False
         collection = context.storage.engine.collection(template.db, template.target)
-        if collection is None or not collection.is_ordinary or collection.virtual:
+        if collection is None or not has_lookups(collection):
             return False
-        self.is_unsharded = self.writes and context.sharding.shard_key(collection) is None
+        self.is_unsharded = (
+            self.writes
+            and not self.in_transaction
+            and context.sharding.shard_key(collection) is None
+        )
         self.ownership = None if routed is None else context.sharding.ownership(template.ns)
+        self.prepare(collection, template)
         self._epoch = context.epoch.number
         return True
 
@@ -298,14 +354,16 @@ class FastPathCommand:
             counters.served(name, micros, statements)
             if lsid is not None:
                 last_use[lsid] = now
-        counters, (keys, docs) = node.operations.counters, self._examined
+        counters, op = node.operations.counters, self.op
         self.count_result(counters)
-        account(counters, collection, name, micros, keys, docs, self.returns)
+        if op.lookup is not None:
+            account_lookup(counters, op.lookup)
         if node.slow_log.is_slow(micros):
-            op = Operation(0, node.world.clock, connection, name, template.db)
-            op.ns, op.by_id, op.returned = template.ns, self.looks_up, self.returns
-            op.add_examined(keys, docs)
+            op.connection, op.returned = connection, self.returns
             node.slow_log.log_if_slow(op, micros, reply[BODY_AT:], None)
+            op.connection = None
+        keys, docs = op.take_examined()
+        account(counters, collection, name, micros, keys, docs, self.returns)
 
     async def _when_committed(
         self,
@@ -326,7 +384,11 @@ class FastPathCommand:
             else:
                 concern = template.generic.write_concern
                 failure = await replicated_writes.settle(
-                    context.replica_set, concern, term, None, lone=lone
+                    context.replica_set,
+                    concern,
+                    term,
+                    replicated_writes.write_timeout(concern),
+                    lone=lone,
                 )
                 if failure is not None:
                     elements += document_elements({"writeConcernError": failure})

@@ -1,238 +1,195 @@
-"""Fast-path implementations of the write commands, and the table of all fast paths."""
+"""Decoding of write requests for the write path, and the table of all fast paths."""
 
 from __future__ import annotations
 
 from functools import partial
 from typing import Any, Final
 
-from psdb_base.documents import order
+from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
-from psdb_base.scheduling.pausing import LARGE_BYTES
 from psdb_base.sharding.shard_versions import UNSHARDED, RoutingMetadata
 from psdb_query.updates import Update
-from psdb_query.updates.templates import UpdateTemplates
 from psdb_server.diagnostics.counters import Counters
 from psdb_server.dispatch.replies import close_body, document_elements
 from psdb_server.dispatch.templates import FastPath, RequestTemplate
 from psdb_shardsvr.fast_path.base import FastPathCommand, FastPathContext, varying_fields
-from psdb_shardsvr.fast_path.reads import Aggregate, Find, order_of
-from psdb_shardsvr.fast_path.transactions import Commit, Decide, Prepare, StagedInsert
-from psdb_shardsvr.planning.lookups import KEYS_MAX, Order, is_by_id
-from psdb_shardsvr.writes.batch import Batch
-from psdb_shardsvr.writes.documents import Target
+from psdb_shardsvr.fast_path.reads import Aggregate, Find
+from psdb_shardsvr.fast_path.transactions import Commit, Decide, Prepare
+from psdb_shardsvr.writes.statement_runs import DELETED, MODIFIED, StatementRun, count_result
 from psdb_shardsvr.writes.storing import store_now
 from psdb_shardsvr.writes.units import DOCUMENTS_MAX, fitting
+from psdb_shardsvr.writes.writer import Unit
 from psdb_store.log.entry import SessionPart
 from psdb_store.records.collection import Collection
-from psdb_store.records.record import Record
+from psdb_store.records.states import State
+from psdb_store.transactions.transaction import Transaction
 from psdb_wire.frames import parse
 
-_ONE: Final = bson_codec.encode({"n": 1})
-_N_IS_ONE: Final = _ONE[4:-1]
-_MODIFIED: Final = bson_codec.encode({"n": 1, "nModified": 1})
+_ONE: Final = DELETED
+_ONE_RAW: Final = bson_codec.encode(_ONE)
+_MODIFIED_RAW: Final = bson_codec.encode(MODIFIED)
 _SIZE_BYTES: Final = 4
 _QUERY: Final = b"\x03q\0"
 _QUERY_AT: Final = _SIZE_BYTES + len(_QUERY)
-_FOUND: Final = document_elements({"lastErrorObject": {"n": 1, "updatedExisting": True}})
 
 
-def _session(template: RequestTemplate, result: bytes) -> SessionPart | None:
-    """Return the retryable-write record for a single statement, if the request has a number."""
-    if template.lsid is None or template.txn_number is None:
-        return None
-    return SessionPart(template.lsid, template.txn_number, [(0, 0, result)])
+def _encoded(result: Document) -> bytes:
+    if result is _ONE:
+        return _ONE_RAW
+    return _MODIFIED_RAW if result is MODIFIED else bson_codec.encode(result)
 
 
 class _Write(FastPathCommand):
-    """A command that stores one batch."""
+    """A command that writes in one unit, or in its transaction.
 
-    def store(
-        self, template: RequestTemplate, target: Target, batch: Batch, result: bytes, reply: bytes
+    Attributes:
+        result: What a retry of each statement of the latest request returns.
+    """
+
+    is_statement = True
+    result: Document = _ONE
+
+    def write(self, unit: Unit, state: State, template: RequestTemplate) -> bytes | None:
+        """Write, set `result`, and return the reply's elements; see `execute`."""
+        raise NotImplementedError
+
+    def execute(
+        self, state: State, template: RequestTemplate, transaction: Transaction | None
     ) -> bytes | None:
-        """Store and commit a batch. Return the `reply` elements, or None to use the general path.
-
-        `result` is what a retry of a single statement returns.
-        """
-        context, c = self.context, target.collection
-        with context.storage.engine.unit(template.name, c if self.is_unsharded else None) as unit:
-            if not store_now(unit, target, batch, context.node.optimizations):
+        c = state.collection
+        if c.busy is not None:
+            return None
+        if transaction is not None:
+            transaction.check_writable(c)
+            return self.write(transaction, state, template)
+        engine, lsid, number = self.context.storage.engine, template.lsid, template.txn_number
+        with engine.unit(template.name, c if self.is_unsharded else None) as unit:
+            reply = self.write(unit, c, template)
+            if reply is None:
                 return None
-            if batch.count == 1:
+            if len(unit.effects) == 1:
+                session = None
+                if lsid is not None and number is not None:
+                    session = SessionPart(lsid, number, [(0, 0, _encoded(self.result))])
                 acknowledge = partial(self.acknowledge, template, reply)
-                unit.commit_statement(_session(template, result), self.wall_ms(), acknowledge)
+                unit.commit_statement(session, self.wall_ms(), acknowledge)
             else:
-                unit.statements(range(len(batch.raws)), {"n": 1})
-                unit.commit(template.lsid, template.txn_number)
+                if self.result["n"]:
+                    unit.statements(range(self.statements), self.result)
+                unit.commit(lsid, number)
         return reply
+
+    def run_in(self, unit: Unit, state: State, template: RequestTemplate) -> StatementRun:
+        context = self.context
+        return StatementRun(
+            self.op,
+            unit,
+            self.target(state.collection),
+            state,
+            context.preparer,
+            context.contexts.env,
+            is_retryable=template.txn_number is not None and not self.in_transaction,
+        )
+
+    def count_result(self, counters: Counters) -> None:
+        count_result(counters, self.result)
 
 
 class Insert(_Write):
     """`insert` of a few documents."""
 
-    looks_up = False
-    is_statement = True
-
     def count_result(self, counters: Counters) -> None:
         counters.inserted(self.statements)
 
-    def execute(self, collection: Collection, template: RequestTemplate) -> bytes | None:
+    def write(self, unit: Unit, state: State, template: RequestTemplate) -> bytes | None:
         if template.is_batch:
             ((_, raws),) = parse(template.raw).sequences
             if len(raws) > fitting(list(map(len, raws[:DOCUMENTS_MAX]))) or not self.is_unsharded:
                 return None
             reply = document_elements({"n": len(raws)})
         elif raw := template.statement or template.only_element():
-            raws, reply = [raw], _N_IS_ONE
+            raws, reply = [raw], _ONE_RAW[4:-1]
         else:
             return None
-        target, self.statements = self.target(collection), len(raws)
-        return self.store(
-            template, target, self.context.preparer.inserts(target, raws), _ONE, reply
-        )
-
-
-def _single_update(rest: bytes) -> Any:
-    """Return `u` from the bytes after a statement's filter, or None if it has other options."""
-    options = bson_codec.decode(close_body(rest[:-1])) if rest.endswith(b"\0") else {}
-    if options.pop("multi", False) is not False or type(options.pop("upsert", False)) is not bool:
-        return None
-    return options.get("u") if len(options) == 1 else None
+        target, self.statements = self.target(state.collection), len(raws)
+        batch = self.context.preparer.inserts(target, raws)
+        return reply if store_now(unit, target, batch, self.op.optimizations) else None
 
 
 class UpdateOne(_Write):
-    """`update` that modifies one existing document, selected by `_id` or by an index lookup."""
+    """`update` with one statement."""
 
-    is_statement = True
+    _rest = b""
+    _bound: tuple[Update, bool, bool] | None = None
+    _collation: Any = None
 
-    def __init__(
-        self, context: FastPathContext, template: RequestTemplate, routed: RoutingMetadata | None
-    ) -> None:
-        super().__init__(context, template, routed)
-        self._templates = UpdateTemplates()
-        self._latest = b""
-        self._update: Update | None = None
+    def prepare(self, collection: Collection, template: RequestTemplate) -> None:  # noqa: ARG002
+        if collection.collation is not self._collation:
+            self._rest, self._collation = b"", collection.collation
 
-    def count_result(self, counters: Counters) -> None:
-        counters.updated(1, upserted=False)
-
-    def execute(self, collection: Collection, template: RequestTemplate) -> bytes | None:
+    def write(self, unit: Unit, state: State, template: RequestTemplate) -> bytes | None:
         raw = template.statement or template.only_element()
         if raw is None or not raw.startswith(_QUERY, _SIZE_BYTES):
             return None
-        # Successive statements often differ only in their filter, so the rest is parsed once.
+        # Successive statements often differ only in their filter, so the rest is decoded once.
         end = _QUERY_AT + int.from_bytes(raw[_QUERY_AT : _QUERY_AT + _SIZE_BYTES], "little")
         query, rest = bson_codec.decode(raw[_QUERY_AT:end]), raw[end:]
-        if rest != self._latest:
-            self.bind(rest, _single_update(rest))
-        return self.modify(collection, template, query)
-
-    def bind(self, source: bytes, spec: Any) -> None:
-        """Compile the update for this and later requests, which `source` identifies."""
-        self._latest, self._update = b"", None  # compiling may fail halfway
-        self._latest, self._update = source, self._templates.bind(spec)
-
-    def modify(
-        self,
-        collection: Collection,
-        template: RequestTemplate,
-        query: Any,
-        *,
-        wants_new: bool = False,
-        wanted: Order = (),
-    ) -> bytes | None:
-        """Modify a document and return the reply's elements, or None to use the general path."""
-        update = self._update
-        if update is None:
+        run = self.run_in(unit, state, template)
+        if not rest.endswith(b"\0"):
             return None
-        lookup = None
-        if is_by_id(query):
-            record = collection.by_id(order.key(query["_id"]))
-        else:
-            lookup = self.lookup(collection, query, wanted)
-            record = None if lookup is None else next(iter(lookup.records(1) or ()), None)
-        if record is None or len(record.raw) >= LARGE_BYTES:
+        if rest != self._rest:
+            self._rest = b""  # binding may fail
+            self._bound = _bound(run, bson_codec.decode(close_body(rest[:-1])), template)
+            is_operators = self._bound is not None and self._bound[0].kind == "operators"
+            if is_operators and b"$currentDate" not in rest:
+                self._rest = rest
+        if self._bound is None:
             return None
-        target, before, old = self.target(collection), record.raw, record.peek()
-        batch = Batch(update.kind, along=update.along)
-        (raw,) = batch.add(record, old, update.apply(old, target.update_env)).raws
-        if not raw:
-            return None
-        result, elements = _MODIFIED, _MODIFIED[4:-1]
-        if not self.is_statement:
-            result = close_body(b"%b\x03before\0%b\x03after\0%b" % (elements, before, raw))
-            elements = b"%b\x03value\0%b" % (_FOUND, raw if wants_new else before)
-        reply = self.store(template, target, batch, result, elements)
-        if reply is not None and (lookup is not None or not self.looks_up):
-            self.used(lookup)
-        return reply
+        update, multi, upsert = self._bound
+        result = self.result = run.update(query, update, multi=multi, upsert=upsert)
+        if "upserted" not in result:
+            return _encoded(result)[4:-1]
+        upserted = [{"index": 0, "_id": result["upserted"]}]
+        return document_elements({**result, "upserted": upserted})
 
 
-class FindAndModify(UpdateOne):
-    """`findAndModify` that modifies one existing document, selected as by `UpdateOne`."""
+def _bound(
+    run: StatementRun, options: Document, template: RequestTemplate
+) -> tuple[Update, bool, bool] | None:
+    """Return the update, `multi` and `upsert` of a statement without its filter."""
+    multi, upsert = options.pop("multi", False), options.pop("upsert", False)
+    if len(options) != 1 or not (type(multi) is type(upsert) is bool):
+        return None
+    if upsert and not template.may("insert"):
+        return None
+    return run.bind(options.get("u")), multi, upsert
 
+
+class FindAndModify(_Write):
     is_statement = False
 
-    def execute(self, collection: Collection, template: RequestTemplate) -> bytes | None:
+    def write(self, unit: Unit, state: State, template: RequestTemplate) -> bytes | None:
         fields = varying_fields(template)
-        wants_new = fields.get("new", False)
-        if type(wants_new) is not bool or type(fields.get("upsert", False)) is not bool:
+        if not fields or (fields.get("upsert") and not template.may("insert")):
             return None
-        try:
-            wanted = order_of(fields.get("sort", {}))
-        except ValueError:
-            return None
-        query, spec = fields.get("query"), fields.get("update")
-        source = bson_codec.encode(spec) if type(spec) is dict else b""
-        if source != self._latest:
-            self.bind(source, spec)
-        return self.modify(collection, template, query, wants_new=wants_new, wanted=wanted)
+        self.result, reply = self.run_in(unit, state, template).find_and_modify(fields)
+        if fields.get("new") and self.result["n"]:  # the oplog shows which image was returned
+            self.result = {**self.result, "new": True}
+        return reply
 
 
 class Delete(_Write):
-    """`delete` of a few documents, selected by `_id`, by an index lookup or by an empty filter."""
+    """`delete` with one statement."""
 
-    is_statement = True
-    _deleted = 0
-
-    def count_result(self, counters: Counters) -> None:
-        counters.deleted(self._deleted)
-
-    def execute(self, collection: Collection, template: RequestTemplate) -> bytes | None:
+    def write(self, unit: Unit, state: State, template: RequestTemplate) -> bytes | None:
         raw = template.statement or template.only_element()
-        statement = {} if raw is None else bson_codec.decode(raw)
-        query: Any = statement.get("q")
-        limit = statement.get("limit")
-        if len(statement) != 2 or type(limit) is not int or not self.is_unsharded:
+        if raw is None:
             return None
-        if limit != 1 and (limit != 0 or template.txn_number is not None):
-            return None
-        lookup, is_scan = None, query == {} and not limit
-        if is_scan:
-            if collection.count > KEYS_MAX or self.may_log_plan:
-                return None
-            records: list[Record] | None = collection.scan(None, KEYS_MAX)
-        elif is_by_id(query):
-            record = collection.by_id(order.key(query["_id"]))
-            records = None if record is None else [record]
-        else:
-            lookup = self.lookup(collection, query)
-            records = None if lookup is None else lookup.records(limit or KEYS_MAX + 1)
-        if records is None or sum([len(record.raw) for record in records]) >= LARGE_BYTES:
-            return None
-        reply, batch = document_elements({"n": len(records)}), Batch("delete", records=records)
-        if collection.busy is not None or (
-            records and not self.store(template, self.target(collection), batch, _ONE, reply)
-        ):
-            return None
-        self._deleted = len(records)
-        if is_scan:
-            self.scanned(collection, len(records))
-        else:
-            self.used(lookup)
-        return reply
+        self.result = self.run_in(unit, state, template).delete_statement(bson_codec.decode(raw))
+        return _encoded(self.result)[4:-1]
 
 
-_FAST_PATHS: Final[dict[str, type[FastPathCommand]]] = {
+_STATEMENTS: Final[dict[str, type[FastPathCommand]]] = {
     "aggregate": Aggregate,
     "delete": Delete,
     "find": Find,
@@ -240,25 +197,27 @@ _FAST_PATHS: Final[dict[str, type[FastPathCommand]]] = {
     "insert": Insert,
     "update": UpdateOne,
 }
-_IN_TRANSACTIONS: Final[dict[str, type[FastPathCommand]]] = {
+_ENDINGS: Final[dict[str, type[FastPathCommand]]] = {
     "_shardsvrDecideTransaction": Decide,
     "_shardsvrPrepareTransaction": Prepare,
     "commitTransaction": Commit,
-    "insert": StagedInsert,
 }
 
 
 def open_fast_path(
     context: FastPathContext, template: RequestTemplate, routed: RoutingMetadata | None
 ) -> FastPath | None:
-    """Return the fast path for a template, or None. Internal databases never have one."""
-    if template.db in ("admin", "config", "local") and template.name in _FAST_PATHS:
+    """Return the fast path for a template, or None. Internal namespaces never have one."""
+    in_transaction = template.generic.autocommit is not None
+    command = _STATEMENTS.get(template.name)
+    if command is None:
+        command = _ENDINGS.get(template.name) if in_transaction else None
+    elif template.db in ("admin", "config", "local") or f"{template.target}".startswith("system."):
         return None
-    command = (_FAST_PATHS if template.generic.autocommit is None else _IN_TRANSACTIONS).get(
-        template.name
-    )
-    if command is None or not (
-        routed is None or routed.shard is UNSHARDED or command.serves_sharded
-    ):
+    if command is None:
+        return None
+    # A staged insert checks ownership itself, and the commit is what a migration waits for.
+    serves_sharded = command.serves_sharded or (in_transaction and command is Insert)
+    if not (routed is None or routed.shard is UNSHARDED or serves_sharded):
         return None
     return command(context, template, routed).answer

@@ -1,89 +1,25 @@
-"""Fast paths within transactions: insert, commit, and the two steps of a two-phase commit.
+"""Fast paths that end transactions: the commit, and the two steps of a two-phase commit.
 
 A transaction may have written to any collection, so its log entries end the metadata epoch.
 """
 
 from __future__ import annotations
 
-from contextlib import suppress
-
 from psdb_base.errors import MongoError
 from psdb_base.identifiers.session_id import SessionId
-from psdb_server.diagnostics.counters import Counters
 from psdb_server.dispatch.replies import document_elements
 from psdb_server.dispatch.templates import Answer, RequestTemplate
 from psdb_shardsvr.fast_path.base import FastPathCommand
-from psdb_shardsvr.transactions.session_transaction import SessionTransaction
 from psdb_shardsvr.transactions.two_phase_commit import vote_of
-from psdb_shardsvr.writes.storing import store_now
-from psdb_store.records.collection import Collection
 from psdb_wire.connection import Connection
 from psdb_world.hybrid_clock import int_to_timestamp
 
 _BY = "commitTransaction"
-_ONE = document_elements({"n": 1})
 _COMMIT_TIME = b"\x11commitTimestamp\0"
-
-
-def _open(command: FastPathCommand, lsid: SessionId, number: int) -> SessionTransaction | None:
-    """Return the session's transaction if it has this number, is open and created nothing."""
-    found = command.context.transactions.latest.get(lsid)
-    if found is None or found.number != number or not found.is_open or found.work.made:
-        return None
-    return found
-
-
-class StagedInsert(FastPathCommand):
-    """`insert` of one document in a transaction, possibly as its first command. It logs nothing."""
-
-    writes = looks_up = False
-    is_statement = serves_sharded = True
-
-    def count_result(self, counters: Counters) -> None:
-        counters.inserted(1)
-
-    def answer(self, template: RequestTemplate, connection: Connection) -> Answer:
-        reply = super().answer(template, connection)
-        if reply is not None and template.lsid is not None:
-            self.context.transactions.latest[template.lsid].connection = connection
-        return reply
-
-    def execute(self, collection: Collection, template: RequestTemplate) -> bytes | None:
-        """Stage the insert if the general path would certainly accept it."""
-        context, lsid, number, raw = (
-            self.context,
-            template.lsid,
-            template.txn_number,
-            template.statement,
-        )
-        if lsid is None or number is None:
-            return None
-        if not raw or collection.busy is not None:
-            return None
-        target, optimizations = self.target(collection), context.node.optimizations
-        batch = context.preparer.inserts(target, [raw])
-        if not template.generic.start_transaction:
-            transaction = _open(self, lsid, number)
-            if transaction is None or "atClusterTime" in transaction.read_concern:
-                return None
-            if self._routed is not None and collection not in transaction.work.touched:
-                return None  # it may have moved here since the snapshot
-            return _ONE if store_now(transaction.work, target, batch, optimizations) else None
-        transactions, earlier = context.transactions, context.transactions.latest.get(lsid)
-        if transactions.active(lsid) >= number or (earlier is not None and earlier.is_open):
-            return None
-        begun = transactions.begin(lsid, number, template.read_concern)
-        with suppress(MongoError):
-            if store_now(begun.work, target, batch, optimizations):
-                return _ONE
-        transactions.rollback(begun, earlier)
-        return None
 
 
 class Ending(FastPathCommand):
     """A command that ends a transaction or one of its phases, when it need not wait first."""
-
-    looks_up = False
 
     def end(self, template: RequestTemplate, lsid: SessionId, number: int) -> bytes | None:
         """Return the reply's elements. None means that nothing changed; an error is final."""
@@ -131,7 +67,7 @@ class Commit(Ending):
     """`commitTransaction`."""
 
     def end(self, template: RequestTemplate, lsid: SessionId, number: int) -> bytes | None:  # noqa: ARG002
-        transaction = _open(self, lsid, number)
+        transaction = self.context.transactions.open_and_plain(lsid, number)
         if transaction is None or self.context.transactions.active(lsid) != number:
             return None
         if transaction.work.is_large:
@@ -144,7 +80,7 @@ class Prepare(Ending):
     """A participant's vote in a two-phase commit."""
 
     def end(self, template: RequestTemplate, lsid: SessionId, number: int) -> bytes | None:  # noqa: ARG002
-        transaction = _open(self, lsid, number)
+        transaction = self.context.transactions.open_and_plain(lsid, number)
         if transaction is None or self.context.transactions.active(lsid) != number:
             return None
         if transaction.work.is_large:

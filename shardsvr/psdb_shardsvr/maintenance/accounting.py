@@ -9,6 +9,7 @@ from psdb_shardsvr.maintenance.usage import Usage
 from psdb_store.records.collection import Collection
 
 if TYPE_CHECKING:
+    from psdb_shardsvr.planning.lookup_plans import LookupPlan
     from psdb_shardsvr.planning.nodes import Node
 
 
@@ -36,6 +37,12 @@ def account(
         if collection.usage is None:
             collection.usage = Usage()
         collection.usage.add(name, micros)
+
+
+def account_lookup(counters: Counters, plan: LookupPlan) -> None:
+    """Like `account_plan`, for a prepared lookup."""
+    counters.sorts += plan.sorter is not None
+    counters.collection_scans += plan.index is None
 
 
 def account_plan(counters: Counters, plan: Node) -> None:

@@ -246,6 +246,8 @@ def summary_field(op: Operation) -> Document:
 
     execution = op.execution
     if execution is None:
+        if op.lookup is not None:
+            return {"planSummary": op.lookup.summary}
         if op.counted:
             return {"planSummary": "RECORD_STORE_FAST_COUNT"}
         return {"planSummary": "EXPRESS_IXSCAN { _id: 1 }"} if op.by_id else {}

@@ -11,7 +11,7 @@ read time
     Waits until this member has applied the client's cluster time. It precedes `ownership`, which
     must reflect the log up to that time.
 profiling
-    Marks the operation for the profiler before any of it runs.
+    Marks the operation for the profiler before any of it runs, or else allows it to use lookups.
 ownership
     Checks the router's versions. It is the last admission that waits, so a read starts with the
     metadata that was checked.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from bson.timestamp import Timestamp
 
@@ -26,6 +26,10 @@ from psdb_world.hybrid_clock import HybridClock, timestamp_to_int
 if TYPE_CHECKING:
     from psdb_shardsvr.replication.replica_set import ReplicaSet
 
+_SORT_MEMORY_BYTES_MIN: Final = 1024 * 1024
+"""Far above what a lookup sorts. With a lower limit, a planned sort might spill or fail."""
+_LOOKUP_MICROS_MAX: Final = 4_000
+"""A generous bound on the duration of a lookup."""
 _ON_ADMIN: Final = ("bulkWrite", "renameCollection")
 """Commands that run on `admin` but write to user databases."""
 
@@ -107,9 +111,11 @@ class Admissions:
         )
 
     def profiling(self, request: Request) -> None:
-        profiler = self._profiler
+        profiler, op = self._profiler, request.op
         if profiler.active and profiler.level(request.db).level:
-            request.op.profiled = True
+            op.profiled = True
+        elif op.name != "explain":
+            op.may_look_up = allows_lookups(request.node)
 
     def is_unprofiled(self, _template: RequestTemplate) -> bool:
         return not self._profiler.active
@@ -166,6 +172,16 @@ class Admissions:
     def is_unthrottled(self, _template: RequestTemplate) -> bool:
         versions = self._storage.engine.versions
         return not (versions.history_ms and versions.pause_seconds)
+
+
+def allows_lookups(node: Any) -> bool:
+    """Return whether no setting makes the planner's work visible in the log or as an error."""
+    parameters = node.parameters
+    return (
+        not node.slow_log.is_slow(_LOOKUP_MICROS_MAX)
+        and not parameters["notablescan"]
+        and parameters["internalQueryMaxBlockingSortMemoryUsageBytes"] >= _SORT_MEMORY_BYTES_MIN
+    )
 
 
 def check_write_block(settings: Settings, request: Request) -> None:

@@ -117,7 +117,7 @@ def command_stack(
                 "read concern",
                 reads.at_level,
                 _reads_at_levels,
-                no_op=NoOp(because="a template has no level"),
+                no_op=NoOp(because="a template's level is local or majority"),
             ),
             _local_step(local, writes),
             DeclaredMiddleware("settle", writes.settled, _writes, no_op=unset),

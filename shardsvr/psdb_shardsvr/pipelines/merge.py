@@ -15,12 +15,11 @@ from psdb_base.documents.values import SCALAR_TYPES, Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import Pause, pausable
-from psdb_query.context import Env
+from psdb_query.context import DEFAULT_CONTEXT, Env
 from psdb_query.filters import compile_filter
 from psdb_query.stages.output import merge_update_error, no_unique_index
 from psdb_query.stages.output_targets import MergeKey, MergeStatement, MergeTarget
 from psdb_query.updates import Update, compile_update
-from psdb_query.updates.templates import UpdateTemplates
 from psdb_query.updates.update import PipelineUpdate
 from psdb_server.arguments.empty_timestamps import update_with_current_time
 from psdb_server.arguments.namespaces import check_new_collection_name
@@ -29,8 +28,11 @@ from psdb_shardsvr.catalog.collections import not_on_view
 from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.planning import Query, plan_query
+from psdb_shardsvr.planning.conditions import is_by_id
 from psdb_shardsvr.planning.indexes import same_collation
-from psdb_shardsvr.planning.lookups import bind_lookup, is_by_id
+from psdb_shardsvr.planning.lookups import bind_lookup
+from psdb_shardsvr.planning.prepared import bind_update
+from psdb_shardsvr.planning.statement_cache import StatementCache, cache_of
 from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.batch import Batch
 from psdb_shardsvr.writes.documents import Target
@@ -152,12 +154,12 @@ class _Merge:
         self._writer = Writer(executor.storage.engine, op, _BY)
         collation = None if target.collation is None else target.collation.document()
         self._context = executor.contexts.context(collation, scripts=True)
-        self._templates = UpdateTemplates()
+        self._cache: StatementCache
         self._pipelines: dict[tuple[str, ...], PipelineUpdate] = {}
 
     async def store(self, c: Collection, statements: list[MergeStatement]) -> Outcome:
         """Write the leading statements in one unit. Raises if the first cannot be computed."""
-        first, pauses = statements[0], Pause.count
+        first, pauses, self._cache = statements[0], Pause.count, cache_of(c)
         record = self._match(c, first)
         outcomes = None if record is None else await self._outcomes(first, record)
 
@@ -223,9 +225,12 @@ class _Merge:
 
     @pausable
     def _update(self, statement: MergeStatement) -> Update:
-        """Return a statement's compiled update. One with operators is valid until the next call."""
+        """Return a statement's compiled update."""
         is_narrow = statement.has_operators and len(statement.document) <= _TEMPLATE_FIELDS_MAX
-        if is_narrow and (bound := self._templates.bind(statement.update)) is not None:
+        if (
+            is_narrow
+            and (bound := bind_update(self._cache, statement.update, DEFAULT_CONTEXT)) is not None
+        ):
             return bound
         spec = update_with_current_time(
             {"u": statement.update, "c": statement.constants, "upsertSupplied": statement.supplied},
@@ -251,7 +256,7 @@ class _Merge:
         elif collation is None and c.is_ordinary:
             if is_by_id(spec):
                 return c.by_id(c.id_key(spec["_id"]))
-            lookup = bind_lookup(self._op.optimizations, c, spec)
+            lookup = bind_lookup(self._op, c, spec)
             if lookup is not None and (records := lookup.records(1)) is not None:
                 lookup.count_access()
                 return records[0] if records else None

@@ -32,12 +32,12 @@ from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.pipelines.column_source import ColumnSource, may_use_columns
 from psdb_shardsvr.pipelines.geo_near import geo_index
-from psdb_shardsvr.pipelines.pipeline_cache import PipelineCache
-from psdb_shardsvr.pipelines.source_planning import PlannedSource, plan_lazy_source
+from psdb_shardsvr.pipelines.source_planning import PlannedSource, look_up_source, plan_lazy_source
 from psdb_shardsvr.pipelines.spill import SpillFile
 from psdb_shardsvr.planning import Query, next_records, plan_query, scan_report
 from psdb_shardsvr.planning.indexes import same_collation
-from psdb_shardsvr.planning.lookups import KEYS_MAX, bind_lookup
+from psdb_shardsvr.planning.lookup_plans import KEYS_MAX, has_lookups
+from psdb_shardsvr.planning.lookups import bind_lookup
 from psdb_shardsvr.reads import oplog
 from psdb_shardsvr.reads.metadata import record_meta
 from psdb_shardsvr.replication.oplog.local_collections import is_log
@@ -85,7 +85,6 @@ class PipelineRunner:
         self.collections = collections
         self.contexts = contexts
         self.versions = versions
-        self.compiled = PipelineCache(contexts.optimizations)
         self._make_output = make_output
 
     @cached_property
@@ -268,12 +267,9 @@ class Foreign:
                 return None
             return await self._planned_lookup(path, values, collation)
         spec, state = {path: {"$in": values}}, self._ports.state_of(collection)
-        if state is collection and collation is None and collection.is_ordinary:
-            optimizations = self._ports.op.optimizations
-            lookup = (
-                bind_lookup(optimizations, collection, spec) if len(values) <= KEYS_MAX else None
-            )
-            if lookup is not None and (records := lookup.records(KEYS_MAX + 1)) is not None:
+        if has_lookups(collection) and len(values) <= KEYS_MAX:
+            lookup = bind_lookup(self._ports.op, state, spec, collation=collation)
+            if lookup is not None and (records := lookup.records()) is not None:
                 lookup.count_access()
                 documents = documents_of(records)
                 await self._ports.yield_point(len(values) + len(records))
@@ -383,7 +379,10 @@ def run_over(
             ports.op, collection.db, collection.name, Access.READ
         )
         return pipeline.run(oplog.batches(ports.runner.storage.engine, first.get("$match")), run)
-    found = plan_lazy_source(ports.state_of(collection), pipeline, env, hint, ports.scope)
+    state = ports.state_of(collection)
+    if (few := look_up_source(ports.op, state, pipeline, hint, ports.scope)) is not None:
+        return pipeline.run(_batch_of(ports, few[0]), run, skip_stages=few[1])
+    found = plan_lazy_source(state, pipeline, env, hint, ports.scope)
     if found.near is not None:
         run = replace(run, nearest_first=(found.near.path, found.near.condition))
     needed = needed_paths(pipeline.stages[found.done :])
@@ -403,6 +402,13 @@ def run_over(
         meta=record_meta(found.plan, execution, found.wanted) if found.wanted else None,
     )
     return pipeline.run(source, run, skip_stages=found.done)
+
+
+@pausable
+async def _batch_of(ports: Ports, records: list[Record]) -> AsyncIterator[Batch]:
+    await ports.yield_point(len(records))
+    if records:
+        yield documents_of(records)
 
 
 @pausable

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from psdb_base.scheduling.large_requests import paced_repr
+from psdb_base.scheduling.large_requests import is_large_request, paced_repr
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import Env
 from psdb_query.filters import compile_filter, tree
@@ -14,15 +14,21 @@ from psdb_query.filters.filter import walk
 from psdb_query.stages.meta import wanted_meta
 from psdb_query.stages.model import NOTHING
 from psdb_query.stages.pipeline import Pipeline, needed_paths
+from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.pipelines.geo_near import NearSource, nearest_first
 from psdb_shardsvr.pipelines.sources import group_keys, shown_fields
 from psdb_shardsvr.planning import Plan, plan_query
+from psdb_shardsvr.planning.lookup_plans import KEYS_MAX, has_lookups, sort_order
+from psdb_shardsvr.planning.lookups import bind_lookup
 from psdb_shardsvr.planning.nodes import CollectionScan, Node
-from psdb_shardsvr.planning.query import Query
+from psdb_shardsvr.planning.query import Query, QuerySettingsHint
 from psdb_shardsvr.planning.stages.column_scan import may_vectorize
 from psdb_shardsvr.sharding.scope import Scope
+from psdb_store.records.record import Record
 from psdb_store.records.states import State
 
+_SOURCE_BYTES_MAX: Final = 64 * 1024
+"""Larger inputs are cheaper as columns, or as stored BSON."""
 _OF_RECORDS: Final = frozenset(("indexKey", "recordId"))
 
 _WITH_TEXT: Final = _OF_RECORDS | {"score", "textScore"}
@@ -42,6 +48,35 @@ class PlannedSource(Struct, frozen=True):
     done: int
     near: NearSource | None = None
     wanted: frozenset[str] = frozenset()
+
+
+def look_up_source(
+    op: Operation, state: State, pipeline: Pipeline, hint: Any, scope: Scope | None
+) -> tuple[list[Record], int] | None:
+    """Return a pipeline's few input records and the number of stages that they have passed.
+
+    Return None if the leading `$match` has no lookup, and so must be planned.
+    """
+    leading = pipeline.leading()
+    if leading.match is None or is_large_request() or not has_lookups(state.collection):
+        return None
+    if (scope is not None and scope.is_of(state.ns) and not scope.shows_all) or (
+        type(hint) is QuerySettingsHint
+    ):
+        return None
+    sorter = None if leading.sort is None else leading.sort.sorter
+    if sorter is not None and sorter.needs_meta:
+        return None
+    wanted, collation = sort_order(sorter), pipeline.context.expressions.collation
+    lookup = bind_lookup(op, state, leading.match.spec, wanted, hint or None, collation)
+    if lookup is None or "$meta" in repr(pipeline.spec):
+        return None
+    records = lookup.records(leading.limit or KEYS_MAX + 1)
+    if records is None or sum([len(record.raw) for record in records]) > _SOURCE_BYTES_MAX:
+        lookup.give_up()
+        return None
+    lookup.charge(op)
+    return records, leading.after_sort
 
 
 @pausable

@@ -2,18 +2,18 @@
 
 `planner.plan_query` takes a `Query` and returns a `Plan`. The `access_paths` package enumerates
 candidate plans as trees of `nodes`, `multi_planner` picks the best by running them, and
-`plan_cache` remembers the winner. `execution` pulls records from the `stages` that the winning
-nodes open. `explain` and `summary` report on plans. `lookups` reuses the plans of simple filters
-without any of these steps.
+`statement_cache` keeps the winner. `execution` pulls records from the `stages` that the winning
+nodes open. `explain` and `summary` report on plans. `lookups` runs later queries of the same
+shape without any of these steps, and `prepared` reuses the compiled parts of statements.
 """
 
 from psdb_shardsvr.planning.execution import Execution
 from psdb_shardsvr.planning.javascript import AnyExecution, next_records
 from psdb_shardsvr.planning.plan import Plan
-from psdb_shardsvr.planning.plan_cache import bypass_plan_cache
 from psdb_shardsvr.planning.planner import fast_count_plan, plan_query
 from psdb_shardsvr.planning.query import Query
 from psdb_shardsvr.planning.stages.combining import SortOverflowError
+from psdb_shardsvr.planning.statement_cache import bypass_plan_cache
 
 __all__ = [
     "AnyExecution",

@@ -1,342 +1,305 @@
-"""Index lookups: cached plans for simple filters, which take new constants without planning.
+"""Lookups: executions of a `LookupPlan` with the constants of one filter.
 
-When the planner chooses a single index scan for a filter, it also caches an `IndexLookup` for the
-filter's shape. A later filter of that shape computes its key ranges directly from its constants,
-and is neither compiled nor planned. A lookup reads the latest state without yielding, so it gives
-up after a few hundred keys, and the caller then takes the general path. A filter with an equality
-on `_id` has a lookup from the start, whatever its other conditions are.
-
-The planner contributes only the choice of the index. The lookup works out by itself which
-conditions and which order that index provides, so the result cannot depend on the constants of the
-query that happened to be planned.
+A lookup computes its key ranges directly from the constants, so the filter is neither compiled nor
+planned. It reads any `State` without yielding. It therefore gives up after a few hundred keys, and
+the caller then plans the query.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from itertools import chain, islice, starmap
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
-from msgspec import Struct
+from bson.int64 import Int64
 
-from psdb_base.documents import order
-from psdb_base.documents.paths import array_index
-from psdb_base.documents.values import SCALAR_TYPES, Document
-from psdb_query.bounds.intervals import Scope, all_of, field_bounds
-from psdb_query.bounds.ranges import PREFIX_END, FieldEncoding, Range, is_point, key_ranges
-from psdb_query.context import DEFAULT_CONTEXT
-from psdb_query.filters import Filter, compile_filter, tree
-from psdb_query.sorting import Sorter
-from psdb_server.optimizations import Optimizations
-from psdb_shardsvr.planning import nodes
-from psdb_shardsvr.planning.indexes import layout_of
-from psdb_shardsvr.planning.plan_cache import Entry, cache_of
-from psdb_shardsvr.planning.query import Query
-from psdb_store.indexes.index import Index
+from psdb_base.documents.values import Document
+from psdb_base.errors import MongoError, without_traceback
+from psdb_base.limits import YIELD_BYTES
+from psdb_base.scheduling.pausing import LARGE_BYTES
+from psdb_query.bounds.ranges import Range, is_point
+from psdb_query.context import DEFAULT_CONTEXT, Collation, CompileContext
+from psdb_query.filters import compile_filter, tree
+from psdb_query.filters.build import Match, compile_match
+from psdb_server.dispatch.operations import Operation
+from psdb_shardsvr.planning.conditions import EQUALITY, IN, FilterShape, parameterize
+from psdb_shardsvr.planning.lookup_plans import KEYS_MAX, LookupPlan, Order, derive, lookup_key
+from psdb_shardsvr.planning.statement_cache import cache_of
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record, documents_of
+from psdb_store.records.states import State, sees_latest
+from psdb_store.transactions.snapshot import Snapshot
 
-KEYS_MAX: Final = 256
-"""A lookup gives up after this many keys."""
 SORTED_BYTES_MAX: Final = 64 * 1024
 """A lookup gives up if it would have to sort more than this."""
 _SKIPPED_AFTER_GIVING_UP: Final = 16
 """A lookup that gave up is not tried for this many queries, which would likely waste work too."""
-_EQUALITY: Final = "="
-_IN: Final = "in"
-_RANGE: Final = "range"
-_RANGE_OPERATORS: Final = frozenset(("$gt", "$gte", "$lt", "$lte"))
-_NO_COLLATION: Final = Scope()
-_PASS_THROUGH: Final = (
-    nodes.Count, nodes.Covered, nodes.Fetch, nodes.Limit, nodes.Project, nodes.Skip,
-)  # fmt: skip
-
-Order: TypeAlias = tuple[tuple[str, int], ...] | None
-"""The paths and directions of a sort; empty for any order, and `COUNT` if only a count matters."""
-COUNT: Final[Order] = None
-_Shape: TypeAlias = tuple[tuple[str, Any], ...]
+_RESIDUAL_VALUES_MAX: Final = 256
+_NO_ENV: Final[dict[str, Any]] = {}
 
 
-class IndexLookup(Struct):
-    """How an index answers the filters of one shape.
-
-    Attributes:
-        equalities: The leading index fields that the filter fixes, and whether each is descending.
-        last: The next index field, if the filter has a `$in` or a range on it.
-        residual: The paths of the remaining conditions, which are checked on the documents.
-        skips: The number of queries for which the lookup is still suspended.
-        sorter: Sorts the matches, if the index does not provide the wanted order.
-    """
-
-    index_name: str
-    equalities: tuple[tuple[str, bool], ...]
-    last: tuple[str, FieldEncoding] | None
-    residual: tuple[str, ...]
-    reverse: bool
-    keys_max: int
-    skips: int = 0
-    sorter: Sorter | None = None
-
-    def ranges(self, spec: Document) -> list[Range] | None:
-        """Return a filter's key ranges in ascending order, or None if they are not exact."""
-        prefix = b""
-        for path, descending in self.equalities:
-            key = order.key(spec[path])
-            prefix += order.descending(key) if descending else key
-        if self.last is None:
-            return [(prefix, prefix + PREFIX_END)]
-        path, column = self.last
-        condition = spec[path]
-        if "$in" in condition:
-            keys = order.keys(condition["$in"])
-            points = sorted(set(map(order.descending, keys) if column.descending else keys))
-            return [(prefix + key, prefix + key + PREFIX_END) for key in points]
-        bounds = all_of(
-            field_bounds(tree.Compare(path, operator, value), _NO_COLLATION)
-            for operator, value in condition.items()
-        )
-        if not bounds.exact:
-            return None
-        ranges = key_ranges([bounds], [column]).ranges
-        return [(prefix + low, prefix + high) for low, high in ranges]
-
-
-class BoundLookup:
-    """A lookup with the constants of one filter. It is valid until the collection changes.
+class Lookup:
+    """A lookup plan with the constants of one filter. It is valid until the next yield.
 
     Attributes:
         keys_examined, docs_examined: The work done by `records` or `count`.
     """
 
     __slots__ = (
-        "_collection", "_filter", "_index", "_lookup", "_ranges", "docs_examined", "keys_examined",
+        "_others", "_ranges", "_spec", "_state", "docs_examined", "keys_examined", "plan",
     )  # fmt: skip
 
     def __init__(
         self,
-        collection: Collection,
-        index: Index,
-        lookup: IndexLookup,
+        state: State,
+        plan: LookupPlan,
+        spec: Document,
         ranges: list[Range],
-        residual: Filter | None,
+        others: Match | None,
     ) -> None:
-        self._collection = collection
-        self._index = index
-        self._lookup = lookup
+        self._state = state
+        self.plan = plan
+        self._spec = spec
         self._ranges = ranges
-        self._filter = residual
+        self._others = others
         self.keys_examined = self.docs_examined = 0
 
-    def records(self, limit: int) -> list[Record] | None:
-        """Return the first `limit` matches, or None if finding them takes too many keys."""
-        sorter = self._lookup.sorter
-        if sorter is None:
-            return self._matches(limit)
-        found = self._matches(KEYS_MAX + 1)
-        if found is None or sum([len(record.raw) for record in found]) > SORTED_BYTES_MAX:
+    def records(self, limit: int = KEYS_MAX + 1) -> list[Record] | None:
+        """Return the first `limit` matches, or None if finding them takes too much work."""
+        sorter = self.plan.sorter
+        found = self._matches(limit if sorter is None else KEYS_MAX + 1)
+        if found is not None and sorter is not None and (len(found) > 1 or not sorter.single):
+            if sum([len(record.raw) for record in found]) > SORTED_BYTES_MAX:
+                found = None
+            else:
+                found = [found[at] for at in sorter.order(documents_of(found))[:limit]]
+        if found is None:
             self.give_up()
-            return None
-        return [found[at] for at in sorter.order(documents_of(found))[:limit]]
-
-    @property
-    def sorts(self) -> bool:
-        return self._lookup.sorter is not None
+        return found
 
     def _matches(self, limit: int) -> list[Record] | None:
-        collection, keys_max = self._collection, self._lookup.keys_max
-        records = map(collection.records.__getitem__, islice(self._rids(), keys_max + 1))
-        if self._filter is None:
-            found = list(islice(records, min(limit, keys_max + 1)))
-            examined = len(found)
-            collection.warm(found)
+        plan = self.plan
+        most = plan.keys_max + 1
+        if plan.simple or plan.others:
+            found = self._filtered(self._candidates(most), limit)
         else:
-            found, examined, matches = [], 0, self._filter.matches
-            for record in records:
-                examined += 1
-                if matches(record.document(), {}):
-                    found.append(record)
-                    if len(found) == limit:
-                        break
-        if examined > keys_max:
-            self.give_up()
-            return None
-        self.keys_examined = self.docs_examined = examined
+            wanted = min(limit, most)
+            found = list(islice(self._candidates(wanted), wanted))
+            self.docs_examined = len(found)
+            self._state.warm(found)
+        if plan.index is not None:
+            self.keys_examined = self.docs_examined
+        return None if self.docs_examined >= most else found
+
+    def _filtered(self, candidates: Iterable[Record], limit: int) -> list[Record] | None:
+        found: list[Record] = []
+        size, matches, keys_max = 0, None, self.plan.keys_max
+        for record in candidates:
+            self.docs_examined += 1
+            size += (length := len(record.raw))
+            if size > YIELD_BYTES or length >= LARGE_BYTES or self.docs_examined > keys_max:
+                return None
+            document = record.document()
+            if matches is None and not self._has_the_constants(document):
+                matches = self._residual()
+            if matches is None or matches(document, _NO_ENV):
+                found.append(record)
+                if len(found) == limit:
+                    break
         return found
+
+    def _has_the_constants(self, document: Document) -> bool:
+        """Return True if a document obviously matches, which spares compiling the residual."""
+        spec = self._spec
+        for path, _ in self.plan.simple:
+            stored, value = document.get(path), spec[path]
+            kind = type(value)
+            if type(stored) is not kind or kind is dict or stored != value or "." in path:
+                return False
+        return self._others is None
+
+    def _residual(self) -> Match:
+        """Compile the conditions that the key ranges do not enforce."""
+        spec, others = self._spec, self._others
+        parts: list[tree.Node] = []
+        for path, kind in self.plan.simple:
+            value = spec[path]
+            if kind is EQUALITY:
+                parts.append(tree.Compare(path, "$eq", value))
+            elif kind is IN:
+                parts.append(tree.In(path, tuple(value["$in"])))
+            else:
+                parts += [tree.Compare(path, *comparison) for comparison in value.items()]
+        if others is not None and not parts:
+            return others
+        node = parts[0] if len(parts) == 1 else tree.And(tuple(parts))
+        simple = compile_match(node, context_of(self.plan.collation))
+        return simple if others is None else lambda doc, env: simple(doc, env) and others(doc, env)
+
+    def _candidates(self, limit: int) -> Iterator[Record]:
+        """Iterate over the records within the ranges, of which the caller takes at most `limit`."""
+        state, index, reverse = self._state, self.plan.index, self.plan.reverse
+        if index is None:
+            return _scanned(state, limit)
+        ranges, collection = self._ranges[::-1] if reverse else self._ranges, state.collection
+        if index is collection.id_index and all(starmap(is_point, ranges)):
+            return filter(None, map(state.by_id, [low for low, _ in ranges]))
+        records: Iterator[Record]
+        if isinstance(state, Snapshot):
+            records = state.index_records(index, ranges, reverse=reverse)
+        elif len(ranges) == 1:
+            records = map(collection.records.__getitem__, index.rids(*ranges[0], reverse=reverse))
+        else:
+            rids = chain.from_iterable(index.rids(*each, reverse=reverse) for each in ranges)
+            records = map(collection.records.__getitem__, rids)
+        return _distinct(records) if index.multikey else records
 
     def count(self) -> int | None:
         """Return the number of matches, from the index alone if it answers the whole filter."""
-        index = self._index
-        if self._filter is not None or index.multikey or index is self._collection.id_index:
-            records = self.records(KEYS_MAX + 1)
+        plan, state = self.plan, self._state
+        index = plan.index
+        if (
+            index is None
+            or plan.simple
+            or plan.others
+            or index.multikey
+            or index is state.collection.id_index
+            or not sees_latest(state)
+        ):
+            records = self.records()
             return None if records is None else len(records)
         self.keys_examined = sum([index.count(low, high) for low, high in self._ranges])
         return self.keys_examined
 
     def give_up(self) -> None:
-        """Note that the query needs the general path, as the next ones of its shape likely do."""
-        self._lookup.skips = _SKIPPED_AFTER_GIVING_UP
+        """Note that the query needs the planner, as the next ones of its shape likely do."""
+        self.plan.skips = _SKIPPED_AFTER_GIVING_UP
 
     def count_access(self) -> None:
-        """Increment the index's `$indexStats` counter, once the result has been used."""
-        self._index.accesses += 1
+        """Count the use of the index, or the scan, for `$indexStats` and `$collStats`."""
+        index = self.plan.index
+        if index is None:
+            self._state.collection.scans += 1
+        else:
+            index.accesses += 1
 
-    def _rids(self) -> Iterator[int]:
-        index, reverse = self._index, self._lookup.reverse
-        ranges = self._ranges[::-1] if reverse else self._ranges
-        if index is self._collection.id_index and all(starmap(is_point, ranges)):
-            return filter(None, map(self._collection.ids.get, [low for low, _ in ranges]))
-        rids = chain.from_iterable(index.rids(low, high, reverse=reverse) for low, high in ranges)
-        return _distinct(rids) if index.multikey else rids
+    def charge(self, op: Operation) -> None:
+        """Count all the work, once the result has been used."""
+        self.count_access()
+        op.optimizations.count("preparedStatements")
+        op.add_examined(self.keys_examined, self.docs_examined)
+        op.lookup = self.plan
 
 
-def _distinct(rids: Iterable[int]) -> Iterator[int]:
+def _distinct(records: Iterable[Record]) -> Iterator[Record]:
     seen = set()
-    for rid in rids:
-        if rid not in seen:
-            seen.add(rid)
-            yield rid
+    for record in records:
+        if record.rid not in seen:
+            seen.add(record.rid)
+            yield record
 
 
-def is_by_id(spec: Any) -> bool:
-    """Return whether a filter is just an equality on `_id`, which needs no plan at all."""
-    return type(spec) is dict and len(spec) == 1 and type(spec.get("_id")) in SCALAR_TYPES
+def _scanned(state: State, limit: int) -> Iterator[Record]:
+    after = None
+    while records := state.scan(after, limit):
+        yield from records
+        after = records[-1].rid
+
+
+def context_of(collation: Collation | None) -> CompileContext:
+    """Return the context for the parts of a statement that need no variables or scripts."""
+    return DEFAULT_CONTEXT if collation is None else CompileContext(collation)
+
+
+def order_of(sort: Any) -> Order:
+    """Return the order of a sort specification. Raises ValueError unless it is a plain one."""
+    if type(sort) is not dict:
+        raise ValueError
+    for direction in sort.values():
+        if type(direction) not in (int, float, Int64) or direction not in (1, -1):
+            raise ValueError
+    return tuple(sort.items())
 
 
 def bind_lookup(
-    optimizations: Optimizations, collection: Collection, spec: Any, wanted: Order = ()
-) -> BoundLookup | None:
-    """Return the cached lookup for a filter with its constants, or None if there is none.
+    op: Operation,
+    state: State,
+    spec: Any,
+    wanted: Order = (),
+    hint: Any = None,
+    collation: Collation | None = None,
+) -> Lookup | None:
+    """Return the lookup for a filter, or None if the filter must be compiled and planned.
 
-    The collection must be ordinary. Raises MongoError if a residual condition is invalid.
+    That includes every invalid filter. The collection must satisfy `has_lookups`.
     """
-    is_allowed = type(spec) is dict and optimizations.allows("indexLookups")
-    lookup = _lookup_for(collection, spec, wanted) if is_allowed else None
-    if lookup is None:
+    is_allowed = op.may_look_up and op.optimizations.allows("preparedStatements")
+    found = parameterize(spec) if is_allowed and type(spec) is dict else None
+    if found is None:
         return None
-    if lookup.skips:
-        lookup.skips -= 1
-        return None
-    index = collection.indexes[lookup.index_name]
-    ranges = lookup.ranges(spec)
-    if ranges is None or len(ranges) > KEYS_MAX:
-        return None
-    if lookup.reverse and lookup.last and len(ranges) == 1 and is_point(*ranges[0]):
-        return None  # the planner sees an equality, and may return ties in the opposite order
-    residual = None
-    if lookup.residual:
-        residual = compile_filter({path: spec[path] for path in lookup.residual}, DEFAULT_CONTEXT)
-        if residual.is_costly or residual.has_expression or residual.near or residual.text:
+    (shape, spec), collection = found, state.collection
+    cache, key = cache_of(collection), lookup_key(shape, wanted, hint, collation)
+    plan: LookupPlan | None = cache.get(key)
+    if plan is None:
+        if (
+            wanted != ()
+            or hint
+            or (plan := _plan_by_id(collection, shape, spec, collation)) is None
+        ):
             return None
-    optimizations.count("indexLookups")
-    return BoundLookup(collection, index, lookup, ranges, residual)
-
-
-def _lookup_for(collection: Collection, spec: Document, wanted: Order) -> IndexLookup | None:
-    if wanted == () and type(spec.get("_id")) in SCALAR_TYPES:
-        others = tuple([path for path in spec if path != "_id"])
-        return IndexLookup("_id_", (("_id", False),), None, others, reverse=False, keys_max=1)
-    shape = filter_shape(spec)
-    if shape is None:
+        cache.put(key, plan)
+    if plan.skips:
+        plan.skips -= 1
         return None
-    lookup: IndexLookup | None = cache_of(collection).lookups(collection).get((shape, wanted))
-    return lookup
-
-
-def remember_lookup(query: Query, winner: nodes.Node, entry: Entry | None = None) -> None:
-    """Cache a lookup for a query's shape, if its plan is a single index scan and perhaps a sort.
-
-    `entry` is the plan cache entry, if the plan had competitors. The lookup then does no more work
-    than the cached plan may.
-    """
-    sorter = None
-    while isinstance(winner, (*_PASS_THROUGH, nodes.Sort)):
-        sorter = query.sort if isinstance(winner, nodes.Sort) else sorter
-        winner = winner.children[0]
-    if sorter is not None and sorter.needs_meta:
-        return
-    if not isinstance(winner, (nodes.IndexScan, nodes.CountScan)) or not _has_no_options(query):
-        return
-    shape, index = filter_shape(query.filter.spec), winner.index
-    # Planning may have paused, and the index may have been dropped or hidden meanwhile.
-    if shape is None or index.hidden or query.collection.indexes.get(index.name) is not index:
-        return
-    wanted = COUNT if query.count else ()
-    if query.sort is not None:
-        wanted = tuple((part.path, 1 if part.ascending else -1) for part in query.sort.parts)
-    cache = cache_of(query.collection)
-    if (shape, wanted) not in cache.lookups(query.collection):
-        keys_max = KEYS_MAX if entry is None else min(KEYS_MAX, entry.allowance // 2)
-        lookup = _derive(index, dict(shape), wanted if sorter is None else (), keys_max)
-        if lookup is not None:
-            lookup.sorter = sorter
-        cache.add_lookup((shape, wanted), lookup)
-
-
-def _has_no_options(query: Query) -> bool:
-    """Return whether only the filter, the sort and the indexes have determined the plan."""
-    options = (query.hint, query.collation, query.min, query.max, query.distinct, query.allowed)
-    return (
-        query.collection.is_ordinary
-        and query.settings is None
-        and options.count(None) == len(options)
-    )
-
-
-def filter_shape(spec: Document) -> _Shape | None:
-    """Return the kind of condition on each path, or None if the filter has a top-level operator."""
-    shape = []
-    for path, value in spec.items():
-        kind: Any = None
-        if path[:1] == "$":
+    index = plan.index
+    if index is None:
+        if (shape or wanted != ()) and collection.count > KEYS_MAX:
             return None
-        if type(value) in SCALAR_TYPES:
-            kind = _EQUALITY
-        elif type(value) is dict:
-            kind, listed = tuple(value), value.get("$in")
-            if len(kind) == 1 and type(listed) is list and _are_scalars(listed):
-                kind = _IN
-            elif _RANGE_OPERATORS.issuperset(kind) and _are_scalars(value.values()):
-                kind = _RANGE
-        shape.append((path, kind))
-    return tuple(shape)
-
-
-def has_only_constants(shape: _Shape) -> bool:
-    """Return whether all conditions of a shape are equalities, `$in` or ranges on scalars."""
-    return all(kind in (_EQUALITY, _IN, _RANGE) for _, kind in shape)
-
-
-def _are_scalars(values: Any) -> bool:
-    return bool(values) and SCALAR_TYPES.issuperset(map(type, values))
-
-
-def _derive(
-    index: Index, kinds: dict[str, Any], wanted: Order, keys_max: int
-) -> IndexLookup | None:
-    """Return the lookup of an index for a shape, or None if the index needs the planner."""
-    if index.kind != "btree" or index.partial is not None or index.collation is not None:
+    elif state is not collection and isinstance(state, Snapshot) and state.is_behind(index):
         return None
-    fields = list(zip(index.key_pattern, layout_of(index).columns, strict=True))
-    equalities = []
-    while fields and kinds.get(fields[0][0]) == _EQUALITY:
-        path, column = fields.pop(0)
-        equalities.append((path, column.descending))
-    last = fields[0] if fields and kinds.get(fields[0][0]) in (_IN, _RANGE) else None
-    bounded = [path for path, _ in equalities] + ([] if last is None else [last[0]])
-    if not bounded and (index.sparse or fields[0][0] in kinds):
+    ranges, others = plan.ranges(spec), None
+    if plan.others:
+        others = _compiled({name: spec[name] for name in plan.others}, collation)
+    if ranges is None or (plan.others and others is None):
         return None
-    if index.multikey and (wanted or not _is_point_on_array(index, kinds)):
-        return None
-    sort = [(path, direction) for path, direction in wanted or () if path not in dict(equalities)]
-    forward = [(path, -1 if column.descending else 1) for path, column in fields[: len(sort)]]
-    if sort not in (forward, [(path, -direction) for path, direction in forward]):
-        return None
-    residual = tuple(path for path in kinds if path not in bounded)
-    return IndexLookup(index.name, tuple(equalities), last, residual, sort != forward, keys_max)
+    return Lookup(state, plan, spec, ranges, others)
 
 
-def _is_point_on_array(index: Index, kinds: dict[str, Any]) -> bool:
-    """Return whether a multikey index has one field, whose keys prove that its condition holds."""
-    path, *others = index.key_pattern
-    has_position = any(array_index(part) is not None for part in path.split("."))
-    return not others and not has_position and kinds.get(path) in (_EQUALITY, _IN)
+def _plan_by_id(
+    collection: Collection, shape: FilterShape, spec: Document, collation: Collation | None
+) -> LookupPlan | None:
+    """Return the plan of a filter with an equality on `_id`, which the planner need not choose."""
+    if ("_id", EQUALITY) not in shape or collection.id_index is None:
+        return None
+    plan = derive(collection.id_index, shape, (), collation)
+    if plan is None or _compiled(spec, collation) is None:
+        return None
+    plan.summary = "IXSCAN { _id: 1 }"
+    return plan
+
+
+def _compiled(spec: Document, collation: Collation | None) -> Match | None:
+    """Return the predicate of some conditions, or None unless they are valid and cheap."""
+    if not _is_short(spec):
+        return None
+    try:
+        compiled = compile_filter(spec, context_of(collation))
+    except MongoError as error:
+        without_traceback(error)
+        return None
+    if compiled.is_costly or compiled.has_expression or compiled.near or compiled.text:
+        return None
+    return compiled.matches
+
+
+def _is_short(spec: Document) -> bool:
+    """Return whether a filter is certain to compile and match without needing a pause."""
+    pending: list[Any] = [spec]
+    left = _RESIDUAL_VALUES_MAX
+    for value in pending:
+        left -= len(value)
+        if left < 0:
+            return False
+        values = value.values() if type(value) is dict else value
+        pending += [each for each in values if type(each) in (dict, list)]
+    return True

@@ -12,9 +12,9 @@ from psdb_base.scheduling.pausing import pausable
 from psdb_shardsvr.planning import cardinality
 from psdb_shardsvr.planning.execution import Execution
 from psdb_shardsvr.planning.nodes import Node
-from psdb_shardsvr.planning.plan_cache import REPLAN_FACTOR, Entry, cache_key, cache_of
 from psdb_shardsvr.planning.query import Query
 from psdb_shardsvr.planning.stages.scanning import Stage
+from psdb_shardsvr.planning.statement_cache import REPLAN_FACTOR, Entry, cache_key, cache_of
 
 FIRST_ROUND: Final = 8
 WORKS_MAX: Final = 10_000
@@ -105,7 +105,7 @@ def choose(query: Query, plans: list[Node], fallbacks: Callable[[], list[Node]])
     """
     cache = cache_of(query.collection)
     shape = cache_key(query, len(plans))
-    entry = cache.find(query.collection, shape)
+    entry = cache.find(shape)
     extended = entry is not None and entry.number >= len(plans)
     if extended:
         plans += fallbacks()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -25,12 +25,13 @@ from psdb_shardsvr.planning.access_paths.enumeration import Candidate
 from psdb_shardsvr.planning.index_filters import allowed_indexes, apply_query_settings
 from psdb_shardsvr.planning.indexes import same_collation
 from psdb_shardsvr.planning.javascript import CandidateSorter, ScriptedPlan
-from psdb_shardsvr.planning.lookups import remember_lookup
+from psdb_shardsvr.planning.lookup_plans import remember_lookup
 from psdb_shardsvr.planning.multi_planner import choose
 from psdb_shardsvr.planning.nodes import Node
 from psdb_shardsvr.planning.plan import Plan
 from psdb_shardsvr.planning.query import Query, QuerySettingsHint
 from psdb_shardsvr.planning.scan_report import is_internal
+from psdb_shardsvr.planning.statement_cache import StatementCache, cache_of
 
 
 @pausable
@@ -52,11 +53,10 @@ def plan_query(query: Query) -> Plan:
         if _is_express(query):
             return Plan(query, nodes.IdLookup(key, express_stage(query)))
         return Plan(query, _finish(query, Candidate(nodes.IdLookup(key), sorted=True)))
-    predicates = retain(Predicates(query.filter.tree, query.env, _deciding_conjunct(query)))
-    found, may_skip = _candidates(query, predicates)
-    plans = [_finish(query, candidate) for candidate in found]
+    cache = cache_of(query.collection)
+    predicates, plans, may_skip = _candidate_plans(cache, query)
     if len(plans) == 1 and not may_skip:
-        remember_lookup(query, plans[0])
+        remember_lookup(cache, query, plans[0])
         return Plan(query, plans[0])
 
     def skips() -> list[Node]:
@@ -67,10 +67,37 @@ def plan_query(query: Query) -> Plan:
             for candidate in enumeration.skip_scan_candidates(query, predicates)
         ]
 
+    plans = list(plans)
     outcome = choose(query, plans, skips)
     if outcome.entry is not None or len(plans) == 1:
-        remember_lookup(query, plans[outcome.number], outcome.entry)
+        remember_lookup(cache, query, plans[outcome.number], outcome.entry)
     return Plan(query, plans[outcome.number], plans, outcome)
+
+
+@pausable
+def _candidate_plans(cache: StatementCache, query: Query) -> tuple[Predicates, list[Node], bool]:
+    """Return the result of `_candidates` as plans. They are reused with a cached filter."""
+    key = _plans_key(query) if query.filter.cached_bytes else None
+    known: tuple[Predicates, list[Node], bool] | None = key and cache.get(key)
+    if known is not None:
+        return known
+    predicates = retain(Predicates(query.filter.tree, query.env, _deciding_conjunct(query)))
+    found, may_skip = _candidates(query, predicates)
+    known = predicates, [_finish(query, candidate) for candidate in found], may_skip
+    if key is not None:
+        cache.put(key, known, query.filter.cached_bytes)
+    return known
+
+
+def _plans_key(query: Query) -> Any:
+    """Return all that determines a query's candidates, or None if variables or data also do."""
+    chosen = query.filter
+    if chosen.has_expression or chosen.text or chosen.near or query.min or query.max:
+        return None
+    specs = (query.sort and query.sort.spec, query.projection and query.projection.spec, query.hint)
+    amounts = (query.skip, query.limit, query.sort_memory_bytes)
+    modes = (query.count, query.counted_later, query.distinct, query.meta, query.allowed)
+    return "plans", chosen, repr(specs), amounts, modes
 
 
 def fast_count_plan(plan: Plan) -> Plan:

@@ -39,7 +39,7 @@ async def execute(replica_set: ReplicaSet, request: Request, concern: Document, 
     term, log_end = replica_set.storage.engine.writer.term, replica_set.storage.engine.log_end
     failed: MongoError | None = None
     reply: Any = None
-    limit = _write_timeout(concern)
+    limit = write_timeout(concern)
     lone = replica_set.storage.engine.journal.is_single_writer(request.connection.id)
     try:
         work = run(request)
@@ -75,7 +75,7 @@ async def _confirm_leadership(
     return None
 
 
-def _write_timeout(concern: Document) -> WriteTimeout | None:
+def write_timeout(concern: Document) -> WriteTimeout | None:
     timeout_ms = int(concern.get("wtimeout", 0)) if concern else 0
     return WriteTimeout(timeout_ms / 1000) if timeout_ms > 0 else None
 

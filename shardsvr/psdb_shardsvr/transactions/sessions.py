@@ -143,6 +143,13 @@ class Transactions:
         self.metrics.started += 1
         return begun
 
+    def open_and_plain(self, lsid: SessionId, number: int) -> SessionTransaction | None:
+        """Return the session's transaction if it has this number, is open and created nothing."""
+        found = self.latest.get(lsid)
+        if found is None or found.number != number or not found.is_open or found.work.made:
+            return None
+        return found
+
     def rollback(self, begun: SessionTransaction, earlier: SessionTransaction | None) -> None:
         """Undo `begin`, so that the command can be run again on the general path."""
         begun.work.on_end = lambda: None

@@ -15,12 +15,13 @@ from msgspec import Struct
 from psdb_base.documents import order
 from psdb_base.documents.values import MISSING, Document, RawRegex
 from psdb_base.errors import Code, MongoError
+from psdb_base.scheduling.large_requests import is_large_request
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import CompileContext, Env
-from psdb_query.filters import Filter, compile_filter
-from psdb_query.sorting import compile_sort
+from psdb_query.filters import Filter
 from psdb_server.arguments.natural_order import split_natural
 from psdb_server.dispatch.command import Request
+from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.catalog.collections import (
     check_no_text,
@@ -30,6 +31,9 @@ from psdb_shardsvr.catalog.collections import (
 )
 from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.planning import AnyExecution, Query, next_records, plan_query
+from psdb_shardsvr.planning.lookup_plans import KEYS_MAX, has_lookups, sort_order
+from psdb_shardsvr.planning.lookups import bind_lookup
+from psdb_shardsvr.planning.prepared import Compiler
 from psdb_shardsvr.sharding.critical_sections import CriticalSections
 from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
@@ -43,7 +47,7 @@ class Selection(Struct):
 
     name: str
     spec: Document
-    context: CompileContext
+    compiler: Compiler
     env: Env
     scope: Scope
     collation: Document | None = None
@@ -53,13 +57,20 @@ class Selection(Struct):
     _filter: Filter | None = None
 
     @property
+    def context(self) -> CompileContext:
+        return self.compiler.context
+
+    @property
     @pausable
     def filter(self) -> Filter:
         """The filter, compiled lazily because a lookup by `_id` rarely needs it."""
         if self._filter is None:
-            own = compile_filter(self.spec, self.context)
+            own = self.compiler.filter(self.spec)
             self._filter = self.scope.guarded(own, writes=not self.multi)
         return self._filter
+
+    def matches(self, record: Record) -> bool:
+        return self.filter.matches(record.document(), self.env)
 
     @pausable
     def check(self) -> None:
@@ -85,13 +96,32 @@ async def planned(state: State, selection: Selection, *, limit: int | None) -> A
     return plan.open()
 
 
-def _still_matching(state: State, execution: AnyExecution, records: list[Record]) -> list[Record]:
+def _looked_up(
+    op: Operation, state: State, selection: Selection, limit: int
+) -> list[Record] | None:
+    """Return a statement's first matches, or None if its filter must be planned."""
+    sorter, collation = selection.sorter, selection.context.collation
+    if not (selection.scope.shows_all and has_lookups(state.collection)) or is_large_request():
+        return None
+    if sorter is not None and sorter.needs_meta:
+        return None
+    wanted, hint = sort_order(sorter), selection.hint or None
+    lookup = bind_lookup(op, state, selection.spec, wanted, hint, collation)
+    if lookup is None or (records := lookup.records(limit)) is None:
+        return None
+    lookup.charge(op)
+    return records
+
+
+def _still_matching(
+    state: State, matches: Callable[[Record], bool], records: list[Record]
+) -> list[Record]:
     """Return the latest versions of those records that still match."""
     latest = [state.get(record.rid) for record in records]
     return [
         new
         for old, new in zip(records, latest, strict=True)
-        if new is old or (new is not None and execution.matches(new))
+        if new is old or (new is not None and matches(new))
     ]
 
 
@@ -177,8 +207,8 @@ class DocumentSelector:
                 reports those of the update first.
         """
         request.op.write_time = None  # this statement reads what is newer than the earlier ones
+        collection = self._collections.get(request.op, request.db, name)
         if not collation:
-            collection = self._collections.get(request.op, request.db, name)
             collation = None if collection is None else collection.options.get("collation")
         context = self._contexts.context(
             collation, let, api_strict=request.generic.api_strict, scripts=True
@@ -187,12 +217,11 @@ class DocumentSelector:
             context = context.binding(*variables)
         env = self._contexts.env(let, request.op)
         sort, hint = split_natural(sort, hint)
-        sorter = None
-        if sort:
-            sorter = compile_sort(sort, context)
+        compiler = Compiler(request.op.optimizations, collection, context)
+        sorter = compiler.sort(sort) if sort else None
         scope = self._versions.scope(request, name)
         scope.check()
-        selection = Selection(name, spec, context, env, scope, collation, hint, sorter, multi)
+        selection = Selection(name, spec, compiler, env, scope, collation, hint, sorter, multi)
         if not for_update:
             selection.check()
         return selection
@@ -229,6 +258,9 @@ class DocumentSelector:
         async def change_all() -> None:
             op, seen = request.op, set[int]()
             state = self._collections.state_of(op, collection)
+            if (few := _looked_up(op, state, selection, KEYS_MAX + 1)) is not None:
+                await self._change_few(request, collection, selection, change, few)
+                return
             execution = await planned(state, selection, limit=None)
             op.ran(execution)
             records: list[Record] = []
@@ -241,7 +273,7 @@ class DocumentSelector:
                     done = len(records)
                 await self.resume(request, collection, selection)
                 if not done:  # the previous attempt has met a newer version or a write intent
-                    records = _still_matching(state, execution, records)
+                    records = _still_matching(state, execution.matches, records)
                 if records:
                     count = units.fitting([len(record.raw) for record in records])
                     done = await change(records[:count])
@@ -252,6 +284,23 @@ class DocumentSelector:
         selection.scope.check()
         await self._sections.multi_write(collection.ns, change_all)
         return True
+
+    async def _change_few(
+        self,
+        request: Request,
+        collection: Collection,
+        selection: Selection,
+        change: Callable[[list[Record]], Awaitable[int]],
+        records: list[Record],
+    ) -> None:
+        """Pass all matches, which a lookup has just found, to `change`."""
+        state = self._collections.state_of(request.op, collection)
+        while records:
+            count = units.fitting([len(record.raw) for record in records])
+            if records := records[await change(records[:count]) :]:
+                await request.op.yield_point()
+                await self.resume(request, collection, selection)
+                records = _still_matching(state, selection.matches, records)
 
     async def may_continue(
         self, request: Request, collection: Collection, selection: Selection
@@ -276,6 +325,8 @@ class DocumentSelector:
         if is_point and selection.scope.shows_all:
             op.looked_up(found=record is not None)
             return record
+        if (few := _looked_up(op, state, selection, 1)) is not None:
+            return few[0] if few else None
         while True:
             execution = await planned(state, selection, limit=1)
             op.ran(execution)

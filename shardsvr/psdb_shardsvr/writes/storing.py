@@ -113,9 +113,10 @@ async def store(
 
 def store_now(unit: Unit, target: Target, batch: Batch, optimizations: Optimizations) -> bool:
     """Store a whole batch in an open unit. If this returns False or raises, it had no effect."""
-    if batch.is_large or not _quickly_checked(target, iter((batch,))):
-        return False
-    if batch.errors or batch.leaves:
+    try:
+        if batch.is_large or within_slice(target.check, batch).errors or batch.leaves:
+            return False
+    except TooLongError:
         return False
     if batch.count > 1:
         return _apply_together(unit, target.collection, batch, optimizations)

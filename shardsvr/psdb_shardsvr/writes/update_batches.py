@@ -20,6 +20,14 @@ from psdb_store.records.record import NOT_PLAIN, Record, peek_all
 
 
 @pausable
+def updated(target: Target, record: Record, update: Update, position: str | None = None) -> Batch:
+    """Return the batch that updates one document."""
+    old = record.peek()
+    new = update.apply(old, target.update_env, position=position)
+    return Batch(update.kind, along=update.along).add(record, old, new)
+
+
+@pausable
 def try_update_batch(target: Target, records: list[Record], update: Update) -> Batch | None:
     """Return the updated documents, or None if they must be computed one at a time."""
     names, env = update.names, target.update_env

@@ -12,7 +12,7 @@ from psdb_base.documents.values import MISSING, Document
 from psdb_base.encoding.wide_documents import WideDocument, fields_of
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import LARGE_BYTES, pausable
-from psdb_query.updates import Update, compile_update
+from psdb_query.updates import Update
 from psdb_query.updates.upserts import check_filter
 from psdb_server.dispatch.command import Request
 from psdb_shardsvr.catalog import timeseries
@@ -23,7 +23,7 @@ from psdb_shardsvr.writes.new_documents import DocumentPreparer
 from psdb_shardsvr.writes.selections import DocumentSelector, Selection
 from psdb_shardsvr.writes.shard_key_change import leaves_shard
 from psdb_shardsvr.writes.storing import Outcome, store
-from psdb_shardsvr.writes.update_batches import try_update_batch
+from psdb_shardsvr.writes.update_batches import try_update_batch, updated
 from psdb_shardsvr.writes.update_outcomes import Outcomes
 from psdb_shardsvr.writes.upsert_retry import ATTEMPTS_MAX, should_retry
 from psdb_shardsvr.writes.validation import Validators
@@ -68,12 +68,8 @@ def compile_update_statement(statement: Document, selection: Selection) -> Updat
         raise MongoError(
             Code.FAILED_TO_PARSE, "cannot specify 'upsertSupplied: true' for a non-upsert operation"
         )
-    update = compile_update(
-        spec,
-        selection.context,
-        array_filters=statement.get("arrayFilters"),
-        constants=constants,
-        upsert_supplied=supplied,
+    update = selection.compiler.update(
+        spec, statement.get("arrayFilters"), constants, supplied=supplied
     )
     selection.check()
     if statement.get("upsert") and list(selection.spec) != ["_id"]:
@@ -251,8 +247,11 @@ class UpdateExecutor(Struct):
                 yield batch
                 continue
             for record in piece:
-                batch = Batch(update.kind, along=update.along)
-                yield batch.add(record, *outcomes.take(record, position))
+                if position is None and not outcomes.is_scripted and len(record.raw) < LARGE_BYTES:
+                    yield updated(target, record, update)
+                else:
+                    batch = Batch(update.kind, along=update.along)
+                    yield batch.add(record, *outcomes.take(record, position))
 
     async def _upsert(self, statement: UpdateStatement) -> None:
         """Insert the document of an upsert that has matched nothing."""

@@ -55,10 +55,13 @@ class Validators:
         `old` is the document before an update. At level `moderate`, a document that was already
         invalid may stay invalid.
         """
-        options, env = collection.options, env or self._new_env()
+        options = collection.options
         level = options.get("validationLevel", "strict")
         validator = None if level == "off" else self.filter_of(collection)
-        if validator is None or complies(validator, document, env):
+        if validator is None:
+            return
+        env = env or (self._new_env() if validator.has_expression else {})
+        if complies(validator, document, env):
             return
         if level == "moderate" and old is not None and not complies(validator, old, env):
             return

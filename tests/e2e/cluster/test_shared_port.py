@@ -126,9 +126,7 @@ def test_incompatible_flags_are_rejected(cluster, tmp_path, flags, said):
 def test_undecoded_forwarding_gives_the_same_results(cluster):
     with MongoClient(*cluster.routers[0]) as client:
         before = express_count(client)
-        assert history(client, {}, 200) == history(
-            client, {"comment": "forces the general path"}, 200
-        )
+        assert history(client, {}, 200) == history(client, {"$queryOptions": {}}, 200)
         assert express_count(client) > before + 25
 
 

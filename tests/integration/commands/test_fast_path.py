@@ -108,7 +108,7 @@ def history(client, extra, count=900):
 
 def test_same_replies_and_effects_as_the_general_path(client):
     before = express_count(client)
-    on_general_path = history(client, {"comment": "forces the general path"})
+    on_general_path = history(client, {"$queryOptions": {}})
     assert express_count(client) == before
     assert history(client, {}) == on_general_path
     assert express_count(client) > before + 100
@@ -134,7 +134,7 @@ def test_small_batches_of_inserts_match_the_general_path(client):
         counted = client.admin.command("serverStatus")["opcounters"]["insert"] - before
         return seen, list(things.find()), counted
 
-    on_general_path, before = insertions({"comment": "general"}), express_count(client)
+    on_general_path, before = insertions({"$queryOptions": {}}), express_count(client)
     assert insertions({}) == on_general_path
     assert express_count(client) > before + 25
 
@@ -162,7 +162,7 @@ def test_deletes_match_the_general_path(client):
             seen += [(one["operationType"], one.get("documentKey")) for one in stream]
         return seen, [now - then for now, then in zip(counters(), before, strict=True)]
 
-    on_general_path, before = deletions({"comment": "general"}), express_count(client)
+    on_general_path, before = deletions({"let": {}}), express_count(client)
     assert deletions({}) == on_general_path
     assert express_count(client) > before + 20
 

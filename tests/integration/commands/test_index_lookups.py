@@ -14,7 +14,8 @@ from support.servers import Server
 
 VALUES = [0, 1, 2, 2.0, Int64(3), 2.5, float("nan"), Decimal128("1"), "a", "b", True, DatetimeMS(5)]
 INDEXES = [[("a", 1), ("b", -1)], [("s.x", -1)], [("tags", 1)], [("b", 1), ("n", 1)]]
-GENERAL = {"comment": "a request with a comment has no template"}
+GENERAL = {"let": {}}
+"""A request with variables has no template, and is not a prepared read."""
 COUNTING = {"$group": {"_id": 1, "n": {"$sum": 1}}}
 
 

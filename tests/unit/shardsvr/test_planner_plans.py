@@ -16,9 +16,9 @@ from psdb_query.filters import compile_filter
 from psdb_shardsvr.planning import plan_query
 from psdb_shardsvr.planning.execution import Execution
 from psdb_shardsvr.planning.multi_planner import FIRST_ROUND
-from psdb_shardsvr.planning.plan_cache import SLACK, cache_of
 from psdb_shardsvr.planning.planner import _candidates, _finish
 from psdb_shardsvr.planning.query import Query
+from psdb_shardsvr.planning.statement_cache import SLACK, cache_of
 from support.planner_kit import ENV, Kit, run, stages_of
 from support.slices import sample
 

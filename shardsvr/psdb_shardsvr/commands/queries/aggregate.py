@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine
 from typing import Any, Final
 
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.stages.events.change_stream import is_change_stream
@@ -17,8 +18,10 @@ from psdb_shardsvr.catalog.query_settings import apply_query_settings
 from psdb_shardsvr.commands.queries.aggregation import Aggregation, PipelineSource
 from psdb_shardsvr.commands.queries.change_stream import open_stream
 from psdb_shardsvr.commands.queries.explain import explain_aggregate
+from psdb_shardsvr.commands.queries.lookups import lookup_state
 from psdb_shardsvr.commands.targets import name_of
 from psdb_shardsvr.member import Member
+from psdb_shardsvr.reads.prepared_reads import SECOND_STAGES, prepare_stages, stage_of
 from psdb_shardsvr.replication import replicated_writes
 from psdb_shardsvr.transactions.snapshot_reads import first_reply, pinned
 
@@ -47,6 +50,9 @@ async def aggregate(request: Request[Member]) -> Reply:
         if request.generic.autocommit is not None:
             check_in_transaction(args["pipeline"])
         return await open_stream(request, name, size)
+    if name is not None and (whole := _prepared(request, name)) is not None:
+        request.op.returned = len(whole)
+        return first_reply(request.op, 0, whole)
     apply_query_settings(request.node.settings, request)
     _check_local(request)
     aggregation = Aggregation(request, name, args["pipeline"], args)
@@ -56,6 +62,28 @@ async def aggregate(request: Request[Member]) -> Reply:
         return await first_batch(request, source, ns, size, writes=False)
     check_output_read_concern(request.generic.read_concern.get("level"), writing.name)
     return await _write(request, lambda: first_batch(request, source, ns, size, writes=True))
+
+
+_PREPARED_OPTIONS: Final = frozenset(("aggregate", "allowDiskUse", "cursor", "hint", "pipeline"))
+_PREPARED_STAGES_MAX: Final = 16
+
+
+def _prepared(request: Request[Member], name: str) -> list[bytes] | None:
+    """Return the whole result if the pipeline amounts to a lookup, or None."""
+    args, member = request.args, request.node
+    if not (
+        0 < len(args["pipeline"]) <= _PREPARED_STAGES_MAX and _PREPARED_OPTIONS.issuperset(args)
+    ):
+        return None
+    (first, spec), rest = stage_of(args["pipeline"][0]), args["pipeline"][1:]
+    if first != "$match" or not SECOND_STAGES.issuperset([stage_of(each)[0] for each in rest]):
+        return None
+    state = lookup_state(request, member.collections.get(request.op, request.db, name))
+    if state is None or not member.optimizations.allows("preparedStatements"):
+        return None
+    options = {**args, "apiStrict": request.generic.api_strict}
+    read = prepare_stages(member, state.collection, rest, bson_codec.encode({"": rest}), options)
+    return None if read is None else read.run(request.op, state, spec)
 
 
 _LOCAL_STAGES: Final = ("$currentOp", "$listLocalSessions", "$planCacheStats")

@@ -23,12 +23,15 @@ from psdb_server.dispatch.replies import document_elements
 from psdb_shardsvr.catalog.collections import check_no_text
 from psdb_shardsvr.catalog.query_settings import apply_query_settings
 from psdb_shardsvr.commands.queries import views
+from psdb_shardsvr.commands.queries.lookups import query_lookup
 from psdb_shardsvr.commands.targets import find_collection
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.pipelines.column_source import ColumnSource
 from psdb_shardsvr.planning import Plan, Query, next_records, plan_query
 from psdb_shardsvr.planning.distinct_values import values_at
+from psdb_shardsvr.planning.lookup_plans import COUNT
 from psdb_shardsvr.planning.nodes import reads_index_keys
+from psdb_shardsvr.planning.prepared import Compiler
 from psdb_shardsvr.reads import buckets
 from psdb_shardsvr.replication.oplog.local_collections import is_log
 from psdb_shardsvr.transactions.snapshot_reads import time_of
@@ -45,7 +48,9 @@ def query_plan(request: Request[Member], collection: Collection) -> Plan:
     scope = member.versions.scope(request, request.target)
     if collection.is_timeseries:
         reject_near(args.get("query"))
-    chosen = scope.guarded(compile_filter(args.get("query", {}), context))
+    chosen = scope.guarded(
+        Compiler(member.optimizations, collection, context).filter(args.get("query", {}))
+    )
     env = member.contexts.env(op=request.op)
     # As in MongoDB, `$$CLUSTER_TIME` is unavailable here, and so is `$$NOW` in `distinct`.
     env.pop("CLUSTER_TIME", None)
@@ -100,6 +105,10 @@ def is_whole(request: Request[Member]) -> bool:
 
 @pausable
 async def _count_matching(request: Request[Member], collection: Collection, enough: int) -> int:
+    lookup = query_lookup(request, collection, COUNT)
+    if lookup is not None and (counted := lookup.count()) is not None:
+        lookup.charge(request.op)
+        return counted
     plan = query_plan(request, collection)
     execution = plan.open()
     request.op.ran(execution)
@@ -129,26 +138,46 @@ async def distinct(request: Request[Member]) -> Reply:
     if collection.is_view or is_log(collection):
         return await _on_view(request, collection)
     collation = args.get("collation") or collection.options.get("collation")
-    context = request.node.contexts.context(collation)
-    plan = query_plan(request, collection)
-    as_keys = reads_index_keys(plan.winner)
-    execution = plan.open()
-    request.op.ran(execution)
-    found: dict[bytes, Any] = {}
-    source = ColumnSource(plan.query, execution)
-    if not as_keys and context.collation is None and await source.is_large(request.op):
-        await _collect_columns(found, source, key, request.op)
-    _collect(found, documents_of(source.read_ahead), key, None)
-    while not execution.done:
-        records = await next_records(execution, request.op, YIELD_DOCUMENTS)
-        _collect(found, documents_of(records), key, context.collation, as_keys=as_keys)
-        await request.op.yield_point(len(records) if execution.done else YIELD_DOCUMENTS)
+    found = await _distinct_values(
+        request, collection, request.node.contexts.context(collation).collation
+    )
     raw = bson_codec.encode({"values": _in_order(found)})
     pace(len(raw) // BYTES_PER_STEP)
     if len(raw) > DOCUMENT_BYTES_MAX:
         raise MongoError(17217, "distinct too big, 16mb cap")
     at = time_of(request.op)
     return RawReply(raw[4:-1] + (b"" if at is None else document_elements({"atClusterTime": at})))
+
+
+@pausable
+async def _distinct_values(
+    request: Request[Member], collection: Collection, collation: Any
+) -> dict[bytes, Any]:
+    """Return the distinct values by their keys."""
+    key, found = request.args["key"], dict[bytes, Any]()
+    lookup = query_lookup(request, collection, ()) if _is_unindexed(collection, key) else None
+    if lookup is not None and (records := lookup.records()) is not None:
+        lookup.charge(request.op)
+        _collect(found, documents_of(records), key, collation)
+        return found
+    plan = query_plan(request, collection)
+    as_keys = reads_index_keys(plan.winner)
+    execution = plan.open()
+    request.op.ran(execution)
+    source = ColumnSource(plan.query, execution)
+    if not as_keys and collation is None and await source.is_large(request.op):
+        await _collect_columns(found, source, key, request.op)
+    _collect(found, documents_of(source.read_ahead), key, None)
+    while not execution.done:
+        records = await next_records(execution, request.op, YIELD_DOCUMENTS)
+        _collect(found, documents_of(records), key, collation, as_keys=as_keys)
+        await request.op.yield_point(len(records) if execution.done else YIELD_DOCUMENTS)
+    return found
+
+
+def _is_unindexed(collection: Collection, path: str) -> bool:
+    """Return whether no plan can take the values from index keys, which differ for arrays."""
+    return all(path not in index.key_pattern for index in collection.indexes.values())
 
 
 @pausable

@@ -8,17 +8,14 @@ from typing import Any, Final
 
 from bson.int64 import Int64
 
-from psdb_base.documents import order
-from psdb_base.documents.values import MISSING, Document
+from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import FIRST_BATCH_COUNT, REPLY_BATCH_BYTES_MAX, YIELD_BYTES, YIELD_DOCUMENTS
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import CompileContext, Env
-from psdb_query.filters import compile_filter
 from psdb_query.filters.restricted import reject_near
-from psdb_query.projection import Projection, compile_projection
-from psdb_query.sorting import compile_sort
+from psdb_query.projection import Projection
 from psdb_server.arguments.natural_order import split_natural
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
 from psdb_server.dispatch.operations import Operation
@@ -26,21 +23,23 @@ from psdb_server.sessions.cursors import Cursor
 from psdb_shardsvr.catalog.collections import check_no_text
 from psdb_shardsvr.catalog.query_settings import apply_query_settings
 from psdb_shardsvr.commands.queries import views
+from psdb_shardsvr.commands.queries.lookups import collation_of, lookup_state
 from psdb_shardsvr.commands.queries.pipeline_ports import ports_for
 from psdb_shardsvr.commands.targets import find_collection
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.pipelines.spilled_sort import SpilledSort
 from psdb_shardsvr.planning import Query, SortOverflowError, next_records, plan_query
+from psdb_shardsvr.planning.prepared import Compiler
 from psdb_shardsvr.reads import buckets
 from psdb_shardsvr.reads.field_copying import FieldCopier
 from psdb_shardsvr.reads.metadata import check_available, meta_projection
 from psdb_shardsvr.reads.oplog import LogScan, OplogSource, direction_of
+from psdb_shardsvr.reads.prepared_reads import FIND_OPTIONS, prepare_find
 from psdb_shardsvr.reads.projector import Projector
 from psdb_shardsvr.reads.return_key import key_reader
 from psdb_shardsvr.reads.tailing import TailSource, check_tailable
 from psdb_shardsvr.replication.oplog.local_collections import is_log
 from psdb_shardsvr.transactions.snapshot_reads import first_reply, pinned
-from psdb_shardsvr.writes.selections import NOT_POINTS
 from psdb_store.records.collection import Collection
 
 SORT_MEMORY: Final = "internalQueryMaxBlockingSortMemoryUsageBytes"
@@ -162,12 +161,9 @@ async def find(request: Request[Member]) -> Reply:
         apply_query_settings(request.node.settings, request)
         check_options(args)
         return await first_batch(request, views.open_find(request, collection))
-    shows_all = request.node.versions.shows_all(request)
-    point = _point(request, collection, args) if shows_all else None
-    if point is not None:
-        request.op.looked_up(found=bool(point))
-        request.op.returned = len(point)
-        return first_reply(request.op, 0, point)
+    if (whole := _prepared(request, collection)) is not None:
+        request.op.returned = len(whole)
+        return first_reply(request.op, 0, whole)
     apply_query_settings(request.node.settings, request)
     check_options(args)
     tails = check_tailable(args, collection)
@@ -186,27 +182,13 @@ async def find(request: Request[Member]) -> Reply:
     return await first_batch(request, source)
 
 
-def _point(
-    request: Request[Member], collection: Collection | None, args: Document
-) -> list[bytes] | None:
-    """Answer `{_id: value}` with a single lookup. Return None for any other query."""
-    spec = args.get("filter")
-    if collection is None or not spec or len(spec) != 1:
+def _prepared(request: Request[Member], collection: Collection | None) -> list[bytes] | None:
+    """Return the whole result if a lookup finds it, or None."""
+    args = request.args
+    if not FIND_OPTIONS.issuperset(args) or (state := lookup_state(request, collection)) is None:
         return None
-    value = spec.get("_id", MISSING)
-    if value is MISSING or type(value) in NOT_POINTS:
-        return None
-    if not _POINT_ARGS.issuperset(args):
-        return None
-    if args.get("skip") or args.get("batchSize") == 0 or "collation" in collection.options:
-        return None
-    if collection.is_timeseries:
-        return None
-    record = request.node.collections.state_of(request.op, collection).by_id(order.key(value))
-    return [] if record is None else [record.raw]
-
-
-_POINT_ARGS: Final = frozenset({"find", "filter", "limit", "batchSize", "singleBatch", "skip"})
+    read = prepare_find(state.collection, args, collation_of(request, state.collection))
+    return None if read is None else read.run(request.op, state, args.get("filter", {}))
 
 
 @pausable
@@ -225,14 +207,15 @@ def compile_find(request: Request[Member], collection: Collection | None) -> tup
     scope = member.versions.scope(request, request.target)
     if collection is not None and collection.is_timeseries:
         reject_near(args.get("filter"))
-    chosen = scope.guarded(compile_filter(args.get("filter", {}), context))
+    compiler = Compiler(member.optimizations, collection, context)
+    chosen = scope.guarded(compiler.filter(args.get("filter", {})))
     sorter = None
     sort, _hint = split_natural(args.get("sort"), args.get("hint"))
     if sort:
-        sorter = compile_sort(sort, context)
+        sorter = compiler.sort(sort)
     projection = None
     if args.get("projection"):
-        projection = compile_projection(args["projection"], context, chosen)
+        projection = compiler.projection(args["projection"], chosen)
     if (sorter is not None and sorter.needs_meta) or (projection and projection.needs_meta):
         check_available(chosen, sorter, projection)
     return context, env, chosen, sorter, projection
@@ -246,8 +229,8 @@ def _compile_only(request: Request[Member]) -> None:
 @pausable
 def make_plan(
     request: Request[Member], collection: Collection, *, bounds_memory: bool = True
-) -> tuple[Any, Projection | None, Env]:
-    """Plan a find."""
+) -> tuple[Any, Projection | None, Env, Any]:
+    """Return a find's plan, projection, environment and script engine."""
     args = request.args
     context, env, chosen, sorter, projection = compile_find(request, collection)
     if args.get("returnKey"):
@@ -271,13 +254,13 @@ def make_plan(
             bounds_memory=bounds_memory,
         )
     )
-    return plan, projection, env
+    return plan, projection, env, context.javascript
 
 
 @pausable
 def open_find(request: Request[Member], collection: Collection) -> FindSource:
     """Plan a find and open its source."""
-    plan, projection, env = make_plan(request, collection)
+    plan, projection, env, scripts = make_plan(request, collection)
     show_record_id = request.args.get("showRecordId", False)
     if request.args.get("returnKey"):
         # As in MongoDB, `returnKey` also overrides `showRecordId`.
@@ -298,7 +281,6 @@ def open_find(request: Request[Member], collection: Collection) -> FindSource:
         and _may_spill(request)
     ):
         spilled = SpilledSort(ports_for(request, plan.query.collection.name), plan.query)
-    scripts = chosen.scripts
     return FindSource(
         execution,
         shape,

@@ -16,8 +16,8 @@ from psdb_shardsvr.catalog.collections import not_on_view
 from psdb_shardsvr.commands.targets import find_collection, name_of
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.planning.index_filters import clear_filters, filters_of, has_filter, set_filter
-from psdb_shardsvr.planning.plan_cache import cache_of
 from psdb_shardsvr.planning.shapes import Shape, hash_text, key_text, shape_of
+from psdb_shardsvr.planning.statement_cache import cache_of
 from psdb_store.records.collection import Collection
 
 _SHAPE_PARTS: Final = ("query", "sort", "projection", "collation")

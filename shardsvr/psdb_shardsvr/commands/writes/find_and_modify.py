@@ -7,10 +7,9 @@ from typing import Any, Final
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import Code, MongoError, error_context
 from psdb_base.scheduling.pausing import pausable
-from psdb_query.projection import compile_projection
 from psdb_query.updates import Update
 from psdb_server.arguments.empty_timestamps import update_with_current_time
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Command, RawReply, Reply, Request
 from psdb_server.dispatch.operations import INTERRUPTION_CODES
 from psdb_shardsvr.catalog import timeseries
 from psdb_shardsvr.commands.targets import name_of
@@ -19,6 +18,7 @@ from psdb_shardsvr.writes import updates
 from psdb_shardsvr.writes.deletes import DeleteStatement
 from psdb_shardsvr.writes.selections import Selection
 from psdb_shardsvr.writes.shard_key_change import LEAVING
+from psdb_shardsvr.writes.statement_runs import count_result
 from psdb_shardsvr.writes.updates import UpdateResult, UpdateStatement
 from psdb_shardsvr.writes.writer import Writer
 
@@ -50,6 +50,8 @@ async def find_and_modify(request: Request[Member]) -> Reply:
     args = request.args
     name = name_of(request)
     _check(args)
+    if (prepared := _prepared(request, name)) is not None:
+        return prepared
     selection = request.node.selector.compile(
         request,
         name,
@@ -84,6 +86,20 @@ async def find_and_modify(request: Request[Member]) -> Reply:
         request.node.operations.counters.updated(result.modified, upserted=upserted)
     reply = _marked(_update_reply(result, project, want_new=args.get("new", False)), writer)
     return reply if result.leaving is None else {**reply, LEAVING: [result.leaving]}
+
+
+def _prepared(request: Request[Member], name: str) -> RawReply | None:
+    """Run the command as a prepared statement. Return None if it has not run."""
+    member = request.node
+    try:
+        writer = member.writers.for_request(request)
+    except MongoError:
+        return None  # an error in the statement comes first
+    found = member.statement_batches.find_and_modify(request, name, writer)
+    if found is None:
+        return None
+    count_result(member.operations.counters, found[0])
+    return RawReply(found[1])
 
 
 def _compile_update(request: Request[Member], selection: Selection) -> Update:
@@ -124,7 +140,7 @@ def _projection(args: Document, selection: Selection) -> Any:
     spec = args.get("fields")
     if not spec:
         return lambda document: document
-    projection = compile_projection(spec, selection.context, selection.filter)
+    projection = selection.compiler.projection(spec, selection.filter)
     if projection.needs_position and args.get("new"):
         raise MongoError(
             Code.BAD_VALUE, "cannot use a positional projection and return the new document"

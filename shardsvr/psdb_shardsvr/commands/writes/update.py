@@ -22,6 +22,7 @@ from psdb_shardsvr.member import Member
 from psdb_shardsvr.writes import updates
 from psdb_shardsvr.writes.shard_key_change import LEAVING
 from psdb_shardsvr.writes.statement_batches import RunAhead
+from psdb_shardsvr.writes.statement_runs import count_result
 from psdb_shardsvr.writes.updates import UpdateResult, UpdateStatement
 from psdb_shardsvr.writes.writer import Writer
 
@@ -108,7 +109,7 @@ def result_ahead(request: Request[Member], ahead: RunAhead, index: int) -> Updat
     record = ahead.result(index)
     if record is None:
         return None
-    request.node.operations.counters.updated(record["nModified"], upserted="upserted" in record)
+    count_result(request.node.operations.counters, record)
     return updates.update_from_record(record)
 
 

@@ -1,0 +1,249 @@
+"""Lookup plans: generic plans that serve all filters of a shape, whatever their constants are.
+
+When the planner chooses a single scan for a query, it caches a `LookupPlan` for the query's shape.
+The planner contributes only the choice of the index. The lookup plan works out by itself which
+conditions and which order that index provides, so the result cannot depend on the constants of the
+query that happened to be planned. `lookups` executes these plans.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final, TypeAlias
+
+from msgspec import Struct
+
+from psdb_base.documents import order
+from psdb_base.documents.paths import array_index
+from psdb_base.documents.values import Document
+from psdb_query.bounds.intervals import Scope, all_of, field_bounds
+from psdb_query.bounds.ranges import PREFIX_END, FieldEncoding, Range, is_point, key_ranges
+from psdb_query.context import Collation
+from psdb_query.filters import tree
+from psdb_query.sorting import Sorter
+from psdb_shardsvr.planning import nodes
+from psdb_shardsvr.planning.conditions import (
+    EQUALITY,
+    IN,
+    RANGE,
+    SIMPLE_KINDS,
+    FilterShape,
+    parameterize,
+)
+from psdb_shardsvr.planning.indexes import layout_of, masks_of, same_collation
+from psdb_shardsvr.planning.multi_planner import FIRST_ROUND
+from psdb_shardsvr.planning.query import Query
+from psdb_shardsvr.planning.statement_cache import Entry, StatementCache
+from psdb_shardsvr.planning.summary import plan_summary
+from psdb_store.indexes.index import Index
+from psdb_store.records.collection import Collection
+
+KEYS_MAX: Final = 256
+"""A lookup gives up after this many keys."""
+_PASS_THROUGH: Final = (
+    nodes.Count, nodes.Covered, nodes.Fetch, nodes.Limit, nodes.Project, nodes.Skip,
+)  # fmt: skip
+
+Order: TypeAlias = tuple[tuple[str, int], ...] | None
+"""The paths and directions of a sort; empty for any order, and `COUNT` if only a count matters."""
+COUNT: Final[Order] = None
+_Bounded: TypeAlias = tuple[str, str, FieldEncoding]
+
+
+class LookupPlan(Struct):
+    """How a scan answers the filters of one shape.
+
+    Attributes:
+        index: The index, or None for a scan of the collection.
+        bounded: The path, kind of condition and encoding of the leading index fields that the
+            filter constrains. Only the last can have a range.
+        simple, others: The remaining conditions, which are checked on the documents.
+        sorter: Sorts the matches, if the index does not provide the wanted order.
+        summary: The `planSummary` for the slow-query log.
+        skips: The number of queries for which the plan is still suspended.
+    """
+
+    index: Index | None
+    bounded: tuple[_Bounded, ...]
+    simple: tuple[tuple[str, str], ...]
+    others: tuple[str, ...]
+    collation: Collation | None
+    reverse: bool = False
+    keys_max: int = KEYS_MAX
+    sorter: Sorter | None = None
+    summary: str = ""
+    skips: int = 0
+
+    def ranges(self, spec: Document) -> list[Range] | None:
+        """Return a filter's key ranges in ascending order, or None if it needs the planner."""
+        prefixes, collation = [b""], self.collation
+        for path, kind, column in self.bounded:
+            if kind is RANGE:
+                return self._with_range(prefixes, path, spec[path], column)
+            if kind is IN:
+                keys = order.keys(spec[path]["$in"], collation)
+                points = sorted(set(map(order.descending, keys) if column.descending else keys))
+                if len(prefixes) * len(points) > KEYS_MAX or (self.reverse and len(points) == 1):
+                    return None  # the planner sees an equality, and may reverse the order of ties
+                prefixes = [prefix + point for prefix in prefixes for point in points]
+                continue
+            if column.point_key is not None:
+                key = column.point_key(spec[path])
+            else:
+                key = order.key(spec[path], collation)
+                if column.descending:
+                    key = order.descending(key)
+            if len(prefixes) == 1:
+                prefixes[0] += key
+            else:
+                prefixes = [prefix + key for prefix in prefixes]
+        if len(prefixes) == 1:
+            return [(prefixes[0], prefixes[0] + PREFIX_END)]
+        return [(prefix, prefix + PREFIX_END) for prefix in prefixes]
+
+    def _with_range(
+        self, prefixes: list[bytes], path: str, condition: Document, column: FieldEncoding
+    ) -> list[Range] | None:
+        scope = Scope(self.collation)
+        parts = [
+            field_bounds(tree.Compare(path, operator, value), scope)  # type: ignore[arg-type]
+            for operator, value in condition.items()
+        ]
+        bounds = parts[0] if len(parts) == 1 else all_of(parts)
+        ranges = key_ranges([bounds], [column]).ranges
+        if not bounds.exact or (self.reverse and len(ranges) == 1 and is_point(*ranges[0])):
+            return None
+        return [(prefix + low, prefix + high) for prefix in prefixes for low, high in ranges]
+
+
+def lookup_key(
+    shape: FilterShape, wanted: Order, hint: Any, collation: Collation | None
+) -> tuple[Any, ...]:
+    return "lookup", shape, wanted, hint and repr(hint), collation
+
+
+def sort_order(sorter: Sorter | None) -> Order:
+    parts = () if sorter is None else sorter.parts
+    return tuple([(part.path, 1 if part.ascending else -1) for part in parts])
+
+
+def has_lookups(collection: Collection) -> bool:
+    """Return whether a namespace stores its documents as they are read and written."""
+    return not (collection.is_view or collection.is_timeseries or collection.virtual)
+
+
+def remember_lookup(
+    cache: StatementCache, query: Query, winner: nodes.Node, entry: Entry | None = None
+) -> None:
+    """Cache a lookup plan for a query's shape, if its plan is a single scan and perhaps a sort.
+
+    `entry` is the cached winner, if the plan had competitors. The lookup then does no more work
+    than that may.
+    """
+    found = parameterize(query.filter.spec) if _has_no_options(query) else None
+    if found is None:
+        return
+    shape, wanted = found[0], COUNT if query.count else sort_order(query.sort)
+    scan, sorter = winner, None
+    while isinstance(scan, (*_PASS_THROUGH, nodes.Sort)):
+        sorter = query.sort if isinstance(scan, nodes.Sort) else sorter
+        scan = scan.children[0]
+    index = scan.index if isinstance(scan, (nodes.IndexScan, nodes.CountScan)) else None
+    keys_max = KEYS_MAX if entry is None else min(KEYS_MAX, max(entry.allowance, FIRST_ROUND) // 2)
+    key = lookup_key(shape, wanted, query.hint or None, query.collation)
+    known: LookupPlan | None = cache.get(key)
+    if known is not None and known.index is index and known.keys_max == keys_max:
+        return
+    plan = None
+    if index is not None:
+        plan = derive(index, shape, wanted if sorter is None else (), query.collation)
+    elif isinstance(scan, nodes.CollectionScan) and _must_scan(query, shape):
+        plan = _with_residual(None, [], shape, query.collation)
+    if plan is not None:
+        plan.keys_max, plan.sorter, plan.summary = keys_max, sorter, plan_summary(winner)
+        cache.put(key, plan, sum([len(name) for name, _ in shape]))
+
+
+def _has_no_options(query: Query) -> bool:
+    """Return whether only what `lookup_key` includes has determined the plan."""
+    chosen = query.filter
+    options = (query.min, query.max, query.allowed, query.settings, chosen.text)
+    return (
+        options.count(None) == len(options)
+        and not (chosen.near or chosen.has_expression or chosen.is_costly)
+        and not (query.sort is not None and query.sort.needs_meta)
+        and has_lookups(query.collection)
+    )
+
+
+def _must_scan(query: Query, shape: FilterShape) -> bool:
+    """Return whether no constants could make an index eligible, and scans are not reported."""
+    paths = {name for name, _ in shape}.union(query.sort.paths if query.sort else ())
+    if query.hint or query.filter.context.report_scan or any(path[:1] == "$" for path in paths):
+        return False
+    fields = {path.partition(".")[0] for path in paths}
+    return not query.collection.is_clustered and all(
+        index.key_fields is not None and fields.isdisjoint(index.key_fields)
+        for index in query.collection.indexes.values()
+    )
+
+
+def derive(
+    index: Index, shape: FilterShape, wanted: Order, collation: Collation | None
+) -> LookupPlan | None:
+    """Return an index's lookup plan for a shape, or None if the index needs the planner."""
+    if index.kind not in ("btree", "hashed") or index.partial is not None:
+        return None
+    if not same_collation(index.collation, collation):
+        return None
+    kinds, arrays = dict(shape), _array_fields(index)
+    fields = list(zip(index.key_pattern, layout_of(index).columns, strict=True))
+    bounded: list[_Bounded] = []
+    for path, column in fields:
+        kind: Any = kinds.get(path)
+        if kind not in SIMPLE_KINDS or (column.point_key is not None and kind is not EQUALITY):
+            break
+        if path in arrays and (kind is RANGE or not _is_independent(path, bounded)):
+            break
+        bounded.append((path, kind, column))
+        if kind is RANGE:
+            break
+    if not arrays.issubset([path for path, _, _ in bounded]):
+        return None  # a range could hold any number of entries for each record
+    has_operators = any(name[:1] == "$" for name in kinds)
+    if not bounded and (index.sparse or has_operators or fields[0][0] in kinds):
+        return None
+    fixed = {path for path, kind, _ in bounded if kind is EQUALITY}
+    sort = [(path, direction) for path, direction in wanted or () if path not in fixed]
+    varying = [(path, column) for path, column in fields if path not in fixed][: len(sort)]
+    forward = [(path, -1 if column.descending else 1) for path, column in varying]
+    if sort not in (forward, [(path, -direction) for path, direction in forward]):
+        return None
+    if wanted and (index.kind == "hashed" or not arrays.isdisjoint(dict(wanted))):
+        return None
+    plan = _with_residual(index, bounded, shape, collation)
+    plan.reverse = sort != forward
+    return plan
+
+
+def _with_residual(
+    index: Index | None, bounded: list[_Bounded], shape: FilterShape, collation: Collation | None
+) -> LookupPlan:
+    answered = {path for path, _, column in bounded if column.point_key is None}
+    rest = [(name, kind) for name, kind in shape if name not in answered]
+    simple = tuple((name, kind) for name, kind in rest if kind in SIMPLE_KINDS)
+    others = tuple(name for name, kind in rest if kind not in SIMPLE_KINDS)
+    return LookupPlan(index, tuple(bounded), simple, others, collation)
+
+
+def _array_fields(index: Index) -> frozenset[str]:
+    """Return the indexed paths that lead through an array in some document."""
+    masks = zip(index.key_pattern, masks_of(index), strict=True)
+    return frozenset(path for path, mask in masks if mask)
+
+
+def _is_independent(path: str, bounded: list[_Bounded]) -> bool:
+    """Return whether a key of an array field proves its condition, whatever the earlier ones do."""
+    first, *parts = path.split(".")
+    return all(array_index(part) is None for part in (first, *parts)) and all(
+        other.partition(".")[0] != first for other, _, _ in bounded
+    )

@@ -1,0 +1,185 @@
+"""The statement cache: everything that is prepared once for the statements on one collection.
+
+It holds the winner of each trial, which `$planCacheStats` shows, and the prepared parts of
+statements: lookups, compiled filters, projections, updates and pipelines, and candidate plans.
+Prepared parts are immutable, so any number of requests can use them at once.
+
+There is one invalidation rule: the cache is discarded when the collection's options or indexes
+change, which includes an index that gets a new array path. Privileges, views, validators and shard
+versions are resolved for each execution, so nothing here depends on them.
+
+A cached winner is not trusted blindly: it gets a small multiple of the work that it needed to win,
+and the query is replanned if that is not enough. As in MongoDB, `explain` bypasses the cache.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Hashable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Any, Final
+
+from msgspec import Struct, field
+
+from psdb_base.documents.values import Document
+from psdb_shardsvr.planning.query import Query
+from psdb_shardsvr.planning.shapes import Shape, shape_of_query
+from psdb_store.records.collection import Collection
+
+ENTRIES_MAX: Final = 512
+"""The maximum number of winners, and of prepared parts, per collection."""
+SOURCE_BYTES_MAX: Final = 512 * 1024
+"""The limit on the BSON from which a collection's prepared parts were compiled."""
+_RECENT_MAX: Final = 64
+REPLAN_FACTOR: Final = 3
+SLACK: Final = 64
+"""A cached plan may do `REPLAN_FACTOR` times its original work, and at most this much extra."""
+
+
+class Entry(Struct):
+    """A cached winning plan.
+
+    Args:
+        number: The plan's position among the candidates.
+        work: The keys and documents that it examined to win the trial.
+        creation_stats: The trial statistics that `$planCacheStats` reports.
+        is_active: Whether a second query of the same shape has used the entry.
+    """
+
+    number: int
+    work: int
+    creation_stats: Document = field(default_factory=dict)
+    is_active: bool = False
+
+    @property
+    def allowance(self) -> int:
+        """The work that the plan may do before the query is replanned."""
+        return min(self.work * REPLAN_FACTOR, self.work + SLACK)
+
+
+class StatementCache:
+    """The cache of one collection. Both of its tables evict the least recently used entry."""
+
+    __slots__ = ("_bytes", "_entries", "_indexes", "_options", "_prepared", "_recent")
+
+    def __init__(self, collection: Collection) -> None:
+        self._entries: OrderedDict[Shape, Entry] = OrderedDict()
+        self._prepared: OrderedDict[Hashable, tuple[Any, int]] = OrderedDict()
+        self._recent: set[int] = set()
+        self._bytes = 0
+        self._options = collection.options
+        self._indexes = [
+            (index, index.spec, index.multikey and index.array_state)
+            for index in collection.indexes.values()
+        ]
+
+    def is_valid(self, collection: Collection) -> bool:
+        """Return whether the collection is still defined as it was when the cache was created.
+
+        The collection itself discards the cache when an index is added or removed.
+        """
+        for index, spec, arrays in self._indexes:
+            if index.spec is not spec or (index.multikey and index.array_state != arrays):
+                return False
+        return collection.options is self._options
+
+    # -- prepared parts --------------------------------------------------------------------------
+
+    def get(self, key: Hashable, default: Any = None) -> Any:
+        """Return a prepared part. The first element of its key names its kind."""
+        found = self._prepared.get(key)
+        if found is None:
+            return default
+        self._prepared.move_to_end(key)
+        return found[0]
+
+    def put(self, key: Hashable, part: Any, source_bytes: int = 0) -> None:
+        prepared = self._prepared
+        self._bytes += source_bytes - prepared.pop(key, (None, 0))[1]
+        prepared[key] = part, source_bytes
+        while len(prepared) > ENTRIES_MAX or self._bytes > SOURCE_BYTES_MAX:
+            self._bytes -= prepared.popitem(last=False)[1][1]
+
+    def is_repeated(self, source: bytes) -> bool:
+        """Note a source that contains constants, and return whether it was also sent recently.
+
+        Caching every such source would evict the parts that serve whole shapes.
+        """
+        digest, recent = hash(source), self._recent
+        if digest in recent:
+            return True
+        if len(recent) >= _RECENT_MAX:
+            recent.clear()
+        recent.add(digest)
+        return False
+
+    # -- winners of trials -----------------------------------------------------------------------
+
+    def find(self, shape: Shape) -> Entry | None:
+        entry = self._entries.get(shape)
+        if entry is not None:
+            entry.is_active = True
+            self._entries.move_to_end(shape)
+        return entry
+
+    def add(self, shape: Shape, entry: Entry) -> None:
+        self._entries[shape] = entry
+        if len(self._entries) > ENTRIES_MAX:
+            self._entries.popitem(last=False)
+
+    def evict(self, shape: Shape) -> None:
+        """Evict a winner that did not perform as expected."""
+        self._entries.pop(shape, None)
+
+    def clear(self, shape: Shape | None = None) -> None:
+        """Remove the winners for one query shape, or all winners, and all prepared parts."""
+        self._prepared.clear()
+        self._bytes = 0
+        for key in [key for key in self._entries if shape is None or key[0] == shape]:
+            del self._entries[key]
+
+    def items(self) -> list[tuple[Shape, Entry]]:
+        """Return all winners with their keys, the least recently used first."""
+        return list(self._entries.items())
+
+    def __len__(self) -> int:
+        return len(self._entries)
+
+
+_BYPASSED: Final[ContextVar[bool]] = ContextVar("_BYPASSED", default=False)
+
+
+@contextmanager
+def bypass_plan_cache() -> Iterator[None]:
+    """Bypass the plan cache within the block. The block must not contain an `await`."""
+    token = _BYPASSED.set(True)
+    try:
+        yield
+    finally:
+        _BYPASSED.reset(token)
+
+
+def cache_of(collection: Collection) -> StatementCache:
+    """Return a collection's valid cache, or a temporary empty one while caching is bypassed.
+
+    A caller that pauses keeps this object, so that outdated results go into a discarded cache.
+    """
+    if _BYPASSED.get():
+        return StatementCache(collection)
+    cache: StatementCache | None = collection.statement_cache
+    if cache is None or not cache.is_valid(collection):
+        cache = collection.statement_cache = StatementCache(collection)
+    return cache
+
+
+def cache_key(query: Query, plans: int) -> Shape:
+    """Return a query's cache key: its shape plus the other options that affect the plan."""
+    return (
+        shape_of_query(query),
+        repr(query.hint) if query.settings is None else repr(query.settings),
+        query.limit is not None,
+        query.count,
+        query.distinct,
+        plans,
+    )
