@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 import pymongo
 from bson import ObjectId
+from pymongo.collection import Collection
 
 WORDS = [
     "lamp", "desk", "chair", "table", "light", "green", "small", "large", "steel", "wooden",
@@ -19,7 +20,23 @@ STATES = ["new", "paid", "sent", "done", "void"]
 START = datetime.datetime(2025, 1, 1, tzinfo=datetime.UTC)
 CUSTOMERS = 5000
 BATCH = 5000
+PEOPLE = 1000
 Document = dict[str, Any]
+
+PLAIN = "no setting"
+_SCHEMA = {
+    "bsonType": "object",
+    "required": ["name", "n"],
+    "properties": {"name": {"bsonType": "string"}, "n": {"bsonType": "int", "minimum": 0}},
+}
+SETTINGS: dict[str, tuple[Document, Document]] = {
+    PLAIN: ({}, {}),
+    "a validator": ({}, {"validator": {"$jsonSchema": _SCHEMA}}),
+    "timeoutMS": ({"timeoutMS": 60_000}, {}),
+    "majority reads": ({"readConcernLevel": "majority"}, {}),
+    "wtimeout": ({"w": "majority", "wTimeoutMS": 10_000}, {}),
+}
+"""Settings that applications commonly have: the options of the client and of the collection."""
 
 
 class Dataset:
@@ -36,6 +53,7 @@ class Dataset:
         self.wide = {"key": 1} | {f"field{n}": f"value {n}" for n in range(200_000)}
         self._load_orders()
         self._load_small_collections()
+        self.settings = {name: self._load_with(uri, name) for name in SETTINGS}
 
     def _load_orders(self) -> None:
         if self.client.is_mongos:
@@ -61,6 +79,21 @@ class Dataset:
         db.users.create_index("mail", unique=True)
         db.images.insert_many(_image(rng, n) for n in range(400))
         db.keys.insert_many({"_id": n, "key": [f"k{n}"]} for n in range(min(self.docs, 50_000)))
+
+    def _load_with(self, uri: str, setting: str) -> Collection[Document]:
+        """Return a new collection that is used with one of `SETTINGS`."""
+        client_options, collection_options = SETTINGS[setting]
+        db = pymongo.MongoClient(uri, **client_options).versus
+        people = db.create_collection(
+            f"people{list(SETTINGS).index(setting)}", **collection_options
+        )
+        people.insert_many({"_id": n, "name": "Ada", "n": n} for n in range(PEOPLE))
+        return people
+
+    def close(self) -> None:
+        self.client.drop_database("versus")
+        for client in (self.client, *(each.database.client for each in self.settings.values())):
+            client.close()
 
     def fresh(self, count: int) -> list[Document]:
         """Return orders with unused ids."""
@@ -221,6 +254,29 @@ def transaction(s: Dataset) -> object:
         s.db.users.insert_one({"_id": number, "mail": f"t{number}@example.org"}, session=session)
         s.db.jobs.insert_one({"_id": number, "state": "later", "due": 0}, session=session)
     return seen
+
+
+def with_setting(name: str) -> None:
+    """Register the three most common requests with one of `SETTINGS`."""
+    row("settings", f"find_one, {name}", 200)(
+        lambda s: s.settings[name].find_one({"_id": s.rng.randrange(PEOPLE)})
+    )
+    row("settings", f"insert_one, {name}", 100)(
+        lambda s: (
+            s.settings[name].insert_one({"_id": next(s.numbers), "name": "Ada", "n": 1}).inserted_id
+        )
+    )
+    row("settings", f"update_one, {name}", 100)(
+        lambda s: (
+            s.settings[name]
+            .update_one({"_id": s.rng.randrange(PEOPLE)}, {"$inc": {"n": 1}})
+            .modified_count
+        )
+    )
+
+
+for setting in SETTINGS:
+    with_setting(setting)
 
 
 @row("test setup", "create, use and drop a database with 3 collections and 4 indexes", 3)

@@ -14,6 +14,7 @@ Results = Mapping[str, Any]
 
 GROUPS: Final = {
     "Single requests": ("requests", "ratio"),
+    "Requests with settings": ("settings", "ratio"),
     "Test setup": ("test setup", "ratio"),
     "Bulk writes": ("bulk", "ratio"),
     "Analytics, repeated": ("analytics", "ratio"),
@@ -68,6 +69,12 @@ def summary(results: Results) -> list[str]:
                 f"`{worst}`: {_ratio(ratios[worst])}",
             ]
         )
+    if "order_entry" in run:
+        ours, theirs = (run["order_entry"][server] for server in SERVERS)
+        ratio = theirs["transactions_per_second"] / ours["transactions_per_second"]
+        cpu = _ratio(ours["server_cpu_ms"] / theirs["server_cpu_ms"])
+        title = "Transactional throughput, 4 clients"
+        rows.append([title, _ratio(ratio), f"{int(ratio < 1)} of 1", f"server CPU: {cpu}"])
     return [
         introduction,
         "![PSDB's time divided by MongoDB's, for each workload](docs/pictures/versus.svg)",
@@ -92,6 +99,8 @@ def sections(results: Results) -> list[str]:
         method,
         "![PSDB's time divided by MongoDB's, for each workload](../pictures/versus.svg)",
         *_workloads(runs[0]),
+        *_settings(runs[0]),
+        *_order_entry([run for run in runs if "order_entry" in run]),
         *_large(results.get("large")),
         *_topologies(runs),
         *_throughput([run for run in runs if "throughput" in run]),
@@ -119,6 +128,41 @@ def _workloads(run: Results) -> list[str]:
     )
     heading = ("Work", "PSDB, ms", "MongoDB, ms", "Ratio", "First run", "Server CPU")
     return ["### Workloads", method, table(heading, rows)]
+
+
+def _settings(run: Results) -> list[str]:
+    costs: dict[str, dict[str, str]] = {}
+    for row in run["rows"]:
+        if "cpu_over_plain" in row:
+            request, _, setting = row["name"].partition(", ")
+            costs.setdefault(setting, {})[f"`{request}`"] = _ratio(row["cpu_over_plain"])
+    if not costs:
+        return []
+    (_, plain), *others = costs.items()
+    rows = [[setting, *each.values()] for setting, each in others]
+    method = "PSDB's CPU time for a request with a setting, over the same request without it:"
+    return ["### The cost of settings", method, table(("Setting", *plain), rows)]
+
+
+def _order_entry(runs: list[Results]) -> list[str]:
+    if not runs:
+        return []
+    rows = [
+        [
+            f"{TOPOLOGIES[run['topology']]}, {SERVERS[server]}",
+            f"{figures['transactions_per_second']:,.0f}",
+            *(_milliseconds(figures[key]) for key in ("median_ms", "p99_ms", "server_cpu_ms")),
+        ]
+        for run in runs
+        for server, figures in run["order_entry"].items()
+    ]
+    method = (
+        "Four client processes place orders, take payments and ship, in transactions of two to "
+        "fifteen requests (`bench/order_entry.py`). They share the machine's cores with the "
+        "servers. The times are per transaction."
+    )
+    heading = ("Deployment", "Per second", "Median, ms", "99th percentile, ms", "Server CPU, ms")
+    return ["### Transactions", method, table(heading, rows)]
 
 
 def _large(run: Results | None) -> list[str]:
