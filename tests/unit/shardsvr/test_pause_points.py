@@ -209,6 +209,7 @@ def test_logging_a_slow_query_does_not_read_its_filter() -> None:
     async def scenario(server: Deployment) -> None:
         await load(server, 1)
         request, works = REQUESTS["$all"](COUNT // 4), []
+        server.cluster.shard.parameters.set("disabledOptimizations", ["preparedStatements"])
         for slow_ms in (0, 10**6, 0):  # the first run imports modules
             await server.run({"profile": 0, "slowms": slow_ms})
             works.append(await server.work_of(request))
