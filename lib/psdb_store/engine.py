@@ -34,7 +34,6 @@ from psdb_store.files.checkpoint_schedule import CheckpointSchedule
 from psdb_store.files.durable import make_durable_dirs
 from psdb_store.files.file_writer import FileSpace
 from psdb_store.files.inventory import LOCK_NAME
-from psdb_store.files.loading import warm_up
 from psdb_store.indexes.builds import Progress
 from psdb_store.indexes.index import Index
 from psdb_store.log.entry import LogEntry
@@ -107,8 +106,9 @@ class Engine:
         self.log_reader = LogReader(journal, versions)
         space = FileSpace(world.disk, dbpath, self.record_cache)
         self.checkpointer = Checkpointer(
-            space, options, recovered, self.schedule, self.raft_log, self.log_reader, self.committed
-        )
+            space, options, recovered, self.schedule, self.raft_log, self.log_reader,
+            self.committed, self.log,
+        )  # fmt: skip
         journal.on_failure = self.writer.fail
         journal.commit = lambda: versions.commit_index
         self.catalog_lock = asyncio.Lock()
@@ -125,7 +125,12 @@ class Engine:
             self.catalog_lock, options.slice_documents,
         )  # fmt: skip
         self.release_lock = release_lock
-        self._warm_up_task: asyncio.Task[None] | None = None
+        self.record_cache.other_bytes = self._other_bytes
+
+    def _other_bytes(self) -> int:
+        """Return the memory that counts toward the cache size, apart from records and pages."""
+        caches = COLUMN_BUDGET.measured_bytes + self.versions.kept_bytes
+        return caches + self.checkpointer.fixed_bytes
 
     # -- lifecycle -------------------------------------------------------------------------------
 
@@ -175,8 +180,6 @@ class Engine:
             self.schedule.begin(
                 self._checkpoint_in_background, self.state.prepared.large_ones_settled
             )
-            warming = warm_up(self.world, self.record_cache, self.catalog, options.slice_documents)
-            self._warm_up_task = asyncio.get_running_loop().create_task(warming)
 
     @property
     def _is_one_of_several(self) -> bool:
@@ -243,8 +246,6 @@ class Engine:
         self.schedule.stop()
         if not save:
             await self.checkpointer.abandon()
-        if self._warm_up_task is not None:
-            self._warm_up_task.cancel()
         await self.schedule.finish()
         try:
             if save and self.writer.failure is None:
@@ -467,7 +468,7 @@ class Engine:
         if self.writer.before_append is not None:
             return  # see `_keep_membership`
         try:
-            await self.checkpointer.run()
+            await self.checkpointer.run(is_closing=self.is_closed)
             self.log.debug(1, 7100011, "Checkpoint completed", index=self.commit_index)
         except OSError as error:
             failure = disk_failure(error, "a checkpoint")

@@ -8,7 +8,7 @@ from psdb_base.errors import Code, MongoError
 
 
 class StorageDamagedError(MongoError):
-    """A file is corrupt in a way that a crash cannot explain. The process must stop.
+    """A file is corrupt in a way that a crash cannot explain.
 
     Attributes:
         path: The corrupt file.
@@ -20,6 +20,10 @@ class StorageDamagedError(MongoError):
         super().__init__(Code.DATA_CORRUPTION_DETECTED, f"{where}: {reason}")
         self.path = path
         self.line = line
+
+
+def unreadable(path: str, error: OSError) -> MongoError:
+    return MongoError(Code.FILE_STREAM_FAILED, f"{path}: {error.strerror}")
 
 
 def newer_format(path: str, found: object, known: int) -> MongoError:

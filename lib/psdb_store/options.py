@@ -32,8 +32,11 @@ class StoreOptions(Struct, frozen=True):
         uncommitted_bytes: `Engine.throttle` blocks while more log than this is uncommitted.
         recent_bytes: Size of the in-memory cache of the latest log lines.
         block_bytes: Block size for reading files.
-        cache_bytes: Memory for checkpointed records. Records beyond it are evicted.
-        eager_documents: Collections with more documents are loaded lazily, after startup.
+        cache_bytes: The memory budget; see `record_cache`.
+        eager_documents, eager_bytes: Startup loads a collection up to these sizes in full. A larger
+            one is paged.
+        unpaged_ratio: While the cache has room, a collection that has not been paged may exceed
+            those sizes this many times, until the next shutdown.
         history_ms: How long superseded versions are retained for reads at a past time.
         history_bytes: Superseded versions are discarded earlier once they exceed this size.
         gc_freeze: Exempt the loaded objects from garbage collection. Affects the whole process.
@@ -59,6 +62,8 @@ class StoreOptions(Struct, frozen=True):
     block_bytes: int = 1024 * 1024
     cache_bytes: int = 256 * 1024 * 1024
     eager_documents: int = 10_000
+    eager_bytes: int = 8 * 1024 * 1024
+    unpaged_ratio: float = 25
     history_ms: int = 0
     history_bytes: int = 64 * 1024 * 1024
     gc_freeze: bool = False

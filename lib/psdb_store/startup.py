@@ -10,7 +10,7 @@ from psdb_base.identifiers.session_id import SessionId
 from psdb_store.files import relocation
 from psdb_store.files.file_writer import remove_leftovers
 from psdb_store.files.inventory import JOURNAL, data_paths, file_number, take_inventory
-from psdb_store.files.loading import load_collections
+from psdb_store.files.loading import Loader
 from psdb_store.files.manifest import entry_format_of, membership_of, time_of
 from psdb_store.files.session_file import SessionFile, load_sessions, session_record
 from psdb_store.log.hard_state import HardState
@@ -18,6 +18,7 @@ from psdb_store.log.journal import Journal
 from psdb_store.log.recovery import open_journal, recovered_terms, refresh_journal, report
 from psdb_store.log.segments import Position
 from psdb_store.options import StoreOptions
+from psdb_store.pages.pager import Pager
 from psdb_store.records.record_cache import RecordCache
 from psdb_store.state_machine import StateMachine
 from psdb_world.hybrid_clock import HybridClock
@@ -45,6 +46,7 @@ class Recovered(Struct):
     state: StateMachine
     journal: Journal
     record_cache: RecordCache
+    pager: Pager
     saved: Position
     saved_format: int
     next_file: int
@@ -69,6 +71,10 @@ async def recover(
     manifest, log = inventory.manifest, inventory.journal
     state = StateMachine(clock, options, log.base, time_of(manifest))
     record_cache = RecordCache(disk, dbpath, options.cache_bytes)
+    pager = Pager(world, dbpath, options, record_cache, state.versions)
+    loader = Loader(world, record_cache, pager, options, state.last_at)
+    await loader.load(state.catalog, manifest["collections"])
+    files = [c.data for c in state.catalog.all() if c.data is not None]
     session_file = await _load(world, record_cache, manifest, state, options)
     state.prepared.load(manifest["prepared"], log.base.index, state.last_wall)
     for line in log.lines:
@@ -84,7 +90,7 @@ async def recover(
     journal = await open_journal(world, directory, options, log, member)
     if log.end.term > member.term:
         await member.advance(log.end.term)
-    remove_leftovers(disk, inventory)
+    remove_leftovers(disk, inventory, {data.path for data in files if data.is_damaged})
     report(world, log, state.catalog, started)
     # Without a manifest no data file is proven obsolete, so none may be overwritten.
     unproven = [] if inventory.has_manifest else data_paths(disk, dbpath)
@@ -93,6 +99,7 @@ async def recover(
         state,
         journal,
         record_cache,
+        pager,
         log.base,
         entry_format_of(manifest),
         max([manifest["nextFile"], *(file_number(path) + 1 for path in unproven)]),
@@ -111,10 +118,7 @@ async def _load(
     state: StateMachine,
     options: StoreOptions,
 ) -> SessionFile:
-    """Load the collections and sessions listed in the manifest."""
-    await load_collections(
-        world, record_cache, state.catalog, manifest["collections"], options, state.last_at
-    )
+    """Load the sessions and the replica set configuration of the manifest."""
     session_file = SessionFile()
     for row in manifest["sessions"]:
         if "path" in row:

@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
 from psdb_store.log.journal import Journal
+from psdb_store.pages.tables import PagedRecords
 from psdb_store.records.catalog import Catalog
 from psdb_store.records.mvcc import MvccStore
-from psdb_store.records.record_cache import RecordCache
-
-RECORD_OVERHEAD_BYTES: Final = 250
-"""Measured CPython overhead per record, in addition to its BSON and its `_id` entry."""
+from psdb_store.records.record_cache import RECORD_BYTES, RecordCache
 
 
 def sizes(catalog: Catalog, record_cache: RecordCache) -> Document:
@@ -22,6 +18,9 @@ def sizes(catalog: Catalog, record_cache: RecordCache) -> Document:
     documents = sum(c.count for c in collections)
     data_bytes = sum(c.data_size_bytes for c in collections)
     index_bytes = sum(c.index_size_bytes for c in collections)
+    unpaged_index_bytes = sum(c.index_size_bytes for c in collections if c.pages is None)
+    tables = [c.records for c in collections]
+    objects = sum(len(one.loaded if type(one) is PagedRecords else one) for one in tables)
     record_bytes = data_bytes - record_cache.evicted_bytes
     return {
         "collections": len(collections),
@@ -33,8 +32,8 @@ def sizes(catalog: Catalog, record_cache: RecordCache) -> Document:
             "maxBytes": Int64(record_cache.bytes_max),
             "recordBytes": Int64(record_bytes),
             "unsavedRecordBytes": Int64(record_bytes - record_cache.resident_bytes),
-            "recordOverheadBytes": Int64(documents * RECORD_OVERHEAD_BYTES),
-            "indexBytes": Int64(index_bytes),
+            "recordOverheadBytes": Int64(objects * RECORD_BYTES),
+            "indexBytes": Int64(record_cache.pages.size_bytes + unpaged_index_bytes),
             "columnBytes": Int64(
                 sum(c.column_cache.size_bytes for c in collections if c.column_cache)
             ),
@@ -43,6 +42,8 @@ def sizes(catalog: Catalog, record_cache: RecordCache) -> Document:
             "coldBytes": Int64(record_cache.evicted_bytes),
             "recordsReadBack": Int64(record_cache.reads),
             "recordsEvicted": Int64(record_cache.evictions),
+            "pagedCollections": sum(c.pages is not None for c in collections),
+            "pagesRead": Int64(record_cache.pages.reads),
         },
     }
 

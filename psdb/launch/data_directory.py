@@ -234,7 +234,7 @@ def require_whole(directory: Path, expected: Kind) -> None:
     """
     check(directory, expected)
     with stopped(directory, expected):
-        found = classify(directory, expected)
+        found = classify(directory, expected, for_startup=True)
     if found.faults:
         raise found.refusal()
 
@@ -265,13 +265,17 @@ def by_set(names: list[str], kind: Kind) -> dict[str, list[str]]:
     return sets
 
 
-def classify(directory: Path, kind: Kind) -> Classification:
-    """Verify all files of a stopped deployment, and that they belong together."""
+def classify(directory: Path, kind: Kind, *, for_startup: bool = False) -> Classification:
+    """Verify the files of a stopped deployment, and that they belong together.
+
+    `for_startup` leaves the content of large data files to the server, which checks what it reads.
+    """
     found = Classification(directory, kind, member_names(directory, kind))
     for name in found.names:
         try:
             if contains(directory / name, "server") and name not in found.in_transit:
-                found.members[name] = asyncio.run(inventory.inspect(DISK, str(directory / name)))
+                inspection = inventory.inspect(DISK, str(directory / name), for_startup=for_startup)
+                found.members[name] = asyncio.run(inspection)
         except StorageDamagedError as error:
             found.faults.append(Fault(name, error.message))
     if kind != "server":

@@ -21,7 +21,7 @@ from psdb.cli.argument_types import AutoRouterCount
 from psdb.cli.exit_codes import EXIT_BAD_OPTIONS, EXIT_CANNOT_LISTEN, EXIT_CANNOT_OPEN, EXIT_FAILED
 from psdb.cli.messages import print_error, print_line
 from psdb.dashboard import child as dashboard
-from psdb.launch import access_warning, data_directory, first_user, roster
+from psdb.launch import access_warning, data_directory, first_user, orphans, roster
 from psdb.launch.activity import INTERVAL_SECONDS, Patience
 from psdb.launch.child_arguments import command_line
 from psdb.launch.cluster_setup import AS_CLIENT, BootstrapTimeoutError, ClusterBootstrap
@@ -52,6 +52,7 @@ def supervise(options: argparse.Namespace, shape: Shape, main: Main) -> int:
     """Run the cluster until a stop signal and return the exit code. Each server runs `main`."""
     dbpath = Path(options.dbpath).absolute()
     ports = Ports()
+    orphans.wait_until_stopped(dbpath, STOP_SECONDS_MAX)
     try:
         data_directory.require_whole(dbpath, "processes")
         ownership.preserve(str(dbpath))

@@ -91,6 +91,7 @@ CLIENTS = (
     {
         "psdb/cli/progress.py",
         "psdb/launch/activity.py",
+        "psdb/launch/orphans.py",
         "psdb/launch/daemon.py",
         "psdb/tools/status.py",
     }

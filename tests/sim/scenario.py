@@ -46,6 +46,7 @@ from sim.workload import (
     expect,
 )
 from support.store_kit import check_consistent, check_lines
+from support.thresholds import draw_page_thresholds, shrunk
 
 OPERATIONS_MAX = 1200
 CUTS_ENOUGH = 4
@@ -65,6 +66,7 @@ def draw_store_options(rng: random.Random) -> StoreOptions:
     return StoreOptions(
         cache_bytes=aside.choice([0, 3000, 10**8]),
         eager_documents=aside.choice([0, 20, 10_000]),
+        unpaged_ratio=0,
         pad_after_writes=aside.choice([0, 3, 32]),
         pad_bytes=6000,
         segment_bytes=rng.choice([2000, 20_000, 10**7]),
@@ -88,7 +90,8 @@ def knobs(rng: random.Random) -> Iterator[None]:
             module = importlib.import_module(module_name)
             before.append((module, attribute, getattr(module, attribute)))
             setattr(module, attribute, draw(rng))
-        yield
+        with shrunk(draw_page_thresholds(random.Random(rng.getstate()[1][0]))):
+            yield
     finally:
         for module, attribute, value in before:
             setattr(module, attribute, value)

@@ -166,6 +166,8 @@ def check_consistent(engine: Engine) -> None:
         for c in [] if db == "local" else engine.collections(db):
             for index in c.indexes.values():
                 assert check_index(c, index) == []
+                assert index.entry_count == len(list(index.entries()))
+                assert index.count(b"", b"\xff") == index.entry_count
             assert c.count == len(c.records) == len(c.ids)
             assert c.data_size_bytes == sum(len(r.raw) for r in c.records.values())
             for id_key, rid in c.ids.items():
@@ -174,7 +176,7 @@ def check_consistent(engine: Engine) -> None:
 
 
 def check_lines(disk: SimDisk, *, running: bool = False) -> None:
-    """Assert that every line of every file is a JSON object.
+    """Assert that every line of every file, except derived ones, is a JSON object.
 
     Only the newest journal segment of a running store may end in padding.
     """
@@ -184,6 +186,8 @@ def check_lines(disk: SimDisk, *, running: bool = False) -> None:
         files[newest] = files[newest].rstrip(b" ")
     for path, data in files.items():
         dbpath, _, below = re.match(r"(.*?)(/data/|/sessions/|$)(.*)", path[1:]).groups()
+        if "/derived/" in path:
+            continue
         if path.endswith(".lock") or (below and f"/{dbpath}/manifest.json" not in files):
             continue  # what an interrupted first checkpoint left stays until the next one
         assert data.endswith(b"\n") or not data, path

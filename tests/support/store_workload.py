@@ -347,7 +347,8 @@ def workload(seed: int, disk: SimDisk, points: int) -> list[Point]:
         "pad_bytes": 8000,
         "idle_seconds": rng.choice([0.0001, 0.1]),
         "cache_bytes": rng.choice([0, 0, 500, 10**6]),
-        "eager_documents": rng.choice([0, 3, 100]),
+        "eager_documents": rng.choice([0, 0, 3, 100]),
+        "unpaged_ratio": 0,
     }
 
     async def scenario(world: World) -> None:

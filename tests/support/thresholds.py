@@ -230,6 +230,7 @@ _BY_MODULE = {
         "SEGMENT_BYTES": SIZES,
         "SEGMENT_RECORDS": SEVERAL,
         "_CHANGES_MIN": FEW,
+        "_GROWTH_IDS": FEW,
         "_GROWTH_RECORDS": FEW,
     },
     "psdb_store.columns.packing": {"_SMALL_DICTIONARY": FEW},
@@ -243,6 +244,8 @@ _BY_MODULE = {
         "OPEN_LEAVES": SEVERAL,
         "RUN_ENTRIES": SEVERAL,
         "_PACKED_BYTES_MAX": SIZES,
+        "_RUNS_BYTES_MAX": SIZES,
+        "_SPILLED_LEAVES": FEW,
     },
     "psdb_store.indexes.builds": {"_QUIET_BATCHES": (0, 1)},
     "psdb_store.indexes.index": {"_RECENT_ENTRIES_MAX": FEW},
@@ -252,12 +255,19 @@ _BY_MODULE = {
     "psdb_store.records.collection": {"_ORDER_SLACK": FEW},
     "psdb_store.records.mvcc": {"COLLECT_VERSIONS": FEW},
     "psdb_store.records.record": {"_INHERITED_BYTES_MIN": SIZES},
-    "psdb_store.records.record_cache": {
-        "_GAP_BYTES": SIZES,
-        "_OPEN_FILES": FEW,
-        "_PIECE_BYTES": SIZES,
-        "_STALE_SLACK": FEW,
+    "psdb_store.records.record_cache": {"_OPEN_FILES": FEW, "_STALE_SLACK": FEW},
+    "psdb_store.files.line_reader": {"_GAP_BYTES": SIZES, "_PIECE_BYTES": SIZES},
+    "psdb_store.pages.directory": {"PAGE_RECORDS": SEVERAL},
+    "psdb_store.pages.pager": {"_PENDING_BYTES_AT_CLOSE": SIZES},
+    "psdb_store.pages.store": {"_GARBAGE_BYTES_MIN": SIZES},
+    "psdb_store.pages.tables": {"SWEEP_RECORDS": FEW},
+    "psdb_store.pages.timestamps": {"_GROUP_RECORDS": FEW},
+    "psdb_store.pages.tree": {
+        "PAGE_LEAVES": (1, 2),
+        "_PAGE_BYTES_MAX": SIZES,
+        "_PENDING_BYTES_MAX": SIZES,
     },
+    "psdb_store.repair.scratch": {"_BUFFER_BYTES": SIZES, "_PAGES_BYTES": SIZES},
     "psdb_store.transactions.staged": {"_FEW_KEYS": FEW, "_MANY_INTENTS": FEW},
     "psdb_store.transactions.transaction": {"_SMALL_STEPS": FEW},
     "psdb_store.write_plan": {"PLAN_ATTEMPTS_MAX": (1, 2)},
@@ -293,11 +303,19 @@ def draw_store_options(rng: random.Random) -> StoreOptions:
     """Choose the thresholds that are settings of the storage engine."""
     return StoreOptions(
         cache_bytes=rng.choice([0, 2000, 10**8]),
-        checkpoint_log_bytes=rng.choice([20_000, 10**7]),
+        checkpoint_log_bytes=rng.choice([2000, 20_000, 10**7]),
         slice_documents=rng.choice([1, 1, 3, 16]),
         compact_garbage_bytes=rng.choice([200, 10**6]),
         recent_bytes=rng.choice([2000, 10**6]),
+        eager_documents=rng.choice([0, 0, 10_000]),
+        unpaged_ratio=0,
     )
+
+
+def draw_page_thresholds(rng: random.Random) -> dict[str, int]:
+    """Choose values with which a few documents fill several pages."""
+    modules = tuple(f"psdb_store.{name}." for name in ("files", "indexes.btree", "pages", "repair"))
+    return {name: rng.choice(few) for name, few in THRESHOLDS.items() if name.startswith(modules)}
 
 
 @contextlib.contextmanager

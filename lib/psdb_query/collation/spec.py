@@ -186,6 +186,13 @@ def _defaults(locale: str) -> dict[str, Any]:
     return DEFAULTS.get(base, {})
 
 
+def sort_key_version() -> str:
+    """Return the name and version of the library that makes the sort keys."""
+    if importlib.util.find_spec("icu"):
+        return f"ICU {importlib.import_module('icu').ICU_VERSION}"
+    return "no ICU"
+
+
 def _sort_keys(collation: Collation) -> Callable[[str], bytes]:
     """Select the sort key implementation. ICU is not imported until a collation needs it."""
     module_name = "icu_keys" if importlib.util.find_spec("icu") else "fallback_keys"

@@ -30,17 +30,22 @@ class Budget:
 
     Attributes:
         bytes_max: The limit.
+        measured_bytes: The size when it was last measured, which is slow.
         scans: The number of scans started, which serves as the clock for eviction.
     """
 
     def __init__(self) -> None:
-        self.bytes_max = 0
+        self.bytes_max = self.measured_bytes = 0
         self.scans = 0
         self.tenants: WeakSet[Tenant] = WeakSet()
 
     @property
     def size_bytes(self) -> int:
-        return sum(tenant.size_bytes for tenant in self.tenants)
+        self.measure()
+        return self.measured_bytes
+
+    def measure(self) -> None:
+        self.measured_bytes = sum(tenant.size_bytes for tenant in self.tenants)
 
     def admits(self, size_bytes: int) -> bool:
         """Return whether this much more fits, after evicting unused columns if necessary."""

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
+from collections.abc import Sequence
 from operator import attrgetter
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from psdb_store.columns.budget import COLUMN_BUDGET
 from psdb_store.columns.chunk import Chunk
 from psdb_store.columns.packing import Path
+from psdb_store.pages.tables import PagedRecords
 from psdb_store.records.record import Record
 
 if TYPE_CHECKING:
@@ -18,6 +20,7 @@ SEGMENT_RECORDS: Final = 8192
 SEGMENT_BYTES: Final = 4 * 1024 * 1024
 """A segment is processed without yielding, so it stops growing at either limit."""
 _GROWTH_RECORDS: Final = 64
+_GROWTH_IDS: Final = 512
 _CHANGES_MIN: Final = 64
 _IDLE_PASSES_MAX: Final = 10
 _LAST: Final = attrgetter("last")
@@ -51,10 +54,11 @@ class Segment:
         changes = self.changes + len(self.changed)
         return changes > max(self.span // 2, _CHANGES_MIN) or self.changed_bytes > SEGMENT_BYTES
 
-    def update(self, removed: list[int], added: list[Record]) -> None:
-        """Make the next version of the chunk; see `Chunk.revised`."""
+    def update(self, collection: Collection, removed: list[int], added: list[Any]) -> None:
+        """Make the next version of the chunk; see `Chunk.revised`. `added` is from `_existing`."""
+        make = Chunk.of if collection.pages is None else Chunk.of_ids
         self.chunk.is_latest = False
-        self.chunk = self.chunk.revised(removed, Chunk.of(added, self._next_stamp))
+        self.chunk = self.chunk.revised(removed, make(added, self._next_stamp))
         self.chunk.is_latest = True
         self._next_stamp += len(added)
 
@@ -115,29 +119,32 @@ class ColumnCache:
         """Apply the pending changes. Return False if the segment must be rebuilt."""
         if segment.changed:
             rids = sorted(segment.changed)
-            records = list(filter(None, map(collection.get, rids)))
+            records = _existing(collection, rids)
             segment.changed_bytes += _bytes_of(collection, records)
             segment.changes += len(rids)
             segment.changed.clear()
-            segment.update(rids, records)
+            segment.update(collection, rids, records)
         return not segment.is_worn
 
     @staticmethod
     def _grow(collection: Collection, segment: Segment, end: int | None) -> None:
         """Extend a segment until it is full or reaches the id `end`."""
-        added: list[Record] = []
-        step = min(_GROWTH_RECORDS, 1 + SEGMENT_BYTES // _average_bytes(collection))
+        added: list[Any] = []
+        step = min(
+            _GROWTH_RECORDS if collection.pages is None else _GROWTH_IDS,
+            1 + SEGMENT_BYTES // _average_bytes(collection),
+        )
         for rids in collection.rid_slices(segment.last, step):
             if end is not None:
                 rids = rids[: bisect_right(rids, end)]
             if not rids or segment.is_full:
                 break
-            records = list(filter(None, map(collection.records.get, rids)))
+            records = _existing(collection, rids)
             added += records
             segment.data_bytes += _bytes_of(collection, records)
             segment.span += len(rids)
             segment.last = rids[-1]
-        segment.update([], added)
+        segment.update(collection, [], added)
 
     def used(self, path: Path) -> None:
         self._last_used[path] = COLUMN_BUDGET.scans
@@ -155,6 +162,12 @@ class ColumnCache:
         return self._idle_passes > _IDLE_PASSES_MAX
 
 
+def _existing(collection: Collection, rids: Sequence[int]) -> list[Any]:
+    """Return the records that exist, or only their ids if the collection is paged."""
+    records = collection.records
+    return records.existing(rids) if type(records) is PagedRecords else collection.get_all(rids)
+
+
 def _average_bytes(collection: Collection) -> int:
     return 1 + collection.data_size_bytes // max(collection.count, 1)
 
@@ -162,4 +175,6 @@ def _average_bytes(collection: Collection) -> int:
 def _bytes_of(collection: Collection, records: list[Record]) -> int:
     """Return the size of records, assuming the average for evicted ones."""
     average = _average_bytes(collection)
+    if collection.pages is not None:
+        return average * len(records)
     return sum([len(record.raw) if type(record) is Record else average for record in records])

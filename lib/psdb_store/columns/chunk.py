@@ -7,12 +7,14 @@ chunk reuses the rows whose stamps match, and extracts only the others.
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
 from psdb_base.numpy_import import np
 from psdb_query.columnar.segments import Array, Ints
 from psdb_store.columns.budget import COLUMN_BUDGET
 from psdb_store.columns.packing import Packed, Path
+from psdb_store.pages.excerpts import Excerpts
+from psdb_store.pages.tables import PagedRecords, PinnedRecords
 from psdb_store.records.record import Record
 
 _UNSTAMPED: Final = 0
@@ -43,11 +45,26 @@ class CachedColumns:
             self.size_bytes -= packed.size_bytes + stamps.nbytes
 
 
+class PagedRows:
+    """Stands in for the array of a chunk's records, which are loaded only when it is indexed."""
+
+    def __init__(self, pinned: PinnedRecords, rids: Ints) -> None:
+        self._pinned, self._rids = pinned, rids
+
+    def __getitem__(self, rows: Ints | slice) -> Array:
+        records = self._pinned.get_all(self._rids[rows].tolist())
+        return np.fromiter(records, object, len(records))
+
+    def excerpts(self) -> Excerpts | None:
+        return self._pinned.excerpts(self._rids.tolist())
+
+
 class Chunk:
     """Records in natural order.
 
     Attributes:
-        records: The records, as an array of objects.
+        records: The records, as an array of objects. The cache holds none for a paged collection,
+            whose readers use `pinned`.
         rids, stamps: Their ids and their stamps.
         columns: The cached columns.
         is_latest: Whether this is the version that the cache holds, and may cache columns for.
@@ -55,7 +72,7 @@ class Chunk:
 
     __slots__ = ("columns", "is_latest", "records", "rids", "stamps")
 
-    def __init__(self, records: Array, rids: Ints, stamps: Array, columns: CachedColumns) -> None:
+    def __init__(self, records: Any, rids: Ints, stamps: Array, columns: CachedColumns) -> None:
         self.records = records
         self.rids = rids
         self.stamps = stamps
@@ -65,19 +82,34 @@ class Chunk:
     @staticmethod
     def of(records: list[Record], first_stamp: int | None = None) -> Chunk:
         """Return a chunk without columns. Its records are stamped if `first_stamp` is given."""
+        chunk = Chunk.of_ids([record.rid for record in records], first_stamp)
+        chunk.records = np.fromiter(records, object, len(records))
+        return chunk
+
+    @staticmethod
+    def of_ids(rids: list[int], first_stamp: int | None) -> Chunk:
+        """Like `of`, for a chunk that does not hold its records."""
         if first_stamp is None:
-            stamps = np.full(len(records), _UNSTAMPED, np.uint16)
+            stamps = np.full(len(rids), _UNSTAMPED, np.uint16)
         else:
-            stamps = np.arange(first_stamp, first_stamp + len(records), dtype=np.uint16)
-        rids = np.array([record.rid for record in records], np.int64)
-        return Chunk(np.fromiter(records, object, len(records)), rids, stamps, CachedColumns())
+            stamps = np.arange(first_stamp, first_stamp + len(rids), dtype=np.uint16)
+        return Chunk(None, np.array(rids, np.int64), stamps, CachedColumns())
+
+    def pinned(self, records: PagedRecords) -> Chunk:
+        """Return the same version with access to its records. It must be up to date."""
+        first, last = (int(self.rids[0]), int(self.rids[-1])) if len(self) else (0, 0)
+        rows = PagedRows(records.pin(first, last), self.rids)
+        chunk = Chunk(rows, self.rids, self.stamps, self.columns)
+        chunk.is_latest = True
+        return chunk
 
     def __len__(self) -> int:
-        return len(self.records)
+        return len(self.rids)
 
     @property
     def size_bytes(self) -> int:
-        return self.records.nbytes + self.rids.nbytes + self.stamps.nbytes + self.columns.size_bytes
+        references = 0 if self.records is None else self.rids.nbytes
+        return references + self.rids.nbytes + self.stamps.nbytes + self.columns.size_bytes
 
     def revised(self, removed: list[int], added: Chunk) -> Chunk:
         """Return a version without the records that have the ids `removed`, and with `added`."""
@@ -85,7 +117,9 @@ class Chunk:
         rids = np.concatenate((self.rids, added.rids))
         rows = np.concatenate((kept, np.arange(len(self), len(rids))))
         rows = rows[np.argsort(rids[rows], kind="stable")]
-        records = np.concatenate((self.records, added.records))[rows]
+        records = None
+        if added.records is not None:
+            records = np.concatenate((self.records[:], added.records))[rows]
         stamps = np.concatenate((self.stamps, added.stamps))[rows]
         return Chunk(records, rids[rows], stamps, self.columns)
 

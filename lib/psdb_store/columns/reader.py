@@ -19,8 +19,10 @@ from psdb_query.columnar.nested import ArrayHeap
 from psdb_query.columnar.segments import Array, Ints, offsets_of
 from psdb_store.columns.budget import COLUMN_BUDGET
 from psdb_store.columns.cache import ColumnCache, Segment
-from psdb_store.columns.chunk import Chunk
+from psdb_store.columns.chunk import Chunk, PagedRows
 from psdb_store.columns.packing import Into, Packed, Path
+from psdb_store.pages.excerpts import Excerpts
+from psdb_store.pages.tables import PagedRecords
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import DOCUMENT_CACHE, NOT_PLAIN, Record, documents_of
 from psdb_store.records.states import State, sees_latest
@@ -50,9 +52,10 @@ class ColumnReader:
     def __init__(self, state: State) -> None:
         self._state = state
         self._collection = state.collection
-        self._opened: tuple[Chunk, BsonValues | Column] | None = None
+        self._opened: tuple[Chunk, BsonValues | Column | Excerpts] | None = None
         self._last_changes: tuple[Chunk, Array, Ints, Chunk] | None = None
         self._last_opened: tuple[Chunk, Ints, BsonValues] | None = None
+        self._pinned: Chunk | None = None
         self._last_decoded: dict[Record, Document] = {}
         COLUMN_BUDGET.scans += 1
 
@@ -65,7 +68,13 @@ class ColumnReader:
         if segment is None:  # a transaction's own inserts follow the stored records
             records = self._state.scan(after, limit or _UNCACHED_ROWS)
             return Slice(self.batch_of(records), records[-1].rid) if records else None
-        chunk = segment.chunk if sees_latest(self._state) else self._visible(segment)
+        chunk = segment.chunk
+        if type(collection.records) is PagedRecords:
+            if self._pinned is None or self._pinned.stamps is not chunk.stamps:
+                self._pinned = chunk.pinned(collection.records)
+            chunk = self._pinned
+        if not sees_latest(self._state):
+            chunk = self._visible(segment, chunk)
         start = int(np.searchsorted(chunk.rids, after, side="right"))
         documents = Column.over(OBJECT, RecordHeap(self, chunk, len(chunk)))
         if limit is None or start + limit >= len(chunk):
@@ -74,16 +83,14 @@ class ColumnReader:
             documents.take(slice(start, start + limit)), int(chunk.rids[start + limit - 1])
         )
 
-    def _visible(self, segment: Segment) -> Chunk:
+    def _visible(self, segment: Segment, chunk: Chunk) -> Chunk:
         """Return the version of a segment's chunk that a snapshot or a transaction sees."""
         rids = self._collection.rids_between(segment.after, segment.last)
         visible, latest = self._state.get, self._collection.records.get
         differing = [rid for rid in rids if visible(rid) is not latest(rid)]
         if not differing:
-            return segment.chunk
-        return segment.chunk.revised(
-            differing, Chunk.of(list(filter(None, map(visible, differing))))
-        )
+            return chunk
+        return chunk.revised(differing, Chunk.of(list(filter(None, map(visible, differing)))))
 
     def batch_of(self, records: list[Record]) -> Column:
         """Return any records as a batch, whose columns are not cached."""
@@ -104,6 +111,8 @@ class ColumnReader:
             packed = packed.spliced(self._extract(stale, path), rows)
         if chunk.is_latest:
             chunk.columns.put(path, packed, chunk.stamps)
+            if self._collection.data is not None:
+                self._collection.data.cached_file.make_room()
         return packed
 
     def _changes(self, chunk: Chunk, stamps: Array) -> tuple[Ints, Chunk]:
@@ -119,16 +128,24 @@ class ColumnReader:
     def _extract(self, chunk: Chunk, path: Path) -> Packed:
         """Read a column from the records. Their bytes are kept for the chunk's next column."""
         if self._opened is None or self._opened[0] is not chunk:
-            raws = self._raws(chunk.records.tolist())
-            if len(raws) < _ENCODED_ROWS_MIN and sum(map(len, raws)) < _ENCODED_BYTES_MIN:
-                self._opened = chunk, batch_of(self.documents(chunk.records, None))
-            else:
-                self._opened = chunk, BsonValues.of_documents(raws)
+            self._opened = chunk, self._open(chunk)
+        source = self._opened[1]
+        if isinstance(source, Excerpts):
+            return Packed.extract(batch_of(source.documents([str(path[0])])), path)
         try:
-            return Packed.extract(self._opened[1], path)
+            return Packed.extract(source, path)
         except UnsupportedError:
-            self._opened = chunk, batch_of(self.documents(chunk.records, None))
-            return Packed.extract(self._opened[1], path)
+            self._opened = chunk, (source := batch_of(self.documents(chunk.records[:], None)))
+            return Packed.extract(source, path)
+
+    def _open(self, chunk: Chunk) -> BsonValues | Column | Excerpts:
+        if type(chunk.records) is PagedRows and (excerpts := chunk.records.excerpts()):
+            return excerpts
+        records = chunk.records[:]
+        raws = self._raws(records.tolist())
+        if len(raws) < _ENCODED_ROWS_MIN and sum(map(len, raws)) < _ENCODED_BYTES_MIN:
+            return batch_of(self.documents(records, None))
+        return BsonValues.of_documents(raws)
 
     def _raws(self, records: list[Record]) -> list[bytes]:
         """Return the records' BSON. Reencoding an unusual one removes duplicate field names."""

@@ -4,7 +4,8 @@
    collections and sessions. Later writes go to new dirty sets.
 2. Append the changes to each collection's data file and to the session file, and `fdatasync`. Fsync
    the parent directories of new files and directories.
-3. Compact the files that have too much garbage or whose collection was renamed.
+3. Compact the files that have too much garbage or whose collection was renamed. Save the changed
+   pages and the root of each paged collection.
 4. Wait until the captured log position is committed.
 5. Replace the manifest: write a temporary file, `fdatasync`, rename, fsync the directory.
 6. Only now make the saved records evictable (see `record_cache`), and remove the files that the new
@@ -20,8 +21,8 @@ from __future__ import annotations
 import asyncio
 import posixpath
 from collections.abc import Awaitable, Callable
-from itertools import accumulate, islice
-from typing import Any, TypeAlias
+from itertools import islice
+from typing import Any, Final, TypeAlias
 
 from bson.timestamp import Timestamp
 from msgspec import Struct
@@ -31,6 +32,8 @@ from psdb_base.encoding.extjson import document_line
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.scheduling.pausing import hosted_for_all, pausable, yield_point
+from psdb_store.columns.budget import COLUMN_BUDGET
+from psdb_store.errors import StorageDamagedError
 from psdb_store.files import compaction
 from psdb_store.files.checkpoint_schedule import CheckpointSchedule
 from psdb_store.files.data_file import (
@@ -38,6 +41,7 @@ from psdb_store.files.data_file import (
     DataFile,
     deletion_line,
     header_line,
+    new_digest,
     record_line,
     record_lines,
     verify,
@@ -51,19 +55,24 @@ from psdb_store.files.file_writer import (
     file_fields,
     remove_file_and_empty_directories,
 )
+from psdb_store.files.line_reader import entries_of
 from psdb_store.files.manifest import NAME, document_fragment, empty, line_of, manifest_line
 from psdb_store.log.log_reader import LogReader
 from psdb_store.log.raft_log import RaftLog
 from psdb_store.log.segments import Position
 from psdb_store.options import StoreOptions
+from psdb_store.pages.roots import Root
+from psdb_store.pages.tables import PagedRecords
 from psdb_store.records.catalog import collection_fields
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
 from psdb_store.records.sessions import SessionRecord
 from psdb_store.startup import Recovered
 from psdb_store.state_machine import StateMachine
+from psdb_world.log import Logger
 
 Unsaved: TypeAlias = dict[int, Record | bytes | None]
+_UNSAVED_BYTES_PER_LOG_BYTE: Final = 3
 
 
 class _CapturedCollection(Struct):
@@ -76,6 +85,7 @@ class _CapturedCollection(Struct):
     unsaved: Unsaved
     saved_rid: int
     fields: dict[str, Any]
+    root: Root | None
 
 
 class _Capture(Struct):
@@ -110,7 +120,10 @@ class Checkpointer:
         raft_log: RaftLog,
         log_reader: LogReader,
         committed: Callable[[int], Awaitable[None]],
+        log: Logger,
     ) -> None:
+        self._log, self._pager = log, recovered.pager
+        self._saving_bytes = 0
         self._space, self._disk, self._dbpath = space, space.disk, space.dbpath
         self._options = options
         self._state, self._member = recovered.state, recovered.member
@@ -149,30 +162,56 @@ class Checkpointer:
     def _unpin(self) -> None:
         self._pins -= 1
 
-    async def run(self) -> None:
+    @property
+    def fixed_bytes(self) -> int:
+        """Estimated memory that cannot be evicted: unsaved records, tables and outlines."""
+        unsaved = self._schedule.log_bytes + self._saving_bytes
+        return _UNSAVED_BYTES_PER_LOG_BYTE * unsaved + self._pager.fixed_bytes
+
+    async def run(self, *, is_closing: bool = False) -> None:
         """Save the state as of the end of the log; return once the manifest is durable.
 
         Raises MongoError if the disk fails or that log position will not be committed.
         """
+        catalog, pager = self._state.catalog, self._pager
         async with self._lock:
-            self._check_not_abandoned()
-            await self._catalog_committed()
-            rewrites = any(c.rewrite for c in self._state.catalog.all())
-            if self._state.applier.applied == self.position and not rewrites:
-                await self._member.record(self.position.index)
-                return
-            capture = self._capture()
-            try:
-                replaced = await self._save(capture)
-            except BaseException:
-                _mark_dirty_again(capture, self._state)
-                raise
-            self.position = capture.position
-            self.count += 1
+            await self._run(is_closing=is_closing)
+            if pager.to_page(catalog.all(), is_closing=is_closing):  # they now have a data file
+                await self._run(is_closing=is_closing)
+            pager.measure(catalog.all())
+            COLUMN_BUDGET.measure()
+
+    async def _run(self, *, is_closing: bool) -> None:
+        catalog, pager = self._state.catalog, self._pager
+        self._check_not_abandoned()
+        paged = pager.to_page(catalog.all(), is_closing=is_closing)
+        for c in paged:
+            if not c.dropped:
+                pager.page_out(c)
+            await yield_point()
+        await pager.settle(catalog.all(), is_closing=is_closing)
+        await self._catalog_committed()
+        rewrites = any(c.rewrite for c in catalog.all())
+        is_saved = not paged and not rewrites and pager.has_saved(catalog.all())
+        if self._state.applier.applied == self.position and is_saved:
             await self._member.record(self.position.index)
-            await self._make_evictable(capture)
-            await self._remove([file.path for file in capture.discarded] + replaced)
-            await self._log_reader.trim(self.position.index)
+            return
+        capture = self._capture()
+        try:
+            replaced = await self._save(capture)
+        except BaseException:
+            _mark_dirty_again(capture, self._state)
+            raise
+        finally:
+            self._saving_bytes = 0
+        self.position = capture.position
+        self.count += 1
+        await self._member.record(self.position.index)
+        for captured in capture.collections:
+            await self._make_evictable(captured.c, captured.unsaved)
+        await self._remove([file.path for file in capture.discarded] + replaced)
+        await pager.remove_unused(catalog.all(), {one.uuid for one in capture.collections})
+        await self._log_reader.trim(self.position.index)
 
     async def abandon(self) -> None:
         """Prevent further manifest writes, and wait until any running checkpoint has stopped.
@@ -200,8 +239,7 @@ class Checkpointer:
         """Return the digest of a collection's data file if the file holds exactly its records."""
         if c.data is None or c.dirty or self._lock.locked():
             return None
-        digest: str = c.data.digest.hexdigest()
-        return digest
+        return c.data.hexdigest
 
     async def verify(self, c: Collection) -> None:
         """Verify a collection's data file. Raises DataCorruptionDetected (301) if it is corrupt."""
@@ -218,13 +256,13 @@ class Checkpointer:
             saved_rid, c.saved_rid = c.saved_rid, c.next_rid - 1
             directory = f"data/{directory_name(c.db)}/{directory_name(c.name)}"
             fields = collection_fields(c, document_fragment)
-            uuid = bytes(c.uuid)
+            uuid, root = bytes(c.uuid), self._pager.capture(c)
             captured.append(
-                _CapturedCollection(c, c.ns, uuid, directory, unsaved, saved_rid, fields)
+                _CapturedCollection(c, c.ns, uuid, directory, unsaved, saved_rid, fields, root)
             )
         discarded = state.catalog.discarded
         state.catalog.discarded = []
-        self._schedule.log_bytes = 0
+        self._saving_bytes, self._schedule.log_bytes = self._schedule.log_bytes, 0
         position = state.applier.applied
         return _Capture(
             position, state.last_time, captured,
@@ -244,6 +282,8 @@ class Checkpointer:
                 replaced.append(path)
             data = captured.c.data
             captured.fields["files"] = [] if data is None else [file_fields(data)]
+            if captured.root is not None and not captured.c.dropped:
+                await self._pager.save(captured.c, captured.root, captured.fields)
         path = await self._session_file.save(
             self._space,
             self._options,
@@ -288,6 +328,9 @@ class Checkpointer:
     async def _append(self, captured: _CapturedCollection) -> None:
         """Append a collection's dirty records to its data file and make them durable."""
         data = captured.c.data
+        if data is not None and data.digest is None:
+            await self._resume_digest(data)
+        captured.c.reorder(captured.unsaved)
         writer = FileWriter(self._space, data, captured.directory, self.next_file_number)
         if data is None:
             data = writer.data
@@ -302,6 +345,21 @@ class Checkpointer:
             self._state.catalog.discarded.append(data)
         captured.c.data = data
 
+    async def _resume_digest(self, data: DataFile) -> None:
+        """Compute the hash state of a file that startup has not read."""
+        path, entry = f"{self._dbpath}/{data.path}", file_fields(data)
+        try:
+            data.digest = await verify(self._disk, path, entry, self._options.block_bytes)
+        except StorageDamagedError as error:
+            self._report_damage(data, error)
+            # The other collections need this checkpoint. The digest must go on showing the damage.
+            data.digest = new_digest()
+            data.digest.update(data.listed_digest.encode())
+
+    def _report_damage(self, data: DataFile, error: StorageDamagedError) -> None:
+        data.is_damaged = True
+        self._log.error(7100007, "A data file is damaged", error=error.message)
+
     def next_file_number(self) -> int:
         """Allocate the number of a new data file."""
         number = self._next_file
@@ -309,10 +367,10 @@ class Checkpointer:
         return number
 
     async def _compact(self, captured: _CapturedCollection) -> str | None:
-        """Rewrite a file that is mostly garbage or in the wrong directory; return its old path."""
+        """Rewrite a file that is mostly garbage or misplaced; return the path to remove."""
         data = captured.c.data
         rewrite, captured.c.rewrite = captured.c.rewrite, False
-        if data is None:
+        if data is None or (data.is_damaged and not rewrite):
             return None
         live = captured.fields["count"]
         garbage = data.size * (1 - live / data.lines) if data.lines else 0
@@ -322,33 +380,41 @@ class Checkpointer:
                 return None
         writer = FileWriter(self._space, None, captured.directory, self.next_file_number)
         await writer.add(header_line(captured.ns, captured.uuid), 0)
-        offsets = await compaction.copy_live(self._space, data, writer, self._options.block_bytes)
+        try:
+            directory = await compaction.copy_live(self._space, data, writer)
+        except MongoError as error:
+            if isinstance(error, StorageDamagedError):
+                self._report_damage(data, error)
+            elif not captured.c.dropped:
+                raise
+            directory = None
         await writer.finish()
         writer.data.cached_file.drop()
-        old = data.path
-        data.cached_file.move(writer.data.path, offsets)
+        if directory is None:
+            return writer.data.path
+        old, data.is_damaged = data.path, False
+        data.cached_file.move(writer.data.path, directory)
         # Update the object in place, so that a concurrent drop discards the new file.
         data.path, data.size = writer.data.path, writer.data.size
         data.lines, data.digest = writer.data.lines, writer.data.digest
         return old
 
-    async def _make_evictable(self, capture: _Capture) -> None:
+    async def _make_evictable(self, c: Collection, saved: Unsaved) -> None:
         """Make the saved records evictable, except those modified since the checkpoint began."""
-        countdown = self._options.slice_documents
-        for captured in capture.collections:
-            c = captured.c
-            for rid in captured.unsaved:
-                record = c.records.get(rid)
-                if record is not None and rid not in c.dirty and not c.dropped:
-                    assert c.data is not None
-                    if record.cached_file is None:
-                        c.data.cached_file.make_evictable(record)
-                countdown -= 1
-                if not countdown:
-                    countdown = self._options.slice_documents
-                    self._space.record_cache.make_room(0)
-                    await yield_point()
-            self._space.record_cache.make_room(0)
+        if not saved:
+            return
+        rids = iter(saved)
+        while (batch := list(islice(rids, self._options.slice_documents))) and not c.dropped:
+            assert c.data is not None
+            batch = [rid for rid in batch if rid not in c.dirty]
+            records = c.records
+            if type(records) is PagedRecords:
+                records.gone.difference_update(batch)
+                records = records.loaded
+            found = filter(None, map(records.get, batch))
+            c.data.cached_file.make_evictable([one for one in found if one.cached_file is None])
+            await yield_point()
+        c.reorder(())
 
     # -- removing --------------------------------------------------------------------------------
 
@@ -376,21 +442,20 @@ async def _append_slice(
     writer: FileWriter, rows: list[tuple[int, Record | bytes | None]], saved_rid: int
 ) -> None:
     """Write the lines of some dirty records. Small inserts are written as one batch."""
-    # Overwriting old offsets is safe: the versions they point to were superseded, so they are in
+    # Overwriting old entries is safe: the versions they point to were superseded, so they are in
     # memory.
-    offsets = writer.data.cached_file.offsets
     texts = [text for _, text in rows if type(text) is bytes]
     if len(texts) == len(rows) and sum(map(len, texts)) <= PIECE_BYTES:
         rids = [rid for rid, _ in rows]
         lines = record_lines(rids, texts)
-        offsets.put_all(rids, list(accumulate(map(len, lines[:-1]), initial=writer.position)))
+        writer.data.cached_file.note_lines(rids, entries_of(lines, writer.position))
         await writer.add(b"".join(lines), len(lines))
         return
     for rid, unsaved in rows:
         line = _line(rid, unsaved, saved_rid)
         if line:
-            if unsaved is not None:
-                offsets.put(rid, writer.position)
+            entries = [0] if unsaved is None else entries_of([line], writer.position)
+            writer.data.cached_file.note_lines([rid], entries)
             await writer.add(line, 1)
 
 
@@ -412,7 +477,7 @@ def _mark_dirty_again(capture: _Capture, state: StateMachine) -> None:
     """
     for captured in capture.collections:
         c = captured.c
-        for rid in captured.unsaved:
+        for rid in () if c.dropped else captured.unsaved:
             if rid not in c.dirty:
                 c.dirty[rid] = c.records.get(rid)
     state.sessions.mark_unsaved(capture.changed_sessions)

@@ -9,6 +9,8 @@ from typing import Any, Final
 from psdb_store.options import StoreOptions
 
 _UNSAVED_BYTES_MIN: Final = 4 * 1024 * 1024
+_UNSAVED_SHARE: Final = 16
+"""A divisor of the cache size. Unsaved records take about three times the size of their log."""
 
 
 class CheckpointSchedule:
@@ -24,7 +26,8 @@ class CheckpointSchedule:
         self.log_bytes = log_bytes
         # Dirty records cannot be evicted, so a small cache needs frequent checkpoints.
         self.log_bytes_max = min(
-            options.checkpoint_log_bytes, max(options.cache_bytes // 2, _UNSAVED_BYTES_MIN)
+            options.checkpoint_log_bytes,
+            max(options.cache_bytes // _UNSAVED_SHARE, _UNSAVED_BYTES_MIN),
         )
         self._seconds = options.checkpoint_seconds
         self._checkpoint: Callable[[], Coroutine[Any, Any, None]] | None = None

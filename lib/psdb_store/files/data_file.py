@@ -8,24 +8,26 @@ A data file is append-only and has three kinds of lines:
 
 The manifest stores the file's valid length and digest. Bytes beyond that length come from an
 interrupted checkpoint and are truncated. The digest is one BLAKE2b hash of the whole file, which
-each checkpoint extends; loading reads every byte, so the hash state is always available.
+each checkpoint extends. Startup does not read the file of a paged collection, so the first
+checkpoint that appends to it computes the hash state.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import closing
+from functools import partial
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Any, Final, TypedDict
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 import orjson
 from msgspec import Struct, field
 
-from psdb_base.documents.values import MISSING
-from psdb_base.encoding.extjson import EXACT
 from psdb_store.errors import StorageDamagedError, newer_format
-from psdb_store.log.lines import PREFIX_BYTES, has_valid_checksum, seal, seal_all
+from psdb_store.files.line_reader import entries_of
+from psdb_store.log.lines import has_valid_checksum, seal, seal_all
 from psdb_world.ports import Disk, DiskFile
 
 if TYPE_CHECKING:
@@ -37,8 +39,6 @@ THREAD: Final = "checkpoint"
 BLOCK_BYTES: Final = 1024 * 1024
 
 _RECORD: Final = b'"rid":%d,"o":%b}'
-_RID_AT: Final = PREFIX_BYTES + len('"rid":')
-_GONE_AT: Final = PREFIX_BYTES + len('"gone":')
 
 
 def new_digest() -> blake2b:
@@ -53,7 +53,9 @@ class DataFile(Struct):
         cached_file: Tracks which of the file's records are in memory.
         size: The valid length in bytes.
         lines: Number of record and deletion lines within that length.
-        digest: The BLAKE2b state of those bytes.
+        digest: The BLAKE2b state of those bytes; None until they have been read.
+        listed_digest: The digest in the manifest that was loaded.
+        is_damaged: The file is known to differ from what was saved.
     """
 
     path: str
@@ -61,6 +63,12 @@ class DataFile(Struct):
     size: int = 0
     lines: int = 0
     digest: Any = field(default_factory=new_digest)
+    listed_digest: str = ""
+    is_damaged: bool = False
+
+    @property
+    def hexdigest(self) -> str:
+        return self.listed_digest if self.digest is None else self.digest.hexdigest()
 
     def extend(self, data: bytes, lines: int) -> None:
         """Account for appended bytes."""
@@ -86,13 +94,53 @@ def deletion_line(rid: int) -> bytes:
     return seal(b'"gone":%d}' % rid)
 
 
-def line_rid(line: bytes) -> tuple[int, bool]:
-    """Return a valid line's record id and whether it is a deletion; (0, False) for a header."""
-    if line.startswith(b'"rid":', PREFIX_BYTES):
-        return int(line[_RID_AT : line.index(b",", _RID_AT)]), False
-    if line.startswith(b'"gone":', PREFIX_BYTES):
-        return int(line[_GONE_AT:-1]), True
-    return 0, False
+def line_entries(block: bytes, offset: int) -> tuple[list[int], list[int]]:
+    """Return the record ids and the directory entries of a block of intact lines.
+
+    The entry of a deletion is 0. The header, at offset 0, is skipped.
+    """
+    if not offset:
+        offset = block.index(b"\n") + 1
+        block = block[offset:]
+    parsed, entries = (
+        _parse_ids(block),
+        entries_of(block.split(b"\n")[:-1], offset, newline_bytes=1),
+    )
+    rids = [line.rid or line.gone for line in parsed]
+    return rids, [line.rid and entry for line, entry in zip(parsed, entries, strict=True)]
+
+
+def verified_blocks(disk: Disk, path: str, data: DataFile) -> Iterator[tuple[int, bytes]]:
+    """Yield a file's blocks of whole lines with their offsets, without yielding to the event loop.
+
+    Raises StorageDamagedError, at the latest after the last block, if the file is damaged.
+    """
+    digest, offset, number, size = new_digest(), 0, 1, BLOCK_BYTES
+    check_exists(disk, path)
+    with closing(disk.open(path)) as file:
+        while offset < data.size:
+            read = file.read_at(offset, min(size, data.size - offset))
+            block = read[: read.rfind(b"\n") + 1]
+            if not block and len(read) < size:
+                raise StorageDamagedError(path, number, "the line is incomplete")
+            if not block:
+                size *= 2
+                continue
+            number = _check_lines(path, block, number)
+            digest.update(block)
+            yield offset, block
+            offset += len(block)
+    if digest.hexdigest() != data.hexdigest:
+        raise StorageDamagedError(path, 0, "the file does not have the digest in the manifest")
+
+
+def _check_lines(path: str, block: bytes, first: int) -> int:
+    """Verify the whole lines of a block, and return the number of the following line."""
+    lines = block.split(b"\n")[:-1]
+    for number, line in enumerate(lines, first):
+        if not has_valid_checksum(line):
+            raise StorageDamagedError(path, number, "the line is damaged (checksum)")
+    return first + len(lines)
 
 
 async def blocks(disk: Disk, path: str, size: int, block_bytes: int) -> AsyncIterator[bytes]:
@@ -140,6 +188,13 @@ def check_exists(disk: Disk, path: str) -> None:
         raise StorageDamagedError(path, 0, "the file is missing but the manifest lists it")
 
 
+def has_length(disk: Disk, path: str, size: int) -> bool:
+    """Return whether a file has at least its valid length. Raises like `check_exists`."""
+    check_exists(disk, path)
+    with closing(disk.open(path)) as file:
+        return file.size() >= size
+
+
 async def verify(disk: Disk, path: str, entry: dict[str, Any], block_bytes: int) -> blake2b:
     """Verify a file's valid bytes against its manifest entry and return the digest state.
 
@@ -149,16 +204,13 @@ async def verify(disk: Disk, path: str, entry: dict[str, Any], block_bytes: int)
     digest = new_digest()
     size = 0
     async for block in blocks(disk, path, entry["bytes"], block_bytes):
-        digest.update(block)
+        await disk.submit(THREAD, partial(digest.update, block))
         size += len(block)
     if size == entry["bytes"] and digest.hexdigest() == entry["digest"]:
         return digest
     number = 0
     async for block in blocks(disk, path, entry["bytes"], block_bytes):
-        for line in block.split(b"\n")[: block.count(b"\n")]:
-            number += 1
-            if not has_valid_checksum(line):
-                raise StorageDamagedError(path, number, "the line is damaged (checksum)")
+        number = _check_lines(path, block, number + 1) - 1
         if not block.endswith(b"\n"):
             raise StorageDamagedError(path, number + 1, "the line is incomplete")
     reason = "is shorter than" if size < entry["bytes"] else "does not have the digest in"
@@ -188,27 +240,10 @@ class Line(msgspec.Struct, gc=False):
     gone: int = 0
 
 
-class _IdOnly(msgspec.Struct, frozen=True, gc=False):
-    id: Any = msgspec.field(name="_id", default=MISSING)
-
-
-class IdLine(msgspec.Struct, gc=False):
-    """A line parsed only for its record id and `_id`. A deletion has neither."""
-
+class _IdsOnly(msgspec.Struct, gc=False):
     rid: int = 0
-    o: _IdOnly = _IdOnly()
+    gone: int = 0
 
 
 parse_lines: Final = msgspec.json.Decoder(Line).decode_lines
-parse_ids: Final = msgspec.json.Decoder(IdLine).decode_lines
-
-
-def line_parser(names: list[str] | None) -> Callable[[bytes], list[Line]]:
-    """Return a block parser that may skip document fields other than `_id` and `names`."""
-    # msgspec rejects names that need escaping and skips fields with non-ASCII names.
-    if names is None or not all(name.isascii() and name.isidentifier() for name in names):
-        return parse_lines
-    fields = dict.fromkeys(["_id", EXACT, *names], Any)
-    excerpt: Any = TypedDict("excerpt", fields, total=False)  # type: ignore[misc]
-    line: Any = msgspec.defstruct("Line", [("o", excerpt, {})], bases=(Line,))
-    return msgspec.json.Decoder(line).decode_lines
+_parse_ids: Final = msgspec.json.Decoder(_IdsOnly).decode_lines

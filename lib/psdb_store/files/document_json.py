@@ -12,7 +12,6 @@ from typing import Any
 import orjson
 from bson.objectid import ObjectId
 
-from psdb_base.documents import order
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import decode, encode
 from psdb_base.encoding.extjson import EXACT, LINE_SEPARATOR, from_json, joined_lines, raw_from_line
@@ -64,15 +63,3 @@ def read_all_plain(values: list[dict[str, Any]]) -> tuple[list[Document], list[b
     if EXACT.encode() in text:
         return None
     return list(map(read_plain, values, map(bytes.count, lines, repeat(b'{"$')))), lines
-
-
-def id_keys(ids: list[Any], collation: order.Collation | None, *, has_tags: bool) -> list[bytes]:
-    """Return the index keys for the `_id` values of plain documents, given as parsed JSON."""
-    if not has_tags or dict not in set(map(type, ids)):
-        return order.keys(ids, collation)
-    return [
-        order.OBJECT_ID_LEAD + bytes.fromhex(value["$oid"])
-        if type(value) is dict and "$oid" in value
-        else order.key(from_json({"_id": value})["_id"], collation)
-        for value in ids
-    ]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from typing import TYPE_CHECKING, Any, Final
 
 from msgspec import Struct
@@ -107,12 +107,7 @@ class FileWriter:
 
 def file_fields(data: DataFile) -> dict[str, Any]:
     """Return a file's manifest entry."""
-    return {
-        "path": data.path,
-        "bytes": data.size,
-        "lines": data.lines,
-        "digest": data.digest.hexdigest(),
-    }
+    return {"path": data.path, "bytes": data.size, "lines": data.lines, "digest": data.hexdigest}
 
 
 def remove_file_and_empty_directories(disk: Disk, dbpath: str, path: str) -> None:
@@ -124,10 +119,11 @@ def remove_file_and_empty_directories(disk: Disk, dbpath: str, path: str) -> Non
         directory = posixpath.dirname(directory)
 
 
-def remove_leftovers(disk: Disk, inventory: Inventory) -> None:
+def remove_leftovers(disk: Disk, inventory: Inventory, damaged: Container[str]) -> None:
     """Remove what interrupted checkpoints left behind, as far as the manifest proves that.
 
-    These are temporary files, unlisted data files, and bytes beyond a file's valid length.
+    These are temporary files, unlisted data files, and bytes beyond a file's valid length. A
+    file in `damaged` may not be the one that the manifest means, so it is left as it is.
     """
     dbpath = inventory.dbpath
     for name in METADATA:
@@ -137,7 +133,8 @@ def remove_leftovers(disk: Disk, inventory: Inventory) -> None:
         return
     sizes = {file["path"]: file["bytes"] for file in files_of(inventory.manifest)}
     for path, size in sizes.items():
-        truncate_excess(disk, f"{dbpath}/{path}", size)
+        if path not in damaged:
+            truncate_excess(disk, f"{dbpath}/{path}", size)
     for path in data_paths(disk, dbpath):
         if path not in sizes:
             remove_file_and_empty_directories(disk, dbpath, path)

@@ -21,6 +21,7 @@ from psdb_store.log.entry import membership_in
 from psdb_store.log.history import entry_times
 from psdb_store.log.recovery import JournalContents, read_journal
 from psdb_store.log.segments import entry_format, is_membership
+from psdb_store.pages.roots import has_root
 from psdb_world.hybrid_clock import timestamp_to_int
 from psdb_world.ports import Disk
 
@@ -148,21 +149,31 @@ def check_log_end(directory: str, journal: JournalContents, recorded: int) -> No
         )
 
 
-async def verify_files(disk: Disk, dbpath: str, manifest: dict[str, Any]) -> None:
-    """Verify all files that a manifest lists. Raises StorageDamagedError at the first fault."""
+async def verify_files(
+    disk: Disk, dbpath: str, manifest: dict[str, Any], *, for_startup: bool = False
+) -> None:
+    """Verify all files that a manifest lists. Raises StorageDamagedError at the first fault.
+
+    With `for_startup`, only the length is checked of a file that startup will not read.
+    """
+    rows = manifest["collections"] if for_startup else ()
+    unread = {row["files"][0]["path"] for row in rows if has_root(disk, dbpath, row)}
     for file in manifests.files_of(manifest):
         if not manifests.is_data_path(file["path"]):
             reason = f"it lists a path outside the data directory: {file['path']}"
             raise StorageDamagedError(f"{dbpath}/{manifests.NAME}", 1, reason)
-        await data_file.verify(disk, f"{dbpath}/{file['path']}", file, data_file.BLOCK_BYTES)
+        path = f"{dbpath}/{file['path']}"
+        if file["path"] not in unread or not data_file.has_length(disk, path, file["bytes"]):
+            await data_file.verify(disk, path, file, data_file.BLOCK_BYTES)
 
 
-async def inspect(disk: Disk, dbpath: str) -> Inventory:
+async def inspect(disk: Disk, dbpath: str, *, for_startup: bool = False) -> Inventory:
     """Like `take_inventory`, but also verify the data files and the `local` database."""
     inventory = await take_inventory(disk, dbpath)
-    await verify_files(disk, dbpath, inventory.manifest)
+    await verify_files(disk, dbpath, inventory.manifest, for_startup=for_startup)
     local = f"{dbpath}/{LOCAL}"
     if disk.list(local) and not has_pending_moves(disk, local):
         recorded = (inventory.member or {}).get(hard_state.LOCAL_LOG_END, 0)
-        check_log_end(f"{local}/{JOURNAL}", (await inspect(disk, local)).journal, recorded)
+        journal = (await inspect(disk, local, for_startup=for_startup)).journal
+        check_log_end(f"{local}/{JOURNAL}", journal, recorded)
     return inventory

@@ -12,12 +12,12 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from heapq import merge
 from itertools import chain, groupby, islice
 from operator import itemgetter
-from typing import Final
+from typing import Final, TypeAlias
 
 from msgspec import msgpack
 
@@ -25,9 +25,16 @@ LEAF_ENTRIES: Final = 32
 """The target size of a leaf. A leaf splits when it reaches twice this size."""
 OPEN_LEAVES: Final = 1024
 RUN_ENTRIES: Final = 16_384
+ENTRY_OVERHEAD_BYTES: Final = 6
+"""The overhead per entry: a length prefix and a share of the leaf."""
 _PACKED_BYTES_MAX: Final = 8192
+_RUNS_BYTES_MAX: Final = 8 * 1024 * 1024
+"""`SortedRuns` spills what it collects beyond this size."""
+_SPILLED_LEAVES: Final = 16
 _encode: Final = msgpack.Encoder().encode
 _decode: Final = msgpack.Decoder(list[bytes]).decode
+_Page: TypeAlias = tuple[list[bytes | list[bytes]], list[bytes], bytearray, int]
+_decode_page: Final = msgpack.Decoder(_Page).decode
 
 
 def _packed(entries: list[bytes]) -> bytes | list[bytes]:
@@ -38,7 +45,7 @@ def _packed(entries: list[bytes]) -> bytes | list[bytes]:
 class BTree:
     """A sorted set of byte strings. The read methods follow `SortedList`."""
 
-    __slots__ = ("_fences", "_leaves", "_opened", "_sizes", "count", "size_bytes")
+    __slots__ = ("_fences", "_leaves", "_open_max", "_opened", "_sizes", "count", "size_bytes")
 
     def __init__(self, ordered: list[bytes]) -> None:
         """Initialize from sorted entries, which may contain duplicates."""
@@ -46,9 +53,53 @@ class BTree:
         self._fences: list[bytes] = []
         self._sizes = bytearray(1)
         self._opened: deque[list[bytes]] = deque()
+        self._open_max = OPEN_LEAVES
         self.count = self.size_bytes = 0
         if ordered:
             self._replace(0, ordered)
+
+    # -- as a page of a `PagedTree` ----------------------------------------------------------------
+
+    @staticmethod
+    def for_page(parts: _Page | None = None) -> BTree:
+        """Return a tree that keeps only one leaf unpacked, from its leaves, fences and sizes."""
+        tree = BTree.__new__(BTree)
+        tree._adopt(parts or ([_packed([])], [], bytearray(1), 0))  # noqa: SLF001
+        return tree
+
+    def _adopt(self, parts: _Page) -> None:
+        self._leaves, self._fences, self._sizes, self.size_bytes = parts
+        self._opened, self._open_max, self.count = deque(), 1, sum(self._sizes)
+
+    @staticmethod
+    def frombytes(data: bytes) -> BTree:
+        return BTree.for_page(_decode_page(data))
+
+    def tobytes(self) -> bytes:
+        return _encode((self._closed_leaves(), self._fences, self._sizes, self.size_bytes))
+
+    def _closed_leaves(self) -> list[bytes | list[bytes]]:
+        return [_packed(leaf[:]) if isinstance(leaf, list) else leaf for leaf in self._leaves]
+
+    def __copy__(self) -> BTree:
+        parts = self._closed_leaves(), self._fences[:], self._sizes[:], self.size_bytes
+        return BTree.for_page(parts)
+
+    @property
+    def leaf_count(self) -> int:
+        return len(self._leaves)
+
+    def split(self, leaves: int) -> tuple[list[bytes], list[BTree]]:
+        """Return the fences and the pages that result from cutting it every so many leaves."""
+        closed, pages = self._closed_leaves(), []
+        starts = range(0, max(1, len(closed) - leaves // 2), leaves)
+        for start, end in zip(starts, [*starts[1:], len(closed)], strict=True):
+            size = sum(map(len, chain.from_iterable(map(self._read, range(start, end)))))
+            fences, sizes = self._fences[start : end - 1], self._sizes[start:end]
+            pages.append(BTree.for_page((closed[start:end], fences, sizes, size)))
+        return [self._fences[start - 1] for start in starts[1:]], pages
+
+    # -- as a set ----------------------------------------------------------------------------------
 
     def _replace(self, number: int, ordered: list[bytes]) -> None:
         """Replace a leaf with new leaves built from a non-empty sorted list."""
@@ -190,7 +241,7 @@ class BTree:
 
     def _open(self, number: int) -> list[bytes]:
         """Unpack a leaf for writing. At the limit, repack the leaf that was unpacked first."""
-        if len(self._opened) >= OPEN_LEAVES and (oldest := self._opened.popleft()):
+        if len(self._opened) >= self._open_max and (oldest := self._opened.popleft()):
             self._leaves[bisect_right(self._fences, oldest[0])] = _packed(oldest)
         leaf = self._leaves[number] = self._read(number)
         self._opened.append(leaf)
@@ -198,11 +249,16 @@ class BTree:
 
 
 class SortedRuns:
-    """An incremental merge sort: collects entries in sorted runs, so that no step takes long."""
+    """An incremental merge sort: collects entries in sorted runs, so that no step takes long.
 
-    def __init__(self) -> None:
-        self._runs: list[deque[bytes]] = []
+    Args:
+        spill: Moves bytes out of memory, and returns a function that reads them back.
+    """
+
+    def __init__(self, spill: Callable[[bytes], Callable[[], bytes]] | None = None) -> None:
+        self._runs: list[Iterator[list[bytes]]] = []
         self._latest: list[bytes] = []
+        self._spill, self._size_bytes = spill, 0
 
     def extend(self, entries: list[bytes]) -> None:
         self._latest += entries
@@ -211,7 +267,13 @@ class SortedRuns:
 
     def _end_run(self) -> None:
         run, self._latest = sorted(self._latest), []
-        self._runs.append(deque(map(_encode, _batches(run, LEAF_ENTRIES))))
+        leaves = list(map(_encode, _batches(run, LEAF_ENTRIES)))
+        self._size_bytes += sum(map(len, leaves))
+        if self._spill is None or self._size_bytes <= _RUNS_BYTES_MAX:
+            self._runs.append(_drained(deque(leaves)))
+        else:
+            readers = [self._spill(_encode(part)) for part in _batches(leaves, _SPILLED_LEAVES)]
+            self._runs.append(_decode(leaf) for read in readers for leaf in _decode(read()))
 
     def drain(self, size: int) -> Iterator[list[bytes]]:
         """Yield sorted batches of at most `size` entries, freeing memory along the way."""
@@ -222,7 +284,7 @@ class SortedRuns:
         self._end_run()
         # Merge whole leaves by their first entry in Python, and leave the ordering of individual
         # entries to `list.sort` in C.
-        leaves = merge(*map(_drained, self._runs))
+        leaves = merge(*self._runs)
         pool: list[bytes] = []
         while batch := list(islice(leaves, len(self._runs) + size // LEAF_ENTRIES)):
             pool += chain.from_iterable(batch)

@@ -8,13 +8,14 @@ recorded during the build and rechecked at the end, because later writes may res
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from itertools import islice
-from typing import Final, TypeAlias
+from typing import Final, TypeAlias, cast
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
+from psdb_base.scheduling.batching import cache_sized
 from psdb_base.scheduling.pausing import (
     LONG_SCAN_BYTES,
     LargeDocuments,
@@ -24,11 +25,12 @@ from psdb_base.scheduling.pausing import (
     pausable,
     yield_point,
 )
-from psdb_store.indexes.btree import BTree, SortedRuns
+from psdb_store.indexes.btree import SortedRuns
 from psdb_store.indexes.index import Index, duplicate_key_error
 from psdb_store.indexes.maintenance import checked_keys
+from psdb_store.pages.tables import PagedIds, PagedRecords, id_entries
 from psdb_store.records.collection import Collection
-from psdb_store.records.record import Record, peek_all, pieces_of
+from psdb_store.records.record import peek_all
 
 _YIELDS_PER_BATCH: Final = 16
 """The number of yields to the event loop per batch.
@@ -38,6 +40,7 @@ costs more than scanning a document.
 """
 _QUIET_BATCHES: Final = 3
 """After this many batches without any write, an ordinary index is built in larger steps."""
+_SCAN_SHARE: Final = 0.7
 Progress: TypeAlias = Callable[[int, int], None] | None
 """Called with (records done, total). An exception that it raises aborts the build."""
 
@@ -65,16 +68,15 @@ async def build(
         index.conflicts, index.skipped, index.removed = {}, {}, set()
         c.building[index.name] = index
     c.index_list_changed()
-    runs, done = [SortedRuns() for _ in indexes], 0
+    runs, done = [_new_runs(c) for _ in indexes], 0
     quiet, last_write = 0, log_end()
     are_ordinary = all(index.is_ordinary for index in indexes)
     step = max(1, slice_documents // _YIELDS_PER_BATCH)
-    for records in c.batches(slice_documents):
+    for rids in c.rid_slices(None, slice_documents):
         quiet, last_write = quiet + 1 if log_end() == last_write else 0, log_end()
-        steps = (records[start : start + step] for start in range(0, len(records), step))
-        for batch in pieces_of(records) if quiet > _QUIET_BATCHES and are_ordinary else steps:
-            await hosted_for_all(_collect(runs, indexes, c, batch))
-            done += len(batch)
+        steps = (rids[start : start + step] for start in range(0, len(rids), step))
+        for batch in _pieces(c, rids) if quiet > _QUIET_BATCHES and are_ordinary else steps:
+            done += await hosted_for_all(_collect(runs, indexes, c, batch))
             await end_step()
     for index, collected in zip(indexes, runs, strict=True):
         await _insert_collected(index, collected, slice_documents, end_step)
@@ -119,25 +121,52 @@ def _aborted(index: Index, reason: str) -> MongoError:
     return MongoError(Code.INDEX_BUILD_ABORTED, f"Index build aborted: '{index.name}': {reason}")
 
 
+def _new_runs(c: Collection) -> SortedRuns:
+    return SortedRuns(None if c.pages is None else c.pages.spill)
+
+
+def _pieces(c: Collection, rids: Sequence[int]) -> Iterator[list[int]]:
+    """Split record ids into pieces that are decoded together, assuming the average size."""
+    return cache_sized(list(rids), len(rids) * c.data_size_bytes // max(c.count, 1))
+
+
+@pausable
+def _documents(
+    c: Collection, rids: Sequence[int], fields: list[str] | None
+) -> Iterator[tuple[list[int], list[Document], bool]]:
+    """Yield the ids and current documents of the records that exist, with at least `fields`.
+
+    The third value is set for a single document that may be long. It must avoid the batch path,
+    which has no pause points.
+    """
+    if type(c.records) is PagedRecords:
+        existing = c.records.existing(rids)
+        if (excerpts := c.records.excerpts(existing, {})) is not None:
+            yield existing, excerpts.documents(fields), False
+            return
+    records = c.get_all(rids)
+    c.warm(records)
+    if LargeDocuments.seen and any(len(record.raw) >= LONG_SCAN_BYTES for record in records):
+        for record in records:
+            yield [record.rid], [record.peek()], True
+    else:
+        yield [record.rid for record in records], peek_all(records, fields), False
+
+
 @pausable
 async def _collect(
-    runs: list[SortedRuns], indexes: list[Index], c: Collection, records: list[Record]
-) -> None:
-    """Add the entries of the current versions of these records to the runs of each index.
+    runs: list[SortedRuns], indexes: list[Index], c: Collection, rids: Sequence[int]
+) -> int:
+    """Add the entries of the current versions of records to the runs of each index; count them.
 
     `index.removed` notes the entries that go stale in a pause.
     """
-    latest = list(filter(None, map(c.records.get, [record.rid for record in records])))
-    targets = list(zip(indexes, runs, strict=True))
-    if _has_long_documents(latest):
-        for record in latest:
-            doc = record.peek()
-            for index, collected in targets:
-                _extend(collected, _entries_of(index, doc, record.rid))
-        return
-    docs, rids = peek_all(latest, _key_fields(indexes)), [record.rid for record in latest]
-    for index, collected in targets:
-        _extend(collected, _entries_of_all(index, docs, rids))
+    count = 0
+    for found, docs, is_long in _documents(c, rids, _key_fields(indexes)):
+        count += len(found)
+        for index, collected in zip(indexes, runs, strict=True):
+            _extend(collected, _entries_of_all(index, docs, found, is_long=is_long))
+    return count
 
 
 @pausable
@@ -154,9 +183,11 @@ def _key_fields(indexes: list[Index]) -> list[str] | None:
 
 
 @pausable
-def _entries_of_all(index: Index, docs: list[Document], rids: list[int]) -> list[bytes]:
+def _entries_of_all(
+    index: Index, docs: list[Document], rids: list[int], *, is_long: bool
+) -> list[bytes]:
     """Compute the entries of some documents, deferring any violation."""
-    batch = index.batch_entries(docs, rids)
+    batch = None if is_long else index.batch_entries(docs, rids)
     if batch is None:
         pairs = zip(docs, rids, strict=True)
         return [entry for doc, rid in pairs for entry in _entries_of(index, doc, rid)]
@@ -165,18 +196,13 @@ def _entries_of_all(index: Index, docs: list[Document], rids: list[int]) -> list
     return batch[0]
 
 
-def _has_long_documents(records: list[Record]) -> bool:
-    """Return whether records must avoid the batch path, which has no pause points."""
-    return LargeDocuments.seen and any(len(record.raw) >= LONG_SCAN_BYTES for record in records)
-
-
 @pausable
 def _entries_of(index: Index, doc: Document, rid: int) -> list[bytes]:
     try:
         keys, paths = checked_keys(index, doc)
     except MongoError:
-        assert index.skipped is not None
-        index.skipped[rid] = None
+        if index.skipped is not None:
+            index.skipped[rid] = None
         return []
     index.note_paths(paths)
     suffix = rid.to_bytes(8, "big")
@@ -218,47 +244,77 @@ def abandon(c: Collection, index: Index) -> None:
     index.finished.open()
 
 
-def index_entries(c: Collection, index: Index) -> list[bytes]:
-    """Compute an index's entries for the whole collection without yielding."""
-    return [
-        entry for records in c.batches(YIELD_DOCUMENTS) for entry in record_entries(index, records)
-    ]
+@pausable
+def _computed(
+    c: Collection, indexes: Sequence[Index | None], rids: Sequence[int]
+) -> list[list[bytes]]:
+    """Return the entries of some records for each index. None stands for the `_id` table.
+
+    This updates the multikey paths. Only an index that is being built skips invalid documents.
+    """
+    fields = _key_fields([index for index in indexes if index is not None])
+    if fields is not None and None in indexes:
+        fields.append("_id")
+    computed: list[list[bytes]] = [[] for _ in indexes]
+    for found, docs, is_long in _documents(c, rids, fields):
+        for index, entries in zip(indexes, computed, strict=True):
+            if index is None:
+                entries += id_entries(dict(zip(map(c.key_of, docs, found), found, strict=True)))
+            elif not index.ready:
+                entries += _entries_of_all(index, docs, found, is_long=is_long)
+            elif is_long:
+                keys, paths = index.keys_and_paths(docs[0])
+                index.note_paths(paths)
+                entries += [key + found[0].to_bytes(8, "big") for key in paced(keys)]
+            else:
+                batch, arrays = index.entries_of(docs, found)
+                entries += batch
+                for paths in arrays:
+                    index.note_paths(paths)
+    return computed
 
 
-async def scanned_tree(c: Collection, index: Index, slice_documents: int) -> BTree:
-    """Compute an index's entries in slices. The collection must not change meanwhile."""
-
-    @pausable
-    async def collect(records: list[Record]) -> None:
-        _extend(runs, record_entries(index, records))
-
-    runs, tree = SortedRuns(), BTree([])
-    for records in c.batches(slice_documents):
-        await hosted_for_all(collect(records))
-        await yield_point()
-    for entries in runs.drain(slice_documents):
-        tree.merge(entries)
-        await yield_point()
-    return tree
+def computed_entries(c: Collection, index: Index | None, rids: Sequence[int]) -> list[bytes]:
+    """Return the entries that records have in an index, or in the `_id` table for None."""
+    return [entry for piece in _pieces(c, rids) for entry in _computed(c, [index], piece)[0]]
 
 
 @pausable
-def record_entries(index: Index, records: list[Record]) -> list[bytes]:
-    """Compute the entries of some records and update the index's multikey paths."""
-    if _has_long_documents(records):
-        found: list[bytes] = []
-        for record in records:
-            keys, paths = index.keys_and_paths(record.peek())
-            index.note_paths(paths)
-            suffix = record.rid.to_bytes(8, "big")
-            found += [key + suffix for key in paced(keys)]
-        return found
-    rids = [record.rid for record in records]
-    docs = peek_all(records, _key_fields([index]))
-    entries, arrays = index.entries_of(docs, rids)
-    for paths in arrays:
-        index.note_paths(paths)
-    return entries
+def refill(
+    c: Collection, indexes: list[Index], slice_documents: int, *, with_ids: bool = False
+) -> Iterator[float]:
+    """Replace the contents of indexes, in slices, between which the collection must not change.
+
+    It yields the part of the work that is done. `with_ids` also fills the empty, paged `_id` table.
+    """
+    targets: list[Index | None] = [*indexes, None] if with_ids else [*indexes]
+    runs, done = [_new_runs(c) for _ in targets], 0
+    for rids in c.rid_slices(None, slice_documents):
+        for piece in _pieces(c, rids):
+            for collected, entries in zip(runs, _computed(c, targets, piece), strict=True):
+                _extend(collected, entries)
+        done += len(rids)
+        yield _SCAN_SHARE * min(1, done / max(c.count, 1))
+    for number, (index, collected) in enumerate(zip(targets, runs, strict=True)):
+        tree = cast(PagedIds, c.ids).tree if index is None else c.new_tree(index)
+        for entries in collected.drain(slice_documents):
+            tree.merge(entries)
+            merged = number + min(1, tree.count / max(c.count, 1))
+            yield _SCAN_SHARE + (1 - _SCAN_SHARE) * merged / len(targets)
+        if index is not None:
+            index.replace(tree)
+
+
+async def refill_in_slices(c: Collection, index: Index, slice_documents: int) -> None:
+    """Run `refill` for one index, yielding to the event loop between its slices."""
+
+    @pausable
+    async def advance() -> bool:
+        return next(slices, None) is not None
+
+    slices = refill(c, [index], slice_documents)
+    while await hosted_for_all(advance()):
+        await yield_point()
 
 
 def check_index(c: Collection, index: Index) -> list[str]:

@@ -8,12 +8,13 @@ prefix that can be used as a scan bound.
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import islice, pairwise
 from operator import itemgetter
 from typing import Any, Final
 
 from bson.datetime_ms import DatetimeMS
+from msgspec import Struct
 
 from psdb_base.documents import order, paths
 from psdb_base.documents.values import MISSING, UNDEFINED, Document
@@ -22,14 +23,13 @@ from psdb_base.scheduling.pausing import in_background, paced, pausable
 from psdb_query.bounds.ranges import is_point
 from psdb_query.describe import text_of
 from psdb_store.indexes.batch_keys import batch_entries
-from psdb_store.indexes.btree import BTree
+from psdb_store.indexes.btree import ENTRY_OVERHEAD_BYTES, BTree
 from psdb_store.indexes.keys import KeyMaker, MultikeyPaths, WildcardPaths, is_descending
 from psdb_store.indexes.merging_tree import MERGE_ENTRIES, MergingTree, Tree
 from psdb_store.latch import Latch
+from psdb_store.pages.tree import PagedTree
 
 _RID_BYTES: Final = 8
-_ENTRY_OVERHEAD_BYTES: Final = 6
-"""The tree's overhead per entry: a length prefix and a share of the leaf."""
 _pack_rid: Final = struct.Struct(">Q").pack
 _rid_bytes: Final = itemgetter(slice(-_RID_BYTES, None))
 _ID_BYTES: Final = 100
@@ -61,6 +61,14 @@ def _key_fields(spec: Document, kind: str, partial: Any) -> tuple[str, ...] | No
     if kind == "wildcard" or "$**" in names or "" in names:
         return None
     return tuple(sorted({name.partition(".")[0] for name in names}))
+
+
+class Multikey(Struct, array_like=True):
+    """The paths at which the documents of an index have had arrays; see `Index.note_paths`."""
+
+    is_multikey: bool
+    masks: list[int]
+    array_paths: list[str]
 
 
 class Index:
@@ -150,9 +158,9 @@ class Index:
 
     @property
     def size_bytes(self) -> int:
-        """Estimated memory use."""
+        """Estimated size of all entries, in memory or on disk."""
         tree = self._tree
-        return 0 if tree is None else tree.size_bytes + tree.count * _ENTRY_OVERHEAD_BYTES
+        return 0 if tree is None else tree.size_bytes + tree.count * ENTRY_OVERHEAD_BYTES
 
     @property
     def multikey_paths(self) -> dict[str, list[str]]:
@@ -167,6 +175,15 @@ class Index:
     def array_state(self) -> tuple[int, ...]:
         """A value that changes whenever a document has an array on a new indexed path."""
         return (*self._masks, len(self.array_paths))
+
+    @property
+    def multikey_state(self) -> Multikey:
+        return Multikey(self.multikey, self._masks[:], sorted(self.array_paths))
+
+    @multikey_state.setter
+    def multikey_state(self, state: Multikey) -> None:
+        self.multikey, self._masks = state.is_multikey, state.masks
+        self.array_paths = set(state.array_paths)
 
     @property
     def key_maker(self) -> KeyMaker:
@@ -343,18 +360,26 @@ class Index:
                 self.array_paths |= paths.arrays
 
     def add(self, keys: Iterable[bytes], rid: int) -> None:
-        """Add a record's entries, ignoring those already present."""
+        """Add a record's distinct entries. Only an index being built may have them already."""
         suffix = rid.to_bytes(_RID_BYTES, "big")
         entries = [key + suffix for key in keys]
         if self.recent is not None:
             self._note_recent(entries)
-        self._ordered().update(entries)
+        tree = self._ordered()
+        if type(tree) is PagedTree and self.ready:
+            tree.add_new(entries)
+        else:
+            tree.update(entries)
 
     def add_all(self, entries: list[bytes]) -> None:
-        """Add encoded entries, given in any order."""
+        """Add encoded entries like `add`, given in any order."""
         if self.recent is not None:
             self._note_recent(entries)
-        self._ordered().merge(sorted(entries))
+        tree = self._ordered()
+        if type(tree) is PagedTree and self.ready:
+            tree.add_new(entries)
+        else:
+            tree.merge(sorted(entries))
 
     def _note_recent(self, entries: list[bytes]) -> None:
         assert self.recent is not None
@@ -372,7 +397,7 @@ class Index:
         if self.removed is not None:
             self.removed.update(removed)
         if not self.is_merging:
-            in_background(self._merge_slice)
+            in_background(self.merge_slice)
         self.recent = None
         self._tree = MergingTree(self._ordered(), removed, added)
 
@@ -381,19 +406,24 @@ class Index:
         """Whether a large change is still being merged."""
         return isinstance(self._tree, MergingTree)
 
-    def _merge_slice(self) -> bool:
+    def merge_slice(self) -> bool:
+        """Merge a part of a large change, and return whether more remains."""
         if isinstance(self._tree, MergingTree):
             self._tree = self._tree.merge_slice()
         return self.is_merging
 
     def discard(self, keys: Iterable[bytes], rid: int) -> None:
-        """Remove a record's entries, ignoring those not present."""
+        """Remove a record's distinct entries. Only an index being built may lack them."""
         suffix = rid.to_bytes(_RID_BYTES, "big")
         self.discard_all([key + suffix for key in keys])
 
     def discard_all(self, entries: list[bytes]) -> None:
-        """Remove encoded entries, ignoring those not present."""
-        self._ordered().difference_update(entries)
+        """Remove encoded entries like `discard`."""
+        tree = self._ordered()
+        if type(tree) is PagedTree and self.ready:
+            tree.remove_present(entries)
+        else:
+            tree.difference_update(entries)
         if self.removed is not None:
             self.removed.update(entries)
 
@@ -402,10 +432,24 @@ class Index:
         entries.sort()
         self.replace(BTree(entries))
 
-    def replace(self, tree: BTree) -> None:
+    def replace(self, tree: BTree | PagedTree) -> None:
         """Replace the contents with those of a tree."""
         self.recent = None
-        self._tree = tree if tree.count else None
+        self._tree = tree if tree.count or type(tree) is PagedTree else None
+
+    def page_out(self, paged: Callable[[Index, BTree], PagedTree]) -> None:
+        """Move the entries into pages, unless they are there already."""
+        while self.merge_slice():
+            pass
+        if type(tree := self._ordered()) is BTree:
+            self._tree = paged(self, tree)
+
+    def paged_tree(self) -> PagedTree:
+        """Return the tree of a paged index, after finishing the merge of a large change."""
+        while self.merge_slice():
+            pass
+        assert type(self._tree) is PagedTree
+        return self._tree
 
     def entries(self) -> Iterator[bytes]:
         """Yield all entries in order, for validation."""
@@ -422,13 +466,16 @@ class Index:
 
 
 class IdIndex(Index):
-    """The `_id_` index. Lookups use the collection's hash table; the tree is built on demand."""
+    """The `_id_` index. Lookups use the collection's `_id` table.
+
+    If that is a hash table, the tree is built on demand. A paged table is itself the tree.
+    """
 
     def __init__(
         self,
         spec: Document,
         make_keys: KeyMaker,
-        ids: dict[bytes, int],
+        ids: Mapping[bytes, int],
         *,
         collation: order.Collation | None = None,
         since_ms: int = 0,
@@ -439,8 +486,15 @@ class IdIndex(Index):
 
     @property
     def is_built(self) -> bool:
-        """Whether the tree has been built and must be maintained."""
         return self._tree is not None
+
+    @property
+    def needs_updates(self) -> bool:
+        """Whether it has a tree beside the `_id` table, which writes must maintain."""
+        return self._tree is not None and type(self._ids) is dict
+
+    def use_pages(self, ids: Mapping[bytes, int], tree: PagedTree) -> None:
+        self._ids, self._tree = ids, tree
 
     @property
     def entry_count(self) -> int:
@@ -448,8 +502,7 @@ class IdIndex(Index):
 
     @property
     def size_bytes(self) -> int:
-        """Estimated memory use, including the hash table."""
-        return len(self._ids) * _ID_BYTES + super().size_bytes
+        return super().size_bytes + (len(self._ids) * _ID_BYTES if type(self._ids) is dict else 0)
 
     def conflict(self, keys: list[bytes], rid: int) -> bytes | None:
         holder = self._ids.get(keys[0])

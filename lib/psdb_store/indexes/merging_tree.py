@@ -16,6 +16,7 @@ from itertools import filterfalse, islice
 from typing import Final, TypeAlias
 
 from psdb_store.indexes.btree import BTree
+from psdb_store.pages.tree import PagedTree
 
 MERGE_ENTRIES: Final = 4096
 """The number of entries that are merged in one iteration of the event loop."""
@@ -92,4 +93,4 @@ class MergingTree:
         return entries
 
 
-Tree: TypeAlias = BTree | MergingTree
+Tree: TypeAlias = BTree | PagedTree | MergingTree

@@ -28,6 +28,7 @@ from bson.timestamp import Timestamp
 from psdb_base.encoding.extjson import from_json
 from psdb_base.errors import MongoError
 from psdb_base.identifiers.session_id import SessionId
+from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.possessive import any_number_of
 from psdb_base.scheduling.pausing import (
     LARGE_BYTES,
@@ -38,7 +39,7 @@ from psdb_base.scheduling.pausing import (
     pausable,
 )
 from psdb_store.errors import unknown_kind
-from psdb_store.indexes.builds import index_entries, scanned_tree
+from psdb_store.indexes.builds import refill, refill_in_slices
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.indexes.kinds import make_index
 from psdb_store.log.entry import parse_in_slices
@@ -176,7 +177,7 @@ class Applier:
             index = make_index(c, from_json(effect["o"])["spec"], body["wall"])
             if isinstance(index, IdIndex):
                 continue
-            index.replace(await scanned_tree(c, index, slice_documents))
+            await refill_in_slices(c, index, slice_documents)
             built[bytes(c.uuid) + index.name.encode()] = index
         self._built = body["index"], built
 
@@ -262,7 +263,7 @@ class Applier:
                 if ready is not None and at == self.applied.index:
                     attach_index(c, ready)
                 elif not isinstance(index, IdIndex):
-                    index.fill(index_entries(c, index))
+                    deque(refill(c, [index], YIELD_DOCUMENTS), maxlen=0)
         self._built = 0, {}
 
 

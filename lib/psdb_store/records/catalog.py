@@ -33,9 +33,9 @@ from psdb_store.files.data_file import DataFile
 from psdb_store.indexes.collations import compile_collation
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.indexes.kinds import make_index
+from psdb_store.pages.tables import PagedIds, PagedRecords
 from psdb_store.records.catalog_history import CatalogHistory
 from psdb_store.records.collection import Collection, split_options
-from psdb_store.records.lazy_record_map import LazyRecordMap
 from psdb_store.records.record import DOCUMENT_CACHE
 from psdb_store.records.sessions import SessionTable
 
@@ -114,7 +114,7 @@ class Catalog:
         self.history.dropped(c)
         if c.search_indexes is not None:
             self.on_search_change(c)
-        DOCUMENT_CACHE.forget(c.records.loaded if type(c.records) is LazyRecordMap else c.records)
+        DOCUMENT_CACHE.forget(c.records.loaded if type(c.records) is PagedRecords else c.records)
         if c.data is not None:
             c.data.cached_file.drop()
             self.discarded.append(c.data)
@@ -181,6 +181,8 @@ def attach_index(c: Collection, index: Index) -> None:
     c.indexes[index.name] = index
     if isinstance(index, IdIndex):
         c.id_index = index
+        if type(c.ids) is PagedIds:
+            index.use_pages(c.ids, c.ids.tree)
     c.index_list_changed()
 
 

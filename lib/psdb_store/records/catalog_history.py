@@ -71,7 +71,7 @@ class CatalogHistory:
         """Keep a dropped collection readable if possible, or else release it."""
         if c not in self._by_collection:
             return
-        is_resident = c.data is None or not c.data.cached_file.evicted_count
+        is_resident = c.data is None or not (c.pages or c.data.cached_file.evicted_count)
         if is_resident and self._kept_bytes + c.data_size_bytes <= self._versions.history_bytes:
             self._kept_bytes += c.data_size_bytes
             return

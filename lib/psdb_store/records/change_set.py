@@ -198,7 +198,7 @@ class CollectionChanges:
         for changes in self._indexes:
             changes.finish()
         index = self.collection.id_index
-        if index is not None and index.is_built:
+        if index is not None and index.needs_updates:
             changes = _IndexChanges(index)
             for step in paced(self._steps):
                 if not isinstance(step, Record):
@@ -259,7 +259,7 @@ class CollectionChanges:
         applied.id_keys += self._step_keys
         applied.entries += [changes.copy() for changes in self._indexes]
         id_index, ids = c.id_index, self._id_changes
-        if ids is not None and ids.index is id_index and id_index.is_built:
+        if ids is not None and ids.index is id_index and id_index.needs_updates:
             c.id_index = None  # so that the collection does not maintain it entry by entry
             ids.publish()
         try:

@@ -1,17 +1,19 @@
-"""An in-memory collection: its records, `_id` table, indexes and dirty set.
+"""A collection: its records, `_id` table, indexes and dirty set.
 
 Natural order is record id order. Ids increase with each insert and are never reused.
 
 The methods that modify records are for write units, undo and recovery. They keep the records, the
 `_id` table, the natural order, the counters and the dirty set consistent. Secondary indexes are
 maintained separately, because recovery fills them at the end.
+
+The two tables are dictionaries until the collection is paged; see `pages.pager`.
 """
 
 from __future__ import annotations
 
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Awaitable, Callable, Iterator, MutableMapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, MutableMapping, Sequence
 from contextlib import contextmanager
 from itertools import repeat
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
@@ -21,10 +23,14 @@ from bson.binary import Binary
 
 from psdb_base.documents import order
 from psdb_base.documents.values import MISSING, Document
+from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_store.files.data_file import DataFile
+from psdb_store.indexes.btree import BTree
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.latch import Latch
-from psdb_store.records.lazy_record_map import LazyRecordMap
+from psdb_store.pages.store import PageStore
+from psdb_store.pages.tables import PagedIds, PagedRecords
+from psdb_store.pages.tree import PagedTree
 from psdb_store.records.record import DOCUMENT_CACHE, Record
 
 if TYPE_CHECKING:
@@ -73,6 +79,7 @@ class Collection:
         data_size_bytes: Total BSON size of the documents.
         records: The latest version of each record, by record id.
         ids: Record ids by `_id` key.
+        pages: The store of its tables and indexes, if it is paged.
         tombstones: The deletion time and last version of deleted records that are still visible.
         dirty: The records changed since the last checkpoint; None marks a deletion.
         saved_rid: The highest record id that a checkpoint may have saved.
@@ -113,14 +120,16 @@ class Collection:
         self.scans = 0
         self.next_rid = 1
         self.records: MutableMapping[int, Record] = {}
-        self.ids: dict[bytes, int] = {}
+        self.ids: MutableMapping[bytes, int] = {}
+        self.pages: PageStore | None = None
+        self._paged_tree: Callable[[Index, BTree], PagedTree] | None = None
         self.tombstones: dict[int, tuple[int, Record]] = {}
         self.dirty: dict[int, Record | bytes | None] = {}
         self.saved_rid = 0
         self.data: DataFile | None = None
         self.secondary: list[Index] = []
         self.id_index: IdIndex | None = None
-        self._order = array("q")
+        self._order = array("q")  # if paged, only the ids that the directory may lack
         self._stale = 0
         self._first_rid = 0
         self.rename(db, name, uuid)
@@ -188,7 +197,7 @@ class Collection:
 
     @property
     def index_size_bytes(self) -> int:
-        """Estimated memory use of the indexes."""
+        """Estimated size of the indexes."""
         return sum(index.size_bytes for index in self.indexes.values())
 
     async def until_free(self) -> None:
@@ -226,15 +235,19 @@ class Collection:
         """Return the latest version of a record, or None if it does not exist."""
         return self.records.get(rid)
 
+    def get_all(self, rids: Sequence[int]) -> list[Record]:
+        """Return the latest versions of those records that exist."""
+        records = self.records
+        if type(records) is PagedRecords:
+            return records.get_all(rids)
+        return list(filter(None, map(records.get, rids)))
+
     def scan(self, after: int | None, limit: int, reverse: bool = False) -> list[Record]:
         """Return up to `limit` records in natural order, resuming after record id `after`.
 
         Only an empty list signals the end. Deleting records between batches does not affect the
         position.
         """
-        records = self.records
-        if type(records) is LazyRecordMap and records.is_complete:
-            records = self.records = records.loaded
         found: list[Record] = []
         from_start = after is None and not reverse
         if from_start:
@@ -242,7 +255,7 @@ class Collection:
             # and queues.
             after = self._first_rid - 1
         for rids in self.rid_slices(after, limit, reverse=reverse):
-            found += filter(None, map(records.get, rids))
+            found += self.get_all(rids)
             if len(found) >= limit:
                 found = found[:limit]
                 break
@@ -284,26 +297,38 @@ class Collection:
             yield records
             after = records[-1].rid
 
-    def rids_between(self, after: int, last: int) -> array[int]:
+    def rids_between(self, after: int, last: int) -> list[int]:
         """Return the record ids after `after` and up to `last`, including those of tombstones."""
-        return self._order[bisect_right(self._order, after) : bisect_right(self._order, last)]
+        found: list[int] = []
+        for rids in self.rid_slices(after, YIELD_DOCUMENTS):
+            found += rids[: bisect_right(rids, last)]
+            if rids[-1] >= last:
+                break
+        return found
 
     def rid_slices(
         self, after: int | None, size: int, *, reverse: bool = False
-    ) -> Iterator[array[int]]:
-        """Yield batches of record ids in natural order, including ids of deleted records."""
+    ) -> Iterator[Sequence[int]]:
+        """Yield batches of record ids in natural order, including ids of deleted records.
+
+        The collection may change between batches.
+        """
+        while rids := self._rids_after(after, size, reverse=reverse):
+            yield rids
+            after = rids[-1]
+
+    def _rids_after(self, after: int | None, size: int, *, reverse: bool) -> Sequence[int]:
         all_rids = self._order
         if reverse:
             end = len(all_rids) if after is None else bisect_left(all_rids, after)
-            while end > 0:
-                start = max(0, end - size)
-                yield all_rids[start:end][::-1]
-                end = start
+            rids = all_rids[max(0, end - size) : end][::-1]
         else:
             start = 0 if after is None else bisect_right(all_rids, after)
-            while start < len(all_rids):
-                yield all_rids[start : start + size]
-                start += size
+            rids = all_rids[start : start + size]
+        if self.pages is None or self.data is None:
+            return rids
+        saved = self.data.cached_file.directory.rids(after, size, reverse=reverse)
+        return sorted({*saved, *rids}, reverse=reverse)[:size] if rids else saved
 
     # -- changing records ------------------------------------------------------------------------
 
@@ -358,7 +383,7 @@ class Collection:
             for record in records:
                 observer(record.rid, record)
         index = self.id_index
-        if index is not None and index.is_built:
+        if index is not None and index.needs_updates:
             index.add_all([id_key + rid.to_bytes(8, "big") for id_key, rid in ids.items()])
         self._first_rid = min(self._first_rid, first)
         self.next_rid = max(self.next_rid, records[-1].rid + 1)
@@ -400,10 +425,12 @@ class Collection:
         if (
             self.observers
             or self.column_cache is not None
-            or (index is not None and index.is_built)
+            or (index is not None and index.needs_updates)
         ):
             for id_key, rid in ids.items():
                 self._unlink(id_key, rid)
+        elif type(self.ids) is PagedIds:
+            self.ids.remove_all(ids)
         else:
             for id_key in ids:
                 del self.ids[id_key]
@@ -418,17 +445,20 @@ class Collection:
         if self.column_cache is not None:
             self.column_cache.changed(rid)
         index = self.id_index
-        if index is not None and index.is_built:
+        if index is not None and index.needs_updates:
             index.add((id_key,), rid)
 
     def _unlink(self, id_key: bytes, rid: int) -> None:
-        del self.ids[id_key]
+        if type(self.ids) is PagedIds:
+            self.ids.remove_all({id_key: rid})
+        else:
+            del self.ids[id_key]
         for observer in self.observers:
             observer(rid, None)
         if self.column_cache is not None:
             self.column_cache.changed(rid)
         index = self.id_index
-        if index is not None and index.is_built:
+        if index is not None and index.needs_updates:
             index.discard((id_key,), rid)
 
     def purge_tombstone(self, rid: int) -> None:
@@ -438,9 +468,10 @@ class Collection:
                 DOCUMENT_CACHE.discard(tombstone[1])
             self._stale += 1
             if self._stale > _ORDER_SLACK and self._stale * 2 > len(self._order):
-                self.compact_order()
+                if self.pages is None:
+                    self._compact_order()
 
-    def compact_order(self) -> None:
+    def _compact_order(self) -> None:
         """Remove the ids of purged records from the natural order, and release their memory."""
         records, tombstones = self.records, self.tombstones
         self._order = array("q", [n for n in self._order if n in records or n in tombstones])
@@ -490,16 +521,44 @@ class Collection:
             return rid.to_bytes(8, "big")
         return order.key(doc.get("_id", MISSING), self.collation)
 
-    def load(
-        self, records: MutableMapping[int, Record], rids: array[int], data_size_bytes: int
+    def load(self, records: dict[int, Record], ids: Iterable[tuple[bytes, int]]) -> None:
+        """Install all records of a data file, and their `_id` keys."""
+        self.records, self._order = records, array("q", sorted(records))
+        self.ids.update(ids)
+        self.count = len(records)
+        self.data_size_bytes = sum([len(record.raw) for record in records.values()])
+
+    # -- paging ----------------------------------------------------------------------------------
+
+    def use_pages(
+        self,
+        store: PageStore,
+        records: PagedRecords,
+        ids: PagedIds,
+        paged_tree: Callable[[Index, BTree], PagedTree],
     ) -> None:
-        """Install the records of a data file and their sorted ids. `ids` is already filled."""
-        self.records, self._order, self.column_cache = records, rids, None
-        self._first_rid = 0
-        self.count = len(rids)
-        self.data_size_bytes = data_size_bytes
-        if rids:
-            self.next_rid = max(self.next_rid, rids[-1] + 1)
+        """Replace the tables with paged ones, and move the indexes into pages."""
+        self.pages, self.records, self.ids, self._paged_tree = store, records, ids, paged_tree
+        self.column_cache = self.statement_cache = None  # they may refer to the old tables
+        records.gone.update([rid for rid, unsaved in self.dirty.items() if unsaved is None])
+        self.reorder(())
+        if self.id_index is not None:
+            self.id_index.use_pages(ids, ids.tree)
+        self._page_indexes()
+
+    def new_tree(self, index: Index) -> BTree | PagedTree:
+        """Return an empty tree that is suitable for one of its indexes."""
+        return BTree([]) if self._paged_tree is None else self._paged_tree(index, BTree([]))
+
+    def _page_indexes(self) -> None:
+        if self._paged_tree is not None:
+            for index in self.secondary:
+                index.page_out(self._paged_tree)
+
+    def reorder(self, saving: Iterable[int]) -> None:
+        """List the ids that the directory may lack while a checkpoint saves these, or afterward."""
+        if self.pages is not None:
+            self._order = array("q", sorted({*saving, *self.dirty, *self.tombstones}))
 
     # -- indexes -------------------------------------------------------------------------------
 
@@ -508,6 +567,7 @@ class Collection:
         ready = [index for name, index in self.indexes.items() if name != "_id_"]
         self.secondary = ready + list(self.building.values())
         self.statement_cache = None
+        self._page_indexes()
 
 
 def join_options(options: Document, search_indexes: Document | None) -> Document:

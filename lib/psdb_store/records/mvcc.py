@@ -232,6 +232,17 @@ class MvccStore:
         oldest = min(self.committed_at, window_start) if self.history_ms else self.committed_at
         return min([oldest, *(view.at for view in self._views.values())])
 
+    def oldest_needed(self) -> int:
+        """Like `oldest_readable`, if the history window shrinks as far as it may."""
+        held = (self.committed_wall - min(self.held_ms, self.history_ms)) // 1000 << 32
+        oldest = min(self.committed_at, held) if self.history_ms else self.committed_at
+        return min([oldest, *(view.at for view in self._views.values())])
+
+    @property
+    def kept_bytes(self) -> int:
+        """The memory of the superseded versions."""
+        return self._kept_bytes
+
     @property
     def pause_seconds(self) -> float:
         """How long to throttle a write because retained history far exceeds `history_bytes`."""

@@ -131,18 +131,11 @@ class EvictedRecord(Record):
         return cached_file.read_back(self)
 
 
-def evicted_records(rids: Iterable[int], at: int, cached_file: CachedFile) -> list[Record]:
-    """Create evicted records for lines that have not been read yet."""
+def evicted_records(rids: list[int], stamps: list[int], cached_file: CachedFile) -> list[Record]:
+    """Create evicted records, with these timestamps, for lines that have not been read."""
+    none = repeat(None)
     records: list[Record] = list(
-        map(
-            EvictedRecord,
-            rids,
-            repeat(b""),
-            repeat(at),
-            repeat(None),
-            repeat(None),
-            repeat(cached_file),
-        )
+        map(EvictedRecord, rids, repeat(b""), stamps, none, none, repeat(cached_file))
     )
     for record in records:
         del record.raw

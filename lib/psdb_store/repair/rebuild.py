@@ -7,7 +7,7 @@ so it cannot spread its losses.
 
 from __future__ import annotations
 
-from itertools import chain
+from collections.abc import Iterator
 from typing import Any, Final
 
 from psdb_base.encoding.bson_codec import decode
@@ -23,6 +23,7 @@ from psdb_store.log.segments import FORMAT, Position, first_segment, header_line
 from psdb_store.records.catalog import collection_fields
 from psdb_store.records.collection import Collection
 from psdb_store.repair.salvage import Salvage
+from psdb_store.repair.scratch import ScratchRecords
 from psdb_world.hybrid_clock import int_to_timestamp
 from psdb_world.ports import Disk, World
 
@@ -61,25 +62,31 @@ def rebuild(world: World, salvage: Salvage) -> str:
 
 
 def _write_collection(
-    disk: Disk, staging: str, number: int, c: Collection, records: dict[int, bytes]
+    disk: Disk, staging: str, number: int, c: Collection, records: ScratchRecords
 ) -> dict[str, Any]:
     """Write a collection's data file, and return its manifest entry."""
-    files = []
+    files, data_size, size, digest = [], 0, 0, data_file.new_digest()
+
+    def blocks() -> Iterator[bytes]:
+        nonlocal data_size, size
+        block = bytearray(data_file.header_line(c.ns, bytes(c.uuid)))
+        for count, (rid, raw) in enumerate(records.items(), 1):
+            data_size += len(raw)
+            block += data_file.record_line(rid, document_line(raw, decode(raw)))
+            if len(block) >= data_file.BLOCK_BYTES or count == len(records):
+                digest.update(block)
+                size += len(block)
+                yield bytes(block)
+                block.clear()
+
     if records:
         path = f"data/{directory_name(c.db)}/{directory_name(c.name)}/{number:08d}.jsonl"
-        lines = (
-            data_file.record_line(rid, document_line(raw, decode(raw)))
-            for rid, raw in sorted(records.items())
-        )
-        content = b"".join(chain([data_file.header_line(c.ns, bytes(c.uuid))], lines))
-        write_file(disk, f"{staging}/{path}", [content])
-        digest = data_file.new_digest()
-        digest.update(content)
-        sizes = {"bytes": len(content), "lines": len(records)}
+        write_file(disk, f"{staging}/{path}", blocks())
+        sizes = {"bytes": size, "lines": len(records)}
         files.append({"path": path, **sizes, "digest": digest.hexdigest()})
     return collection_fields(c, manifests.document_fragment) | {
-        "nextRid": max(c.next_rid, max(records, default=0) + 1),
+        "nextRid": max(c.next_rid, records.last_rid + 1),
         "count": len(records),
-        "dataSize": sum(map(len, records.values())),
+        "dataSize": data_size,
         "files": files,
     }

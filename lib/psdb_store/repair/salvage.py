@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 
 import msgspec
@@ -31,6 +32,7 @@ from psdb_store.options import StoreOptions
 from psdb_store.records.catalog import ID_INDEX_SPEC, attach_index, make_collection
 from psdb_store.records.collection import Collection
 from psdb_store.repair.intact_lines import intact_lines, legible_rows
+from psdb_store.repair.scratch import Scratch, ScratchRecords
 from psdb_store.state_machine import StateMachine
 from psdb_world.hybrid_clock import HybridClock, timestamp_to_int
 from psdb_world.ports import World
@@ -59,7 +61,8 @@ class Salvage:
         self.is_edited = self.has_losses = False
         self._hints: dict[bytes, dict[str, Any]] = {}
         self.findings: list[str] = []
-        self.records: dict[bytes, dict[int, bytes]] = defaultdict(dict)
+        self._scratch = Scratch(world.disk)
+        self.records = defaultdict[bytes, ScratchRecords](partial(ScratchRecords, self._scratch))
         self._highest: dict[bytes, int] = defaultdict(int)  # the last record id in the files
         try:
             manifest = manifests.read_manifest(self._disk, dbpath)
@@ -220,7 +223,7 @@ class Salvage:
                 lost = f"a change of {effect['ns']} in entry {index} cannot be applied"
                 self._lose(f"{self.dbpath}/journal: {lost}")
 
-    def _change_record(self, records: dict[int, bytes], effect: dict[str, Any]) -> None:
+    def _change_record(self, records: ScratchRecords, effect: dict[str, Any]) -> None:
         rid = effect["rid"]
         if effect["op"] == "d":
             records.pop(rid, None)
@@ -239,21 +242,21 @@ class Salvage:
         with suppress(KeyError):  # the collection or index has been lost already
             self.catalog.apply(ns, uuid, change, 0)
         if new != uuid:
-            self.records[new] |= self.records.pop(uuid, {})
+            self.records[new].update(self.records.pop(uuid, {}))
 
     def _remove_conflicts(self, c: Collection) -> None:
         """Remove outdated versions, whose update or deletion was lost, that violate an index."""
         records = self.records[bytes(c.uuid)]
-        seen: set[tuple[str, bytes]] = set()
-        for rid in sorted(records, reverse=True):
+        seen = self._scratch.new_set()
+        for rid in records.rids(reverse=True):
             doc = decode(records[rid])
             with suppress(MongoError):
-                keys = {("_id_", c.key_of(doc, rid))}
-                for index in c.secondary:
+                keys = [bytes(1) + c.key_of(doc, rid)]
+                for number, index in enumerate(c.secondary, 1):
                     own = index.keys_of(doc)
-                    keys |= {(index.name, key) for key in own if index.unique}
-                if seen.isdisjoint(keys):
-                    seen |= keys
+                    keys += [bytes([number]) + key for key in own if index.unique]
+                if not any(key in seen for key in keys):
+                    seen.add_new(keys)
                     continue
             del records[rid]
             self.findings.append(f"{c.ns}: record {rid} violates an index and is left out")
@@ -273,7 +276,7 @@ class Salvage:
             self._add(ns, self._random.uuid(), {}, [dict(ID_INDEX_SPEC), *indexes])
         self.remove(ns, document["_id"])
         records = self._records_of(ns)
-        records[max(records, default=0) + 1] = encode(document)
+        records[records.last_rid + 1] = encode(document)
         self.is_edited = True
 
     def remove(self, ns: str, id_: Any) -> None:
@@ -282,11 +285,12 @@ class Salvage:
     def remove_where(self, ns: str, matches: Callable[[Document], bool]) -> int:
         """Remove the matching documents, and return their number."""
         records = self._records_of(ns)
-        doomed = [rid for rid, raw in records.items() if matches(decode(raw))]
-        for rid in doomed:
-            del records[rid]
-        self.is_edited |= bool(doomed)
-        return len(doomed)
+        before = len(records)
+        for rid, raw in records.items():
+            if matches(decode(raw)):
+                del records[rid]
+        self.is_edited |= len(records) < before
+        return before - len(records)
 
     def add_like(self, model: Collection, ns: str) -> None:
         """Add an empty collection with the UUID, options and indexes of another member's."""
@@ -298,7 +302,7 @@ class Salvage:
         self._change_catalog(c.ns, bytes(c.uuid), {"renameCollection": c.ns, "to": ns})
         self.is_edited = True
 
-    def _records_of(self, ns: str) -> dict[int, bytes]:
+    def _records_of(self, ns: str) -> ScratchRecords:
         db, _, name = ns.partition(".")
         c = self.catalog.by_name.get(db, {}).get(name)
-        return {} if c is None else self.records[bytes(c.uuid)]
+        return ScratchRecords(self._scratch) if c is None else self.records[bytes(c.uuid)]

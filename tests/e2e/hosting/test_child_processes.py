@@ -8,6 +8,7 @@ import socket
 import subprocess
 import sys
 import sysconfig
+import threading
 from contextlib import ExitStack, contextmanager
 from urllib.request import urlopen
 
@@ -15,7 +16,9 @@ import pytest
 from pymongo import MongoClient
 
 from e2e.cluster.up import Cluster, runs
+from psdb_store.files.inventory import LOCK_NAME
 from psdb_world import javascript
+from psdb_world.real import RealDisk
 from support.replication_kit import free_ports
 from support.sources import ROOT
 from support.waiting import wait_until
@@ -107,3 +110,17 @@ def test_the_port_of_a_stopped_member_stays_reserved(tmp_path):
                 other.bind(("127.0.0.1", int(address.rpartition(":")[2])))
         finally:
             os.kill(cluster.process.pid, signal.SIGCONT)
+
+
+@pytest.mark.slow
+def test_a_new_supervisor_waits_for_the_servers_of_a_killed_one(tmp_path):
+    cluster = Cluster(tmp_path / "data", "--replset", "rs0", "--replicas", "1")
+    with cluster:
+        cluster.client().app.c.insert_one({"_id": 1})
+    # The lock stands for a server that has closed its port, and is writing its last checkpoint.
+    release = RealDisk().lock(str(tmp_path / "data/rs0-0" / LOCK_NAME))
+    timer = threading.Timer(1.5, release)
+    timer.start()
+    with cluster:
+        assert not timer.is_alive()
+        assert cluster.client().app.c.find_one() == {"_id": 1}

@@ -152,6 +152,7 @@ def test_a_scan_of_evicted_records_evicts_no_others():
         await put(engine, c, *({"_id": n, "a": n, "pad": "x" * 100} for n in range(400)))
         await engine.checkpoint()
         evicted = c.data.cached_file.evicted_count
+        assert read(c, "_id") == list(range(400))  # the columns share the memory budget
         resident = [record for record in c.records.values() if type(record) is Record]
         assert evicted
         assert read(c, "a") == list(range(400))

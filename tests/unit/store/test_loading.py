@@ -1,4 +1,4 @@
-"""Loading at startup: batched and lazy loads restore all records and index entries."""
+"""Loading at startup: whole and paged collections keep all records and index entries."""
 
 from __future__ import annotations
 

@@ -7,6 +7,7 @@ Running the workload discovers the sync sites: each call of `fdatasync` or `fsyn
 from __future__ import annotations
 
 import os
+import random
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,6 +16,7 @@ import pytest
 
 from support.simdisk import SimDisk
 from support.store_workload import recover, workload
+from support.thresholds import draw_page_thresholds, shrunk
 
 RUNS_MAX = int(os.environ.get("PSDB_FSYNC_RUNS", "3000"))
 POINTS_PER_RUN = 60
@@ -43,6 +45,8 @@ RARE = (
     "recovery.sync fdatasync journal",
     "recovery.sync fsync_dir /1",
 )
+DERIVED = ("roots.write_root fdatasync derived", "roots.write_root fsync_dir derived/3")
+"""These only spare a rebuild, so leaving one out must do no harm."""
 
 
 def site(operation: str, path: str) -> str:
@@ -88,7 +92,17 @@ def failures(left_out: str) -> Iterator[int]:
 
 @pytest.mark.slow
 def test_the_sites_are_the_known_ones() -> None:
-    assert all_sites() == sorted([*OFTEN, *RARE])
+    assert all_sites() == sorted([*OFTEN, *RARE, *DERIVED])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(3))
+def test_derived_files_need_no_sync(seed: int) -> None:
+    disk = SimDisk(seed)
+    disk.lies = lambda _operation, path: "/derived" in path
+    with shrunk(draw_page_thresholds(random.Random(seed))):
+        for number, point in enumerate(workload(seed, disk, POINTS_PER_RUN)[-20:]):
+            recover(point, number)
 
 
 @pytest.mark.parametrize("left_out", OFTEN)

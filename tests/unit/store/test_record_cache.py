@@ -17,13 +17,7 @@ from psdb_base.errors import MongoError
 from psdb_store.engine import Engine
 from psdb_store.errors import StorageDamagedError
 from psdb_store.records.collection import Collection
-from psdb_store.records.record import (
-    CACHE_BYTES,
-    DOCUMENT_CACHE,
-    DocumentCache,
-    EvictedRecord,
-    Record,
-)
+from psdb_store.records.record import CACHE_BYTES, DOCUMENT_CACHE, EvictedRecord
 from psdb_world.ports import World
 from support.simdisk import SimDisk
 from support.slices import sample
@@ -98,16 +92,14 @@ def test_startup_creates_records_lazily():
         await engine.close()
         engine = await open_engine(world, cache_bytes=0, eager_documents=0)
         c = engine.collection("db", "c")
-        assert (len(c.records), len(c.records.loaded)) == (1000, 1001 - 767)  # the exact one's page
+        assert (len(c.records), len(c.records.loaded)) == (1000, 0)
         assert (by_id(c, 300), by_id(c, 301)) == (None, {"_id": 301, "n": -1})
-        with engine.unit() as unit:  # nothing brings a deleted one back, whose page is made late
+        with engine.unit() as unit:  # nothing brings a deleted one back
             unit.remove(c, 0)
             unit.remove(c, 1000)
             assert (c.get(1), c.get(1001), len(c.records)) == (None, None, 998)
         assert state_of(engine) == before
         check_consistent(engine)
-        c.scan(None, 1)
-        assert type(c.records) is dict
 
     run(scenario, SimDisk())
 
@@ -159,19 +151,20 @@ def test_lines_of_all_sizes_are_read_back_whole() -> None:
 
 def test_the_bound_holds_and_small_collections_stay() -> None:
     async def scenario(world: World) -> None:
-        engine = await open_engine(world, cache_bytes=20_000)
+        engine = await open_engine(world, cache_bytes=400_000)
         large = await engine.create_collection("db", "large", {})
         small = await engine.create_collection("db", "small", {})
         await put(engine, small, *({"_id": n, "t": "s" * 50} for n in range(20)))
-        for start in range(0, 1000, 100):
+        for start in range(0, 1500, 100):
             await put(
                 engine, large, *({"_id": n, "t": "x" * 200} for n in range(start, start + 100))
             )
             await engine.checkpoint()
-            assert engine.record_cache.resident_bytes <= 20_000
+            assert engine.record_cache.resident_bytes <= 400_000
         for batch in large.batches(50):
             assert all(len(record.raw) > 200 for record in batch)
-            assert engine.record_cache.resident_bytes <= 20_000
+            assert engine.record_cache.resident_bytes <= 400_000
+        assert large.data.cached_file.evicted_count
         assert not [one for one in small.records.values() if type(one) is EvictedRecord]
         cache = engine.stats()["cache"]
         assert cache["recordBytes"] == engine.record_cache.resident_bytes
@@ -411,92 +404,3 @@ def test_ids_of_all_kinds_are_found_without_reading_documents(ids: list[Any]) ->
         check_consistent(engine)
 
     run(scenario, SimDisk())
-
-
-def test_a_large_collection_is_loaded_in_the_background() -> None:
-    async def scenario(world: World) -> None:
-        import asyncio
-
-        engine, c = await filled(world, 1000)
-        size = c.data_size_bytes
-        await engine.close()
-        engine = await open_engine(world, eager_documents=0, background=True)
-        assert engine.record_cache.records == 1000
-        while engine.record_cache.records:
-            await asyncio.sleep(0.001)
-        assert engine.record_cache.resident_bytes == size
-        await engine.close()
-        engine = await open_engine(world, eager_documents=0, background=True, cache_bytes=size // 2)
-        await asyncio.sleep(1)
-        assert size // 4 < engine.record_cache.resident_bytes <= size // 2
-        await engine.close()
-
-    run(scenario, SimDisk())
-
-
-def test_measurements_may_share_an_id_over_a_lazy_start() -> None:
-    """A time series keys its documents by record: two with one `_id` are two."""
-
-    async def scenario(world: World) -> None:
-        engine = await open_engine(world, cache_bytes=0, eager_documents=0)
-        c = await engine.create_collection("db", "c", {"timeseries": {"timeField": "t"}})
-        await put(engine, c, *({"_id": n % 2, "n": n} for n in range(6)))
-        await engine.close()
-        engine = await open_engine(world, cache_bytes=0, eager_documents=0)
-        found = engine.collection("db", "c")
-        assert found is not None
-        assert (found.count, len(found.ids)) == (6, 6)
-        with engine.unit() as unit:
-            for record in found.scan(None, 10):
-                unit.delete(found, record)
-            await engine.committed(unit.commit())
-        assert not found.count
-        assert not found.ids
-        await engine.close()
-
-    run(scenario, SimDisk())
-
-
-def decoded_record(cache: DocumentCache, rid: int) -> Record:
-    record = Record(rid, encode({"_id": rid}), 0, doc={"_id": rid})
-    cache.add(record)
-    return record
-
-
-def test_a_drop_keeps_the_decoded_documents_of_other_collections() -> None:
-    cache = DocumentCache(2 * len(encode({"_id": 1})))
-    kept, dropped = decoded_record(cache, 1), decoded_record(cache, 1)
-    cache.forget({1: dropped})
-    decoded_record(cache, 2)  # it takes the space that the drop has freed
-    assert (kept.is_decoded, dropped.is_decoded) == (True, False)
-
-
-def test_deletes_keep_the_decoded_documents_of_other_records() -> None:
-    cache = DocumentCache(101 * len(encode({"_id": 1})))
-    kept, *deleted = [decoded_record(cache, rid) for rid in range(101)]
-    for record in deleted:
-        cache.discard(record)
-    for rid in range(100):  # they take the space of the deleted ones
-        decoded_record(cache, rid)
-    assert kept.is_decoded
-    assert not any(record.is_decoded for record in deleted)
-
-
-def test_a_new_version_takes_the_place_of_the_old_one() -> None:
-    cache = DocumentCache(2 * len(encode({"_id": 1})))
-    other, old = decoded_record(cache, 1), decoded_record(cache, 2)
-    new = Record(2, old.raw, 1)
-    cache.supersede(old, new, {"_id": 2})
-    assert [record.doc for record in (other, old, new)] == [{"_id": 1}, None, {"_id": 2}]
-
-
-@pytest.mark.parametrize(("change", "is_cached"), [(2**40, True), ("y" * 2000, False)])
-def test_a_version_with_few_changes_inherits_the_other_values(change, is_cached) -> None:
-    cache, before = DocumentCache(CACHE_BYTES), {"_id": 1, "long": ["x" * 2000]}
-    old, after = Record(1, encode(before), 0, doc=before), before | {"n": change}
-    new = Record(1, encode(after), 1)
-    cache.inherit(old, new, after)
-    assert new.is_decoded == is_cached
-    assert (new.peek()["long"] is before["long"]) == is_cached
-    assert new.peek() == after
-    assert type(new.peek()["n"]) is not int  # an integer of this size is stored as a long

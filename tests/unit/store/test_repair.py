@@ -10,8 +10,15 @@ from psdb_store.repair.rebuild import rebuild
 from psdb_store.repair.salvage import Salvage
 from support.simdisk import SimDisk
 from support.store_kit import DBPATH, check_consistent, open_engine, put, run, state_of
+from support.thresholds import draw_page_thresholds, shrunk
 
 DATA = f"{DBPATH}/data/d/c/00000001.jsonl"
+
+
+@pytest.fixture(autouse=True)
+def _spilling():
+    with shrunk(draw_page_thresholds(random.Random(1))):
+        yield
 
 
 def build(**options):

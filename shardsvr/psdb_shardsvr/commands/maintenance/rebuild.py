@@ -24,7 +24,7 @@ from psdb_shardsvr.member import Member
 from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.documents import Target
 from psdb_shardsvr.writes.writer import Writer
-from psdb_store.indexes.builds import scanned_tree
+from psdb_store.indexes.builds import refill_in_slices
 from psdb_store.maintenance import compact as rewrite
 from psdb_store.records.collection import Collection
 
@@ -70,8 +70,8 @@ async def rebuild_indexes(collection: Collection) -> None:
     with collection.blocking_writes():
         for index in list(collection.secondary):
             if index.ready:
-                index.replace(await scanned_tree(collection, index, YIELD_DOCUMENTS))
-    if collection.id_index is not None:
+                await refill_in_slices(collection, index, YIELD_DOCUMENTS)
+    if collection.id_index is not None and collection.id_index.needs_updates:
         collection.id_index.fill([])  # it is built again on demand
 
 

@@ -22,6 +22,7 @@ from psdb_shardsvr.commands.maintenance.rebuild import rebuild_indexes
 from psdb_shardsvr.commands.targets import existing_collection
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.writes.validation import complies
+from psdb_store.errors import StorageDamagedError
 from psdb_store.maintenance import verify_files
 from psdb_store.records.collection import Collection, Index
 from psdb_store.records.record import Record
@@ -273,8 +274,11 @@ async def validate(request: Request[Member]) -> Reply:
     _check_options(request)
     validation = Validation(request, existing_collection(request))
     if not args.get("metadata"):
-        await validation.run()
-    if args.get("full"):
+        try:
+            await validation.run()
+        except StorageDamagedError as error:
+            validation.damage.append(error.message)
+    if args.get("full") and not validation.damage:
         await validation.check_files()
     if args.get("repair"):
         await validation.repair()

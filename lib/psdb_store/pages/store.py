@@ -1,0 +1,239 @@
+"""Pages, the append-only file that holds them, and the cache of those that are in memory.
+
+A page is never overwritten. A change makes a new, dirty page, which is appended to the file when a
+checkpoint saves it or the cache evicts it. The pages that a root lists (see `roots`) therefore stay
+valid whatever happens later. A page's checksum is kept with the reference to it, so a stale page is
+detected like a damaged one.
+
+Pages are derived data. If the file cannot be written, they stay in memory.
+"""
+
+from __future__ import annotations
+
+import struct
+import weakref
+from collections import OrderedDict
+from collections.abc import Callable
+from copy import copy
+from typing import Any, Final
+
+from msgspec import Struct
+from xxhash import xxh3_64_intdigest
+
+from psdb_base.errors import Code, MongoError
+from psdb_store.files.derived import DerivedFileError
+from psdb_world.ports import DiskFile
+
+LOCATION: Final = struct.Struct("<QIQ")
+"""The offset, size and checksum of a stored page."""
+_GARBAGE_BYTES_MIN: Final = 16 * 1024 * 1024
+
+
+class PageFile:
+    """An open file of pages. It stays readable after its removal, while a page refers to it."""
+
+    def __init__(self, handle: DiskFile, path: str) -> None:
+        self.handle, self.path = handle, path
+        self.size = handle.size()
+        self.close = weakref.finalize(self, handle.close)
+
+    def append(self, data: bytes) -> bytes:
+        """Return the location at which `data` was written. Raises OSError."""
+        location = LOCATION.pack(self.size, len(data), xxh3_64_intdigest(data))
+        self.handle.write(data)
+        self.size += len(data)
+        return location
+
+
+class Page(Struct, eq=False, gc=False):
+    """A unit of caching. Its content has a `tobytes` method, and can be copied.
+
+    Attributes:
+        file: The file that has the page; None while it is dirty.
+        content: The unpacked page, or None if it is only on disk.
+        charge: The memory of `content`.
+        epoch: For a dirty page, the store's epoch when it was created.
+        applied: How much of its tree's pending changes `content` includes; see `PagedTree`.
+    """
+
+    file: PageFile | None = None
+    location: bytes = b""
+    content: Any = None
+    charge: int = 0
+    epoch: int = 0
+    applied: int = 0
+
+    @property
+    def size(self) -> int:
+        """The bytes on disk, or an estimate for a dirty page."""
+        return LOCATION.unpack(self.location)[1] if self.location else self.charge
+
+    def read(self) -> bytes:
+        """Return the stored bytes. Raises DerivedFileError."""
+        assert self.file is not None
+        offset, size, checksum = LOCATION.unpack(self.location)
+        try:
+            data = self.file.handle.read_at(offset, size)
+        except OSError as error:
+            raise DerivedFileError(self.file.path, str(error)) from error
+        if xxh3_64_intdigest(data) != checksum:
+            raise DerivedFileError(self.file.path, f"the page at byte {offset} is damaged")
+        return data
+
+    @property
+    def is_damaged(self) -> bool:
+        if self.file is not None:
+            try:
+                self.read()
+            except DerivedFileError:
+                return True
+        return False
+
+
+class PageCache:
+    """The pages of an engine that are in memory, least recently used first.
+
+    Args:
+        on_growth: Called when the pages take more memory, so that others can give some up.
+    """
+
+    def __init__(self, bytes_max: int, on_growth: Callable[[], None] = lambda: None) -> None:
+        self.bytes_max = bytes_max
+        self.size_bytes = self.reads = 0
+        self.resident: OrderedDict[Page, PageStore] = OrderedDict()
+        self._on_growth = on_growth
+
+    def admit(self, page: Page, store: PageStore) -> None:
+        """Account for a page whose content was just set. Other pages may be evicted."""
+        self.size_bytes += page.charge
+        resident = self.resident
+        while resident and self.size_bytes > self.bytes_max:
+            oldest, owner = resident.popitem(last=False)
+            if oldest.file is None and not owner.write(oldest):
+                resident[oldest] = owner
+                break
+            self.size_bytes -= oldest.charge
+            oldest.content, oldest.charge = None, 0
+        resident[page] = store
+        self._on_growth()
+
+    def release(self, page: Page) -> None:
+        """Stop accounting for a page. Its content is dropped if the file has it."""
+        if self.resident.pop(page, None) is not None:
+            self.size_bytes -= page.charge
+        if page.file is not None:
+            page.content = None
+
+
+class PageStore:
+    """The pages of one collection.
+
+    Args:
+        new_file: Creates a file for them. Raises OSError.
+
+    Attributes:
+        file: The file that pages are appended to; None until one is needed, and after a failure.
+        epoch: Increases with each snapshot. A dirty page of an earlier epoch is copied on write.
+    """
+
+    def __init__(
+        self, cache: PageCache, new_file: Callable[[], PageFile], file: PageFile | None = None
+    ) -> None:
+        self._cache = cache
+        self._touch = cache.resident.move_to_end
+        self._new_file = new_file
+        self.file = file
+        self.epoch = 0
+        self._has_failed = self.is_closed = False
+
+    def new_page(self, content: Any, charge: int) -> Page:
+        self._check_open()
+        page = Page(content=content, charge=charge, epoch=self.epoch)
+        self._cache.admit(page, self)
+        return page
+
+    def content(self, page: Page, unpack: Callable[[bytes], tuple[Any, int]]) -> Any:
+        """Return a page's content for reading. Raises DerivedFileError.
+
+        `unpack` returns the content and its charge.
+        """
+        content = page.content
+        if content is not None and not self.is_closed:
+            self._touch(page)
+            return content
+        self._check_open()
+        try:
+            content, page.charge = unpack(page.read())
+        except DerivedFileError:
+            if page.file is self.file:
+                self.file = None  # it may have been truncated, so that offsets would be wrong
+            raise
+        page.content, page.applied = content, 0
+        self._cache.reads += 1
+        self._cache.admit(page, self)
+        return content
+
+    def _check_open(self) -> None:
+        if self.is_closed:
+            raise MongoError(Code.QUERY_PLAN_KILLED, "collection dropped while it was read")
+
+    def writable(self, page: Page) -> Page:
+        """Return the page to change in place of one whose content is in memory."""
+        content = page.content
+        if page.file is not None:
+            self._cache.release(page)
+        elif page.epoch == self.epoch:
+            return page
+        else:  # a snapshot has yet to save it
+            content = copy(content)
+        return self.new_page(content, page.charge)
+
+    def recharge(self, page: Page, charge: int) -> None:
+        """Account for a change of a page's content."""
+        self._cache.size_bytes += charge - page.charge
+        page.charge = charge
+
+    def discard(self, page: Page) -> None:
+        """Release the memory of a page that is no longer used."""
+        self._cache.release(page)
+
+    def spill(self, data: bytes) -> Callable[[], bytes]:
+        """Move bytes to the file if it has room, and return a function that reads them."""
+        page = Page()
+        return page.read if self._append(page, data) else lambda: data
+
+    def write(self, page: Page) -> bool:
+        """Make sure that the current file has a page, if possible. Raises DerivedFileError."""
+        if page.file is not None and page.file is self.file:
+            return True
+        if self._has_failed or self.is_closed:
+            return False
+        return self._append(page, page.content.tobytes() if page.file is None else page.read())
+
+    def _append(self, page: Page, data: bytes) -> bool:
+        if self._has_failed or self.is_closed:
+            return False
+        try:
+            file = self.file = self.file or self._new_file()
+            page.location = file.append(data)
+        except OSError:
+            self.file, self._has_failed = None, True  # until the next snapshot
+            return False
+        page.file = file
+        return True
+
+    def begin_snapshot(self, live_bytes: int) -> None:
+        """Keep the current pages as they are. Start a new file if this one is mostly garbage."""
+        self.epoch += 1
+        self._has_failed = False
+        if self.file is not None and self.file.size > max(2 * live_bytes, _GARBAGE_BYTES_MIN):
+            self.file = None
+
+    def close(self) -> None:
+        """Release the memory and the file. Further reads raise QueryPlanKilled (175)."""
+        self.is_closed = True
+        for page in [page for page, owner in self._cache.resident.items() if owner is self]:
+            self._cache.release(page)
+            page.content = None
+        if self.file is not None:
+            self.file.close()

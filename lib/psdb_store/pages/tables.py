@@ -1,0 +1,259 @@
+"""The record table and the `_id` table of a paged collection, which replace two dictionaries.
+
+A `Record` exists only while it is unsaved, cached, or in use. Code recognizes a version by the
+identity of its `Record`, so an evicted one is forgotten only once nothing else refers to it.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable, Iterator, Mapping, MutableMapping, Sequence
+from sys import getrefcount
+from typing import Any, Final
+from weakref import WeakSet
+
+from psdb_base.scheduling.pausing import LONG_SCAN_BYTES
+from psdb_store.files.line_reader import IS_EXACT
+from psdb_store.pages.excerpts import Excerpts
+from psdb_store.pages.timestamps import Timestamps
+from psdb_store.pages.tree import PagedTree
+from psdb_store.records.record import NOT_PLAIN, EvictedRecord, Record, evicted_records
+from psdb_store.records.record_cache import CachedFile
+
+SWEEP_RECORDS: Final = 4096
+"""After this many new evicted records, twice as many of the oldest are forgotten if possible."""
+_RID_BYTES: Final = 8
+
+
+def _reference_counts(objects: list[Any]) -> Iterator[int]:
+    # Weak references would do, but records would have to be tracked by the garbage collector.
+    return map(getrefcount, objects)
+
+
+_UNREFERENCED: Final = next(_reference_counts([object()]))
+
+
+class PagedRecords(MutableMapping[int, Record]):
+    """Maps record ids to the latest versions: those in memory, and those in the directory.
+
+    Attributes:
+        loaded: The records that exist as objects.
+        gone: The deleted records that may still have an entry in the directory.
+    """
+
+    def __init__(self, loaded: dict[int, Record], cached_file: CachedFile, at: int) -> None:
+        """`at` is a time at which every snapshot sees the records that are not in `loaded`."""
+        self.loaded = loaded
+        self.gone: set[int] = set()
+        self.timestamps = Timestamps(at)
+        self._cached_file = cached_file
+        self._evicted = deque([rid for rid, one in loaded.items() if type(one) is EvictedRecord])
+        self._unswept = 0
+        self._pins: WeakSet[PinnedRecords] | None = None
+        cached_file.on_evicted = self._note_evicted
+
+    def get(self, rid: int, default: Any = None) -> Any:
+        record = self.loaded.get(rid)
+        if record is not None:
+            return record
+        if rid in self.gone or not (entry := self._cached_file.directory.get(rid)):
+            return default
+        return self._create({rid: entry})[0]
+
+    def get_all(self, rids: Sequence[int]) -> list[Record]:
+        """Return those of the records that exist."""
+        loaded = self.loaded
+        found: list[Any] = list(map(loaded.get, rids))
+        if all(found):
+            return found
+        absent = [rid for rid in rids if rid not in loaded and rid not in self.gone]
+        pairs = zip(absent, self._cached_file.directory.get_all(absent), strict=True)
+        # The list keeps its records from being forgotten meanwhile.
+        found += self._create({rid: entry for rid, entry in pairs if entry})
+        return list(filter(None, map(loaded.get, rids)))
+
+    def existing(self, rids: Sequence[int]) -> list[int]:
+        """Return the ids of those records that exist, without creating any."""
+        loaded, gone = self.loaded, self.gone
+        pairs = zip(rids, self._cached_file.directory.get_all(rids), strict=True)
+        return [rid for rid, entry in pairs if (entry and rid not in gone) or rid in loaded]
+
+    def excerpts(self, rids: list[int], held: Mapping[int, Record]) -> Excerpts | None:
+        """Return the documents of existing records, as far as possible from their lines.
+
+        Return None if most are in memory, or if one is so long that it needs pause points.
+
+        Args:
+            held: The versions to use instead of the latest ones.
+        """
+        known = list(filter(None, map(self.loaded.get, rids)))
+        if 2 * list(map(type, known)).count(Record) > len(rids):
+            return None
+        others = {record.rid: record for record in known if record.cached_file is None}
+        others.update(held)
+        entries = self._cached_file.directory.get_all(rids)
+        if exact := [rid for rid, entry in zip(rids, entries, strict=True) if entry & IS_EXACT]:
+            others = {record.rid: record for record in self.get_all(exact)} | others
+        records = (
+            {at: others[rid] for at, rid in enumerate(rids) if rid in others} if others else {}
+        )
+        if records:
+            entries = [entry for at, entry in enumerate(entries) if at not in records]
+        lines = self._cached_file.lines(entries, LONG_SCAN_BYTES)
+        if lines is None or any(len(one.raw) >= LONG_SCAN_BYTES for one in records.values()):
+            return None
+        return Excerpts(b"\n".join(lines), records)
+
+    def _create(self, entries: dict[int, int]) -> list[Record]:
+        rids = list(entries)
+        records = evicted_records(rids, self.timestamps.of(rids), self._cached_file)
+        for record, entry in zip(records, entries.values(), strict=True):
+            if entry & IS_EXACT:
+                record.doc = NOT_PLAIN
+        self.loaded.update(zip(rids, records, strict=True))
+        self._note_evicted(rids)
+        return records
+
+    def _note_evicted(self, rids: list[int]) -> None:
+        self._evicted += rids
+        self._unswept += len(rids)
+        if self._unswept >= SWEEP_RECORDS:
+            count, self._unswept = min(2 * self._unswept, len(self._evicted)), 0
+            self._forget({self._evicted.popleft(): None for _ in range(count)})
+
+    def _forget(self, rids: Iterable[int]) -> None:
+        """Drop those of the records that are evicted and unused."""
+        loaded = self.loaded
+        records = [loaded.pop(rid) for rid in rids if type(loaded.get(rid)) is EvictedRecord]
+        counts = list(_reference_counts(records))
+        self.timestamps.remember(records)
+        for record, count in zip(records, counts, strict=True):
+            if count > _UNREFERENCED:
+                loaded[record.rid] = record
+                self._evicted.append(record.rid)
+
+    def pin(self, first: int, last: int) -> PinnedRecords:
+        """Keep the current versions of a range of records readable, without loading them."""
+        pinned = PinnedRecords(self, range(first, last + 1))
+        self._pins = self._pins or WeakSet()
+        self._pins.add(pinned)
+        return pinned
+
+    def _superseding(self, rid: int, pins: WeakSet[PinnedRecords]) -> None:
+        if not pins:
+            self._pins = None
+        elif (old := self.loaded.get(rid)) is not None:  # a writer holds the version it changes
+            for pinned in pins:
+                if rid in pinned.rids:
+                    pinned.superseded.setdefault(rid, old)
+
+    def __getitem__(self, rid: int) -> Record:
+        record: Record | None = self.get(rid)
+        if record is None:
+            raise KeyError(rid)
+        return record
+
+    def __setitem__(self, rid: int, record: Record) -> None:
+        if self._pins is not None:
+            self._superseding(rid, self._pins)
+        self.loaded[rid] = record
+        self.gone.discard(rid)
+
+    def update(self, pairs: Any = (), /, **_: Any) -> None:
+        """Add records that are not in the table."""
+        added = dict(pairs)
+        self.loaded.update(added)
+        if self.gone:
+            self.gone.difference_update(added)
+
+    def __delitem__(self, rid: int) -> None:
+        if self._pins is not None:
+            self._superseding(rid, self._pins)
+        self.loaded.pop(rid, None)
+        self.gone.add(rid)
+
+    def __iter__(self) -> Iterator[int]:
+        stored = self._cached_file.directory.rids(None, 1 << 62)
+        return iter(sorted({*stored, *self.loaded} - self.gone))
+
+    def __len__(self) -> int:
+        return sum(1 for _ in self)
+
+
+class PinnedRecords:
+    """A range of records as they were at one moment; see `PagedRecords.pin`.
+
+    Attributes:
+        superseded: The versions of that moment that have been changed or deleted since.
+    """
+
+    def __init__(self, records: PagedRecords, rids: range) -> None:
+        self._records = records
+        self.rids = rids
+        self.superseded: dict[int, Record] = {}
+
+    def get_all(self, rids: list[int]) -> list[Record]:
+        """Return records that existed at that moment."""
+        if not self.superseded:
+            return self._records.get_all(rids)
+        return [self.superseded.get(rid) or self._records[rid] for rid in rids]
+
+    def excerpts(self, rids: list[int]) -> Excerpts | None:
+        return self._records.excerpts(rids, self.superseded)
+
+
+class PagedIds(MutableMapping[bytes, int]):
+    """Maps `_id` keys to record ids, in a tree that also serves as the `_id_` index."""
+
+    def __init__(self, tree: PagedTree) -> None:
+        self.tree = tree
+        self._bound: bytes | None = None
+
+    def _upper_bound(self) -> bytes:
+        """Return a string above all keys. Most new keys ascend, so it saves their lookups."""
+        if self._bound is None:
+            self._bound = next(self.tree.irange(b"", None, reverse=True), b"")
+        return self._bound
+
+    def get(self, key: bytes, default: Any = None) -> Any:
+        if key < (self._bound or self._upper_bound()):
+            for entry in self.tree.irange(key, key + b"\xff"):
+                return int.from_bytes(entry[-_RID_BYTES:])
+        return default
+
+    def __getitem__(self, key: bytes) -> int:
+        rid: int | None = self.get(key)
+        if rid is None:
+            raise KeyError(key)
+        return rid
+
+    def __contains__(self, key: Any) -> bool:
+        return self.get(key) is not None
+
+    def __setitem__(self, key: bytes, rid: int) -> None:
+        self.update({key: rid})
+
+    def update(self, ids: Any = (), /, **_: Any) -> None:
+        """Add keys that are not in the table."""
+        if entries := id_entries(ids):
+            if self._bound is not None:
+                self._bound = max(self._bound, *entries)
+            self.tree.add_new(entries)
+
+    def __delitem__(self, key: bytes) -> None:
+        self.remove_all({key: self[key]})
+
+    def remove_all(self, ids: Mapping[bytes, int]) -> None:
+        """Remove keys that are in the table, given with their record ids."""
+        self.tree.remove_present(id_entries(ids))
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter([entry[:-_RID_BYTES] for entry in self.tree])
+
+    def __len__(self) -> int:
+        return self.tree.count
+
+
+def id_entries(ids: Mapping[bytes, int]) -> list[bytes]:
+    """Return the index entries of `_id` keys and their record ids."""
+    return [key + rid.to_bytes(_RID_BYTES) for key, rid in ids.items()]

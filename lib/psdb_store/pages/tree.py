@@ -1,0 +1,267 @@
+"""A sorted set whose entries are on disk: a list of pages, each of which is a small `BTree`.
+
+The list, with a fence key and a count for each page, is always in memory. It takes about 250 bytes
+for each thousand entries, and makes range counts exact without a scan.
+
+Reading and rewriting a page for each random key would make writes slow. As in a buffered tree, a
+few changes to a stored page are therefore only appended to its list of *pending changes*. A read
+applies them to the cached copy, and the page is rewritten once the list is long.
+
+Invariants: `fences[n]` is greater than every entry of page n, and no entry of page n + 1 is less
+than it. A dirty page has no pending changes.
+"""
+
+from __future__ import annotations
+
+import struct
+from array import array
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Iterable, Iterator
+from itertools import chain
+from typing import Final, TypeAlias
+
+from msgspec import Struct
+
+from psdb_base.errors import MongoError
+from psdb_store.files.derived import DerivedFileError
+from psdb_store.indexes.btree import ENTRY_OVERHEAD_BYTES, BTree
+from psdb_store.pages.store import Page, PageStore
+
+PAGE_LEAVES: Final = 16
+"""The target size of a page. A page splits when it has twice as many leaves."""
+_PAGE_BYTES_MAX: Final = 128 * 1024
+_PENDING_BYTES_MAX: Final = 2048
+_PAGE_OVERHEAD_BYTES: Final = 6 * 1024
+_OUTLINE_BYTES_PER_PAGE: Final = 250
+_LENGTH: Final = struct.Struct("<h")
+"""Precedes the entry of a pending change. It is negative for a removal."""
+
+Source: TypeAlias = Callable[[DerivedFileError], Iterable[list[bytes]]]
+"""Computes a tree's entries from the documents, in batches, after the given error."""
+
+
+class Outline(Struct):
+    """The part of a tree that is always in memory. Counts and size include the pending changes."""
+
+    fences: list[bytes]
+    counts: array[int]
+    size_bytes: int
+    pending: list[bytes]
+    pages: list[Page]
+
+
+def _charge(block: BTree) -> int:
+    return block.size_bytes + block.count * ENTRY_OVERHEAD_BYTES + _PAGE_OVERHEAD_BYTES
+
+
+def _unpack(data: bytes) -> tuple[BTree, int]:
+    block = BTree.frombytes(data)
+    return block, _charge(block)
+
+
+def _apply_pending(block: BTree, pending: bytes, at: int) -> None:
+    is_present: dict[bytes, bool] = {}
+    while at < len(pending):
+        (length,) = _LENGTH.unpack_from(pending, at)
+        start = at + _LENGTH.size
+        at = start + abs(length)
+        is_present[pending[start:at]] = length > 0
+    entries = sorted(is_present)
+    block.update([entry for entry in entries if is_present[entry]])
+    block.difference_update([entry for entry in entries if not is_present[entry]])
+
+
+class PagedTree:
+    """A sorted set of byte strings, with the interface of `BTree`."""
+
+    def __init__(self, store: PageStore, source: Source, content: Outline | BTree) -> None:
+        """Initialize from stored pages, or take over the leaves of a tree in memory."""
+        self._store, self._source = store, source
+        if isinstance(content, BTree):
+            fences, blocks = content.split(PAGE_LEAVES)
+            counts = array("I", [block.count for block in blocks])
+            pages = [store.new_page(block, _charge(block)) for block in blocks]
+            content = Outline(fences, counts, content.size_bytes, [b""] * len(pages), pages)
+        self._fences, self._counts = content.fences, content.counts
+        self._pending, self._pages = content.pending, content.pages
+        self.count, self.size_bytes = sum(content.counts), content.size_bytes
+        self._rebuilt_in = -1  # the epoch of the last rebuild
+        self._lost: set[bytes] = set()  # an entry of each page that has missed a change
+
+    def outline(self) -> Outline:
+        """Return the current state. `PageStore.begin_snapshot` keeps its pages from changing."""
+        self._recover()
+        fences, counts, pending = self._fences[:], self._counts[:], self._pending[:]
+        return Outline(fences, counts, self.size_bytes, pending, self._pages[:])
+
+    @property
+    def pending_bytes(self) -> int:
+        return sum(map(len, self._pending))
+
+    @property
+    def outline_bytes(self) -> int:
+        """The memory that cannot be evicted."""
+        return len(self._pages) * _OUTLINE_BYTES_PER_PAGE + self.pending_bytes
+
+    # -- reading ---------------------------------------------------------------------------------
+
+    def _block(self, number: int) -> BTree:
+        page = self._pages[number]
+        try:
+            block: BTree = self._store.content(page, _unpack)
+        except DerivedFileError as error:
+            return self._rebuild(error, number)
+        if len(pending := self._pending[number]) > page.applied:
+            _apply_pending(block, pending, page.applied)
+            page.applied = len(pending)
+            self._store.recharge(page, _charge(block))
+        return block
+
+    def _rebuild(self, error: DerivedFileError, needed: int) -> BTree:
+        """Recompute all damaged pages in one scan, and return the content of page `needed`.
+
+        A write may be in progress. Whether or not it has changed its record yet, its remaining
+        changes of entries lead to the right result, because `_change` ignores those already made.
+        """
+        numbers = [n for n, page in enumerate(self._pages) if n != needed and page.is_damaged]
+        blocks = {number: BTree.for_page() for number in (*numbers, needed)}
+        for entries in self._source(error):
+            for entry in entries:
+                if (block := blocks.get(bisect_right(self._fences, entry))) is not None:
+                    block.update((entry,))
+        self._rebuilt_in = self._store.epoch
+        for number, block in blocks.items():
+            self._store.discard(self._pages[number])
+            self._pages[number] = self._store.new_page(block, _charge(block))
+            self._pending[number] = b""
+            self._counts[number] = block.count
+        self.count = sum(self._counts)
+        return blocks[needed]
+
+    def repair(self) -> None:
+        """Rebuild the damaged pages, if there are any. This reads all pages."""
+        for number, page in enumerate(self._pages):
+            if page.is_damaged:
+                self._store.discard(page)
+                self._block(number)
+
+    def _recover(self) -> None:
+        """Rebuild the pages that have missed a change, whose counts are wrong until then."""
+        for entry in sorted(self._lost):
+            self._block(bisect_right(self._fences, entry))
+        self._lost.clear()
+
+    def __iter__(self) -> Iterator[bytes]:
+        return self.irange(b"", None)
+
+    def __contains__(self, entry: bytes) -> bool:
+        return entry in self._block(bisect_right(self._fences, entry))
+
+    def between(self, low: bytes, high: bytes) -> int:
+        if high <= low:
+            return 0
+        if self._lost:
+            self._recover()
+        first, last = bisect_right(self._fences, low), bisect_right(self._fences, high)
+        count = self._block(first).between(low, high)
+        if last > first:
+            count += self._block(last).between(low, high) + sum(self._counts[first + 1 : last])
+        return count
+
+    def irange(
+        self,
+        low: bytes,
+        high: bytes | None,
+        inclusive: tuple[bool, bool] = (True, True),
+        reverse: bool = False,
+    ) -> Iterator[bytes]:
+        first = bisect_right(self._fences, low)
+        last = len(self._fences) if high is None else bisect_right(self._fences, high)
+        if first >= last:
+            return self._block(first).irange(low, high, inclusive, reverse)
+        numbers = range(last, first - 1, -1) if reverse else range(first, last + 1)
+        return chain.from_iterable(
+            self._block(number).irange(low, high, inclusive, reverse) for number in numbers
+        )
+
+    # -- writing ---------------------------------------------------------------------------------
+
+    def update(self, entries: Iterable[bytes]) -> None:
+        self.merge(sorted(entries))
+
+    def merge(self, ordered: list[bytes]) -> None:
+        self._change(ordered, 1, is_certain=False)
+
+    def difference_update(self, entries: Iterable[bytes]) -> None:
+        self._change(sorted(entries), -1, is_certain=False)
+
+    def add_new(self, entries: Iterable[bytes]) -> None:
+        """Add distinct entries that are known to be absent. This may not need their pages."""
+        self._change(sorted(entries), 1, is_certain=self._rebuilt_in != self._store.epoch)
+
+    def remove_present(self, entries: Iterable[bytes]) -> None:
+        """Remove distinct entries that are known to be present. This may not need their pages."""
+        self._change(sorted(entries), -1, is_certain=self._rebuilt_in != self._store.epoch)
+
+    def _change(self, ordered: list[bytes], sign: int, *, is_certain: bool) -> None:
+        fences, pending, at = self._fences, self._pending, 0
+        while at < len(ordered):
+            number = bisect_right(fences, ordered[at])
+            end = bisect_left(ordered, fences[number], at) if number < len(fences) else len(ordered)
+            part, at = ordered[at:end], end
+            size = sum(map(len, part))
+            if (
+                is_certain
+                and len(pending[number]) + size <= _PENDING_BYTES_MAX
+                and self._pages[number].file is not None
+            ):
+                pending[number] += b"".join([_LENGTH.pack(sign * len(e)) + e for e in part])
+                self._counts[number] += sign * len(part)
+                self.count += sign * len(part)
+                self.size_bytes += sign * size
+            else:
+                self._rewrite(number, part, sign)
+
+    def _rewrite(self, number: int, ordered: list[bytes], sign: int) -> None:
+        """Make a page dirty, and add or remove entries. This cannot fail: an undo depends on it."""
+        try:
+            self._block(number)
+        except MongoError:  # the data file is damaged as well; reads of this page will report that
+            self._lost.update(ordered[:1])
+            return
+        page = self._pages[number] = self._store.writable(self._pages[number])
+        block: BTree = page.content
+        size_bytes = block.size_bytes
+        if sign > 0:
+            block.merge(ordered)
+        else:
+            block.difference_update(ordered)
+        self.count += block.count - self._counts[number]
+        self.size_bytes += block.size_bytes - size_bytes
+        self._counts[number], self._pending[number] = block.count, b""
+        self._store.recharge(page, _charge(block))
+        if not block.count and self._fences and not self._lost:
+            self._store.discard(page)
+            del self._pages[number], self._counts[number], self._pending[number]
+            del self._fences[max(0, number - 1)]
+        elif block.leaf_count >= 2 * PAGE_LEAVES or block.size_bytes > _PAGE_BYTES_MAX:
+            self._split(number, block)
+
+    def _split(self, number: int, block: BTree) -> None:
+        if block.leaf_count > 1:
+            fences, blocks = block.split(min(PAGE_LEAVES, block.leaf_count // 2))
+            self._store.discard(self._pages[number])
+            place = slice(number, number + 1)
+            self._pages[place] = [self._store.new_page(part, _charge(part)) for part in blocks]
+            self._counts[place] = array("I", [part.count for part in blocks])
+            self._pending[place] = [b""] * len(blocks)
+            self._fences[number:number] = fences
+
+    def absorb(self, bytes_min: int) -> Iterator[None]:
+        """Rewrite the pages with at least this much pending. The tree may change at each yield."""
+        number = 0
+        while number < len(self._pages):
+            if len(self._pending[number]) >= bytes_min:
+                self._rewrite(number, [], 1)
+                yield
+            number += 1
