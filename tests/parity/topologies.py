@@ -22,7 +22,7 @@ from parity.generators.areas import generate
 from parity.seeds import run_seeds
 from parity.simulated import fails_on_different_documents, simulated
 from parity.topology_commands import CATALOG_CHANGES, CHUNKS, COLLECTION, COMMANDS, case_of, summary
-from psdb.compat.cases import Collection, Topology
+from psdb.compat.cases import Collection, Leeway, Topology
 from psdb.compat.comparison import first_difference
 from psdb.compat.report import describe
 from psdb.compat.runner import SetupError
@@ -98,11 +98,24 @@ def _differences(collection, cases, answers):
     for one, other in ((0, 1), (0, 2), (2, 3)):
         pairs = zip(cases, answers[PLACEMENTS[one]], answers[PLACEMENTS[other]], strict=True)
         for case, expected, actual in pairs:
-            difference = first_difference(case, expected, actual)
+            compared = case if other == 2 else _across_shards(case)
+            difference = first_difference(compared, expected, actual)
             if difference is None or _is_null_from_index(collection, case, difference):
                 continue
             if not _may_differ(case, difference, on_view=other == 2):
                 yield f"{PLACEMENTS[one]} against {PLACEMENTS[other]}", case, difference
+
+
+def _across_shards(case):
+    """Add the leeway that MongoDB has because the shards run a part of a pipeline."""
+    (step,) = case.steps
+    stages = step.command.get("pipeline")
+    if type(stages) is not list:
+        return case
+    leeway = [Leeway.FIELD_ORDER] if len(stages) > 1 else []  # a removed field loses its position
+    if "'$group'" in repr(stages) or "'$bucket'" in repr(stages):
+        leeway.append(Leeway.NUMBER_TYPE)  # partial groups discard the order of an earlier `$sort`
+    return replace(case, steps=(replace(step, leeway=(*step.leeway, *leeway)),))
 
 
 def _is_null_from_index(collection, case, difference):

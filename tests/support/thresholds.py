@@ -295,7 +295,7 @@ def draw_thresholds(rng: random.Random) -> dict[str, int]:
     return {
         name: rng.choice(values)
         for name, values in THRESHOLDS.items()
-        if rng.random() < (0.9 if name in ALWAYS_EARLY else share)
+        if rng.random() < (0.75 if name in ALWAYS_EARLY else share)
     }
 
 

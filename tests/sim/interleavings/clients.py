@@ -10,6 +10,7 @@ from bson.int64 import Int64
 
 from psdb_base.errors import Code, MongoError
 from sim.interleavings import model
+from sim.interleavings.loop import heavy_tailed
 from sim.interleavings.model import FIRST_VOLATILE, INDEXES, NEAREST, UNIQUE, check_results
 from sim.workload import Violation, expect
 
@@ -41,7 +42,9 @@ class Client:
         self.name = name
         self.rng = random.Random(f"{name} {scenario.seed}")
         self.connection = scenario.deployment.client(name)
-        self.actions = self.rng.sample(self.ACTIONS, self.rng.randint(1, len(self.ACTIONS)))
+        # Swarm testing: a client with few kinds of action repeats each often enough to race.
+        kinds = min(self.rng.choice([1, 2, 3, 8]), len(self.ACTIONS))
+        self.actions = self.rng.sample(self.ACTIONS, kinds)
         self.tolerated = set()
         self.serial = 0
         self._absences = 0
@@ -49,25 +52,31 @@ class Client:
 
     async def run(self):
         while not self.scenario.is_over:
-            action = self.rng.choice(self.actions)
-            self.serial += 1
-            self.tolerated, self._sent = set(LOST_INDEX), []
-            self._absences = self.scenario.absences
-            try:
-                await getattr(self, action)()
-                self.scenario.checked[action] += 1
-            except MongoError as error:
-                is_tolerated = error.code in self.tolerated or (
-                    error.code in LOST_COLLECTION and self.may_have_missed_collection
-                )
-                if not is_tolerated:
-                    raise Violation(f"{action}: {error} after {self._sent}") from error
-            except Violation as error:
-                raise Violation(f"{action}: {error} after {self._sent}") from error
+            await self.act(self.rng.choice(self.actions))
             await self.think()
+
+    async def act(self, action):
+        self.serial += 1
+        self.tolerated, self._sent = set(LOST_INDEX), []
+        self._absences = self.scenario.absences
+        try:
+            await getattr(self, action)()
+            self.scenario.checked[action] += 1
+        except MongoError as error:
+            is_tolerated = error.code in self.tolerated or (
+                error.code in LOST_COLLECTION and self.may_have_missed_collection
+            )
+            if not is_tolerated:
+                raise Violation(f"{action}: {error} after {self._sent}") from error
+        except Violation as error:
+            raise Violation(f"{action}: {error} after {self._sent}") from error
 
     async def think(self):
         await asyncio.sleep(self.rng.random() * self.scenario.think_seconds)
+
+    async def linger(self):
+        """Wait within an action, sometimes long enough for many requests of other clients."""
+        await asyncio.sleep(heavy_tailed(self.rng, self.scenario.think_seconds))
 
     @property
     def may_have_missed_collection(self):
@@ -103,11 +112,16 @@ class Client:
         cursor = (await self.command(body))["cursor"]
         found = cursor["firstBatch"]
         while cursor["id"]:
-            await self.think()
+            await self.between_batches()
             more = {"getMore": Int64(cursor["id"]), "collection": cursor["ns"].partition(".")[2]}
             cursor = (await self.command(more | ({"batchSize": size} if size else {})))["cursor"]
             found += cursor["nextBatch"]
         return found
+
+    async def between_batches(self):
+        await self.think()
+        if self.rng.random() < 0.05:
+            await self.connection.close()  # a cursor outlives the connection that opened it
 
     def query(self, *, ordered=True):
         return self.scenario.queries.draw(self.rng, ordered=ordered)
@@ -117,11 +131,21 @@ class Client:
 
 
 class Reader(Client):
-    ACTIONS = ("find", "find", "near", "aggregate", "group", "join", "count", "distinct")
+    ACTIONS = ("find", "find", "find", "near", "aggregate", "group", "join", "count", "distinct")
+
+    def __init__(self, scenario, name):
+        super().__init__(scenario, name)
+        self._churner = Churner(scenario, f"{name} writes")
+
+    async def between_batches(self):
+        """Sometimes write, so that even a short cursor is likely to see documents change."""
+        if self.rng.random() < 0.3:
+            await self._churner.act(self.rng.choice(Churner.OF_MANY))
+        await super().between_batches()
 
     async def find(self, query=None):
-        query, limit = query or self.query(), self.rng.choice([0, 0, 1, 3, 6])
-        size = self.rng.choice([1, 2, 5, 100])
+        query, limit = query or self.query(), self.rng.choice([0, 0, 1, 3, 4, 6, 8, 12])
+        size = self.rng.choice([1, 1, 2, 3, 5, 100])
         body = {"find": "c", "filter": query.filter, "limit": limit, "batchSize": size}
         body |= {"sort": query.sort} if query.sort else {}
         if self.rng.random() < 0.3:
@@ -184,14 +208,15 @@ class Reader(Client):
 class Churner(Client):
     """Inserts, changes and deletes the documents that are not anchors."""
 
-    ACTIONS = ("insert", "change", "change_many", "delete", "delete_first", "collide", "transact")
+    OF_MANY = ("change_many", "delete_many", "refill")
+    ACTIONS = (*OF_MANY, "insert", "change", "delete", "delete_first", "transact", *["collide"] * 3)
 
     async def command(self, body, db=DB):
         self.tolerated |= CONSTRAINTS
         return await super().command(body, db)
 
-    async def insert(self):
-        ids = self.rng.sample(self.scenario.volatile_ids, self.rng.choice([1, 1, 5]))
+    async def insert(self, count=0):
+        ids = self.rng.sample(self.scenario.volatile_ids, count or self.rng.choice([1, 1, 5]))
         documents = [model.document(self.rng, each) for each in ids]
         await self.command(
             self.interruptible({"insert": "c", "documents": documents, "ordered": False})
@@ -216,6 +241,13 @@ class Churner(Client):
         statement = {"q": {"_id": self.volatile_id()}, "limit": 1}
         await self.command(self.interruptible({"delete": "c", "deletes": [statement]}))
 
+    async def delete_many(self):
+        statement = {"q": self._volatile(self.query()), "limit": 0}
+        await self.command(self.interruptible({"delete": "c", "deletes": [statement]}))
+
+    async def refill(self):
+        await self.insert(len(self.scenario.volatile_ids))
+
     async def delete_first(self):
         query = self.query()
         body = {"findAndModify": "c", "query": self._volatile(query), "remove": True}
@@ -225,17 +257,24 @@ class Churner(Client):
 
     async def collide(self):
         """Take the unique keys of other documents, and resolve the duplicates one at a time."""
-        taker, *holders = self.rng.sample(self.scenario.volatile_ids, 3)
-        await self._set_unique_keys(taker, holders)
-        for each in [*holders, taker][:: self.rng.choice([1, 1, -1])]:
-            await self._set_unique_keys(each, [-each])
+        taker, *holders = self.rng.sample(self.scenario.volatile_ids, self.rng.randint(2, 5))
+        keys = {each: [self.rng.random()] for each in holders}
+        await self._set_unique_keys(keys | {taker: [key for (key,) in keys.values()]})
+        for each in holders:
+            await self._set_unique_keys({each: [each]})
             await self.think()
-        for each in (taker, *holders):
-            await self._set_unique_keys(each, [each])
+        await self.linger()
 
-    async def _set_unique_keys(self, target, keys):
-        statement = {"q": {"_id": target}, "u": {"$set": {"u": keys}}}
-        await self.command({"update": "c", "updates": [statement]})
+    async def _set_unique_keys(self, keys):
+        statements = [
+            {
+                "q": {"_id": each},
+                "u": model.document(self.rng, each) | {"u": keys[each]},
+                "upsert": True,
+            }
+            for each in keys
+        ]
+        await self.command({"update": "c", "updates": statements})
 
     async def transact(self):
         session = {"txnNumber": Int64(self.serial), "autocommit": False}
@@ -299,20 +338,25 @@ class Writer(Client):
         return {doc["_id"]: doc.get(self.name, 0) for doc in found}
 
     async def delete_many(self):
-        """Delete documents of another collection's sole writer, while it may be renamed."""
+        """Delete documents of another collection's sole writer, while it is renamed or dropped."""
         name, size = f"own_{self.name}", self.rng.choice([3, 12])
         await self.command({"drop": name})
         await self.command({"insert": name, "documents": [{"_id": n} for n in range(size)]})
         other = self.scenario.deployment.client(f"{self.name} renames")
-        rename = {"renameCollection": f"{DB}.{name}", "to": f"{DB}.{name}_2", "dropTarget": True}
-        renaming = asyncio.ensure_future(other.command("admin", rename))
+        removing = asyncio.ensure_future(self._remove_soon(other, name))
+        self.tolerated |= LOST_COLLECTION
         try:
             body = {"delete": name, "deletes": [{"q": {}, "limit": 0}]}
             n = (await self.command(self.interruptible(body)))["n"]
             expect(n in (0, size), f"{n} of {size} documents were deleted, without an error")
         finally:
-            await renaming
+            await removing
             await other.close()
+
+    async def _remove_soon(self, connection, name):
+        rename = {"renameCollection": f"{DB}.{name}", "to": f"{DB}.{name}_2", "dropTarget": True}
+        await self.think()
+        await connection.command(*self.rng.choice([("admin", rename), (DB, {"drop": name})]))
 
     async def watch(self):
         """A change stream that starts at a write's `operationTime` has that write."""
@@ -380,23 +424,18 @@ class TargetIndexer(Client):
 class Indexer(Client):
     """Builds, hides and drops indexes. The scenario compares each with a rebuild."""
 
-    ACTIONS = ("build", "build_unique", "build_unique", "drop_index", "hide", "validate")
+    ACTIONS = ("build", "build", "build", "drop_index", "hide", "validate")
 
     async def build(self):
-        names = self.rng.sample(sorted(INDEXES), self.rng.choice([1, 1, 2]))
-        await self._create([{"name": name, **INDEXES[name]} for name in names])
-
-    async def build_unique(self):
-        if self.scenario.sharded:
-            return
-        self.tolerated |= {Code.DUPLICATE_KEY}
-        await self._create([UNIQUE])
-        self.scenario.check_indexes()
-        await self.command({"dropIndexes": "c", "index": UNIQUE["name"]})
-
-    async def _create(self, specs):
+        is_unique = not self.scenario.sharded and self.rng.random() < 0.7
+        names = self.rng.sample(sorted(INDEXES), self.rng.choice([0, 0, 1]) + (not is_unique))
+        specs = [{"name": name, **INDEXES[name]} for name in names] + [UNIQUE] * is_unique
         self.tolerated |= {Code.INDEX_BUILD_ABORTED, Code.INDEX_OPTIONS_CONFLICT}
+        self.tolerated |= {Code.DUPLICATE_KEY} if is_unique else set()
         await self.command(self.interruptible({"createIndexes": "c", "indexes": specs}))
+        if is_unique:
+            self.scenario.check_indexes()
+            await self.command({"dropIndexes": "c", "index": UNIQUE["name"]})
 
     async def drop_index(self):
         await self.command({"dropIndexes": "c", "index": self.rng.choice(sorted(INDEXES))})

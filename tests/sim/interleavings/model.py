@@ -98,7 +98,7 @@ class Queries:
         self._sorts = rng.sample(list(SORTS), rng.randint(1, 3))
 
     def draw(self, rng, *, ordered=True):
-        sort = SORTS[rng.choice(self._sorts) if ordered else "none"]
+        sort = SORTS[rng.choice(self._sorts) if ordered and rng.random() < 0.6 else "none"]
         return Query(*_filters(rng, self._ids)[rng.choice(self._filters)], *sort)
 
 

@@ -1,8 +1,9 @@
 """The interleaving tester: many clients on a few documents, in a deployment without failures.
 
 Thresholds are small, so operations yield after every document or so. Each iteration of the event
-loop takes virtual time, so other clients' requests arrive at any of those points. `model` has the
-rules for results, and docs/internals/requests.md those for the server's code.
+loop takes virtual time, so other clients' requests arrive at any of those points, and `loop` delays
+an operation at some of them. `model` has the rules for results, and docs/internals/requests.md
+those for the server's code.
 """
 
 from __future__ import annotations
@@ -18,24 +19,23 @@ from psdb_store.indexes.builds import check_index
 from sim.deployment import SHARDS, Deployment
 from sim.interleavings import clients, model
 from sim.interleavings.clients import DB
-from sim.loop import START_SECONDS, SimLoop, running
+from sim.interleavings.loop import DelayingLoop
+from sim.loop import START_SECONDS, running
 from sim.workload import expect
 from support.thresholds import draw_store_options, draw_thresholds, shrunk
 
 ITERATION_SECONDS = 0.0001
-ITERATIONS = 1200
-"""The length of a run."""
-CLIENTS = {
-    clients.Reader: (1, 2, 3),
-    clients.Churner: (1, 2, 3),
-    clients.Writer: (0, 1, 3),
-    clients.Indexer: (0, 1, 1),
-    clients.Administrator: (0, 1),
-    clients.Copier: (0, 1),
-    clients.TargetIndexer: (0, 0, 1),
-    clients.Killer: (1,),
-}
-"""The numbers of clients of each kind to choose from."""
+STEPS = 4000
+"""The length of a run in callbacks, so that a run with few clients lasts longer."""
+INDEX_CHECKS = 10
+SUBJECTS = (
+    {clients.Reader: 3},
+    {clients.Writer: 3},
+    {clients.Indexer: 1},
+    {clients.Copier: 1, clients.TargetIndexer: 1},
+    {clients.Administrator: 1},
+)
+"""The numbers of clients that exercise each subject. A run has some subjects, and churners."""
 
 
 @dataclass
@@ -71,7 +71,7 @@ class InterleavingScenario:
             "disabledOptimizations": rng.sample(sorted(OPTIMIZATIONS), rng.choice([0, 0, 1, 4])),
             "internalQueryMaxBlockingSortMemoryUsageBytes": rng.choice([1500, 10**8, 10**8]),
         }
-        self.loop = SimLoop(seed, shuffles=rng.random() < 0.7)
+        self.loop = DelayingLoop(seed, shuffles=rng.random() < 0.7)
         self.deployment = Deployment(
             self.loop,
             seed,
@@ -97,19 +97,31 @@ class InterleavingScenario:
         await self.deployment.start()
         await self._prepare(self.deployment.client("admin"))
         self.loop.iteration_seconds = ITERATION_SECONDS
+        self.loop.delayed_share = self.rng.choice([0.0, 0.02, 0.1, 0.3])
+        self.loop.delay_seconds = self.think_seconds
         tasks = [
             self.loop.create_task(self._guarded(kind(self, f"{kind.__name__}{number}")))
-            for kind, counts in CLIENTS.items()
-            for number in range(self.rng.choice(counts))
+            for kind, count in self._clients().items()
+            for number in range(count)
         ]
-        for _ in range(30):
-            await asyncio.sleep(ITERATION_SECONDS * ITERATIONS / 30)
+        for _ in range(INDEX_CHECKS):
+            until = self.loop.steps + STEPS // INDEX_CHECKS
+            while self.loop.steps < until:
+                await asyncio.sleep(5 * self.think_seconds)
             self.check_indexes()
         self.is_over = True
         await asyncio.gather(*tasks)
         await asyncio.sleep(1)
         self.check_indexes()
         self._check_secondaries()
+
+    def _clients(self):
+        """Choose how many clients of each kind run. With fewer subjects, each gets more races."""
+        counts = {clients.Churner: self.rng.choice([1, 2, 3])}
+        counts[clients.Killer] = int(self.interruptions > 0)
+        for subject in self.rng.sample(SUBJECTS, self.rng.choice([1, 2, 2, 3, 5])):
+            counts |= subject
+        return counts
 
     async def _guarded(self, client):
         try:
