@@ -15,7 +15,7 @@ from collections import Counter
 from parity.generators import bulk
 from parity.generators.areas import AREAS, Area, generate
 from parity.seeds import run_seeds
-from parity.simulated import fails_on_different_documents, simulated
+from parity.simulated import depends_on_documents, simulated
 from psdb.compat.cases import DATABASE, Case, Effect, Leeway, Step, View
 from psdb.compat.comparison import first_difference
 from psdb.compat.report import describe
@@ -59,9 +59,9 @@ def compare(seed, uses):
             for _ in range(2):
                 actual, counted = _run(*subject, batch, case)
                 if (difference := first_difference(case, answers, actual)) is not None:
-                    runner = subject[1]
-                    if not fails_on_different_documents(
-                        runner, batch.collections, case, difference
+                    both_fail = "error" in difference.expected and "error" in difference.actual
+                    if not both_fail or not depends_on_documents(
+                        subject[1], batch.collections, case, difference
                     ):
                         differences.append("\n".join(describe(case, difference)))
                     break

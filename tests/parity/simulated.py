@@ -37,11 +37,9 @@ class SimulatedClient:
         return {"id": Binary(next(self._numbers).to_bytes(16, "big"), 4)}
 
 
-def fails_on_different_documents(runner, collections, case, difference):
-    """Return whether two errors may differ only because scans met the documents in other orders."""
+def depends_on_documents(runner, collections, case, difference):
+    """Return whether documents cause a step's error, in a scan whose order is unspecified."""
     position = difference.position
-    if "error" not in difference.expected or "error" not in difference.actual:
-        return False
     if Leeway.SCAN_ORDER not in case.steps[position].leeway:
         return False
     empty = tuple(replace(each, documents=()) for each in collections)

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from parity.generators.areas import generate
 from parity.seeds import run_seeds
-from parity.simulated import fails_on_different_documents, simulated
+from parity.simulated import depends_on_documents, simulated
 from parity.topology_commands import CATALOG_CHANGES, CHUNKS, COLLECTION, COMMANDS, case_of, summary
 from psdb.compat.cases import Collection, Leeway, Topology
 from psdb.compat.comparison import first_difference
@@ -89,7 +89,7 @@ def compare_reads(seed):
         differences = [
             "\n".join([title, *describe(case, difference)])
             for title, case, difference in _differences(batch.collections[0], cases, answers)
-            if not fails_on_different_documents(runner, batch.collections, case, difference)
+            if not _is_unspecified_failure(runner, batch.collections, case, difference)
         ]
     return len(cases) * len(PLACEMENTS), differences
 
@@ -104,6 +104,15 @@ def _differences(collection, cases, answers):
                 continue
             if not _may_differ(case, difference, on_view=other == 2):
                 yield f"{PLACEMENTS[one]} against {PLACEMENTS[other]}", case, difference
+
+
+def _is_unspecified_failure(runner, collections, case, difference):
+    """Return whether the plan decides which documents an expression fails on, as in MongoDB."""
+    # Each shard evaluates documents that the router then skips, or finds to be beyond the limit.
+    discards = any(word in repr(case.steps[0].command) for word in ("skip'", "limit'"))
+    if "error" in difference.actual and ("error" in difference.expected or discards):
+        return depends_on_documents(runner, collections, case, difference)
+    return False
 
 
 def _across_shards(case):

@@ -175,6 +175,43 @@ async def test_a_limit_is_filled_after_deletes(db):
     assert [doc["_id"] for doc in found] == [*range(1, 16, 3), *range(61, 196, 3)]
 
 
+@pytest.mark.parametrize("limit", [1, 5])
+@racing()
+async def test_a_top_k_sort_is_full_while_its_first_documents_are_deleted(db, limit):
+    await db.insert({"_id": n, "k": n} for n in range(200))
+    finding = await db.start({"find": "c", "sort": {"k": 1}, "limit": limit}, 0.002)
+    await db.delete({"_id": {"$lt": 5}})
+    assert not finding.done()
+    assert len((await finding)["cursor"]["firstBatch"]) == limit
+
+
+@racing(sharded=True, thresholds={})
+async def test_a_sort_on_two_shards_returns_the_versions_that_it_sorted(db):
+    await db.run({"shardCollection": "d.c", "key": {"_id": "hashed"}}, "admin")
+    await db.insert({"_id": n, "k": n} for n in range(600))
+    found = await db.read_around(
+        {"sort": {"k": 1}, "limit": 400, "batchSize": 2},
+        db.update({"_id": 300}, {"k": 10**6}),
+        db.delete({"_id": {"$gte": 310, "$lt": 330}}),
+    )
+    assert [doc["k"] for doc in found] == list(range(400))
+
+
+@racing(sharded=True)
+async def test_contended_single_writes_without_the_shard_key_all_succeed(db):
+    await db.run({"shardCollection": "d.c", "key": {"_id": "hashed"}}, "admin")
+    await db.insert({"_id": n, "state": "ready"} for n in range(40))
+    query = {"state": "ready"}
+    update = {"update": "c", "updates": [{"q": query, "u": {"$set": {"state": "taken"}}}]}
+    delete = {"delete": "c", "deletes": [{"q": query, "limit": 1}]}
+
+    async def work():
+        return [(await db.run(write))["n"] for write in [update, delete] * 4]
+
+    assert await asyncio.gather(*(work() for _ in range(4))) == [[1] * 8] * 4
+    assert (await db.run({"count": "c", "query": query}))["n"] == 8
+
+
 @racing(thresholds={})
 async def test_merged_index_scans_return_only_matches(db):
     await db.insert({"_id": n, "s": "ab"[n % 2], "k": n} for n in range(20))

@@ -180,7 +180,7 @@ _BY_MODULE = {
     },
     "psdb_shardsvr.planning.access_paths.text": {"SCAN_TERMS": FEW},
     "psdb_shardsvr.planning.cardinality": {"_RANGES_MAX": FEW},
-    "psdb_shardsvr.planning.execution": {"PULL_MAX": FEW},
+    "psdb_shardsvr.planning.execution": {"PULL_MAX": (1, 3, 8, 16)},
     "psdb_shardsvr.planning.javascript": {"BATCH_SIZE_MAX": FEW},
     "psdb_shardsvr.planning.conditions": {"_CONDITIONS_MAX": FEW, "_OPERANDS_MAX": FEW},
     "psdb_shardsvr.planning.lookup_plans": {"KEYS_MAX": FEW},

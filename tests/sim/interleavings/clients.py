@@ -131,7 +131,7 @@ class Client:
 
 
 class Reader(Client):
-    ACTIONS = ("find", "find", "find", "near", "aggregate", "group", "join", "count", "distinct")
+    ACTIONS = (*["find"] * 5, "near", "aggregate", "group", "join", "count", "distinct")
 
     def __init__(self, scenario, name):
         super().__init__(scenario, name)
@@ -208,7 +208,7 @@ class Reader(Client):
 class Churner(Client):
     """Inserts, changes and deletes the documents that are not anchors."""
 
-    OF_MANY = ("change_many", "delete_many", "refill")
+    OF_MANY = ("change_many", "delete_many")
     ACTIONS = (*OF_MANY, "insert", "change", "delete", "delete_first", "transact", *["collide"] * 3)
 
     async def command(self, body, db=DB):
@@ -240,12 +240,12 @@ class Churner(Client):
     async def delete(self):
         statement = {"q": {"_id": self.volatile_id()}, "limit": 1}
         await self.command(self.interruptible({"delete": "c", "deletes": [statement]}))
+        await self.insert(3)
 
     async def delete_many(self):
         statement = {"q": self._volatile(self.query()), "limit": 0}
         await self.command(self.interruptible({"delete": "c", "deletes": [statement]}))
-
-    async def refill(self):
+        await self.think()
         await self.insert(len(self.scenario.volatile_ids))
 
     async def delete_first(self):

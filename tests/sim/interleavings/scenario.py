@@ -29,9 +29,11 @@ STEPS = 4000
 """The length of a run in callbacks, so that a run with few clients lasts longer."""
 INDEX_CHECKS = 10
 SUBJECTS = (
+    {clients.Reader: 2},
     {clients.Reader: 3},
     {clients.Writer: 3},
     {clients.Indexer: 1},
+    {clients.Indexer: 1, clients.Churner: 2},
     {clients.Copier: 1, clients.TargetIndexer: 1},
     {clients.Administrator: 1},
 )
@@ -119,7 +121,7 @@ class InterleavingScenario:
         """Choose how many clients of each kind run. With fewer subjects, each gets more races."""
         counts = {clients.Churner: self.rng.choice([1, 2, 3])}
         counts[clients.Killer] = int(self.interruptions > 0)
-        for subject in self.rng.sample(SUBJECTS, self.rng.choice([1, 2, 2, 3, 5])):
+        for subject in self.rng.sample(SUBJECTS, self.rng.choice([1, 1, 2, 3, 7])):
             counts |= subject
         return counts
 

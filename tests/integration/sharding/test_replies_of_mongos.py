@@ -1,0 +1,44 @@
+"""Replies about a sharded collection. The values are those of mongos 8.3."""
+
+import pytest
+
+from support.errors import code_of
+
+
+@pytest.fixture
+def hashed(db):
+    db.client.admin.command("shardCollection", db.c.full_name, key={"k": "hashed"})
+    db.c.insert_many({"k": n, "g": n % 2} for n in range(6))
+    return db.c
+
+
+@pytest.mark.parametrize("is_hidden", [False, True])
+def test_the_index_of_a_hashed_shard_key_can_be_hidden_and_dropped(db, hashed, is_hidden):
+    if is_hidden:
+        db.command("collMod", "c", index={"name": "k_hashed", "hidden": True})
+    hashed.drop_index("k_hashed")
+    assert list(hashed.index_information()) == ["_id_"]
+    assert hashed.count_documents({"k": 3}) == 1
+
+
+def test_explain_shows_only_the_filter_of_the_query(hashed):
+    for shard in hashed.find({"g": 1}).explain()["queryPlanner"]["winningPlan"]["shards"]:
+        stage = shard["winningPlan"]
+        while "inputStage" in stage:
+            stage = stage["inputStage"]
+        assert (stage["stage"], stage["filter"]) == ("COLLSCAN", {"g": {"$eq": 1}})
+
+
+def test_explain_has_the_server_parameters(hashed):
+    parameters = hashed.find({"g": 1}).explain()["serverParameters"]
+    assert parameters["internalQueryMaxBlockingSortMemoryUsageBytes"] == 104_857_600
+
+
+def test_count_reports_each_shard(db, hashed):
+    reply = db.command("count", "c")
+    assert sum(reply["shards"].values()) == reply["n"] == 6
+
+
+def test_filemd5_needs_a_shard_key_that_keeps_a_file_in_order(db):
+    db.client.admin.command("shardCollection", db.fs.chunks.full_name, key={"n": 1})
+    assert code_of(db.command, "filemd5", 1, root="fs") == 20
