@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, field
+
+from psdb_base.limits import YIELD_DOCUMENTS
 
 _SEGMENT_BYTES_MIN: Final = 1024 * 1024
 
@@ -28,6 +30,7 @@ class StoreOptions(Struct, frozen=True):
         pad_after_writes: Writes without an idle period after which the log is preallocated.
         pad_bytes: Bytes preallocated at a time.
         slice_documents: Documents that a long operation handles between yields to the event loop.
+            Only tests depart from the common budget.
         compact_garbage_bytes: Minimum garbage in a data file before it is compacted.
         uncommitted_bytes: `Engine.throttle` blocks while more log than this is uncommitted.
         recent_bytes: Size of the in-memory cache of the latest log lines.
@@ -55,7 +58,7 @@ class StoreOptions(Struct, frozen=True):
     idle_seconds: float = 0.1
     pad_after_writes: int = 3
     pad_bytes: int = 64 * 1024
-    slice_documents: int = 256
+    slice_documents: int = field(default_factory=lambda: YIELD_DOCUMENTS)
     compact_garbage_bytes: int = 1024 * 1024
     uncommitted_bytes: int = 256 * 1024 * 1024
     recent_bytes: int = 4 * 1024 * 1024

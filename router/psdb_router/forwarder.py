@@ -40,6 +40,8 @@ class Forwarder:
         transaction: RoutedTransaction | None = request.op.transaction
         if transaction is None:
             reply = await channel.forward(request.connection, message)
+            if reply is not None:  # the next snapshot must include a write or a commit
+                observe_cluster_time(request.node.clock, reply)
         else:
             reply = await transaction.forward(request.connection, channel, message)
         if reply is not None and opens_cursor:
@@ -57,7 +59,6 @@ class Forwarder:
         document = bson_codec.decode(reply[BODY_AT:])
         if document.get("ok") != 1.0:
             return reply
-        observe_cluster_time(request.node.clock, reply)
         return rewrite(without_times(document))
 
     async def forward_to(

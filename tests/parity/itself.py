@@ -12,6 +12,8 @@ import random
 import sys
 from collections import Counter
 
+from bson import ObjectId
+
 from parity.generators import bulk
 from parity.generators.areas import AREAS, Area, generate
 from parity.seeds import run_seeds
@@ -89,7 +91,18 @@ def _run(deployment, runner, batch, case):
     runner.run(batch.collections, Case(DATABASE, (), Effect.NONE))  # restores the documents
     before = _counters(deployment, batch.area)
     answers = runner.run(batch.collections, case)
-    return answers, _counters(deployment, batch.area) - before
+    return _without_generated_ids(answers, repr((batch.collections, case))), _counters(
+        deployment, batch.area
+    ) - before
+
+
+def _without_generated_ids(value, inputs):
+    """Replace each ObjectId that does not occur in the text of the inputs, as after an upsert."""
+    if isinstance(value, dict):
+        return {name: _without_generated_ids(each, inputs) for name, each in value.items()}
+    if isinstance(value, list):
+        return [_without_generated_ids(each, inputs) for each in value]
+    return "generated" if isinstance(value, ObjectId) and str(value) not in inputs else value
 
 
 def _counters(deployment, area):

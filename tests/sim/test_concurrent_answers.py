@@ -320,6 +320,20 @@ async def test_a_stream_from_a_writes_operation_time_has_that_write(db):
     assert [event["documentKey"] for event in reply["cursor"]["firstBatch"]] == [{"_id": 0}]
 
 
+@racing(sharded=True)
+async def test_a_snapshot_includes_the_commit_that_its_router_has_acknowledged(db):
+    await db.insert([{"_id": 0}])
+    client = db.deployment.client("client")  # it does not gossip cluster times
+    session = {"lsid": client.lsid, "autocommit": False}
+    for number in (1, 2, 3):
+        session["txnNumber"] = Int64(number)
+        begin = {"startTransaction": True, "readConcern": {"level": "snapshot"}}
+        reply = await client.command("d", {"find": "c", **session, **begin})
+        assert len(reply["cursor"]["firstBatch"]) == number
+        await client.command("d", {"insert": "c", "documents": [{"_id": number}], **session})
+        await client.command("admin", {"commitTransaction": 1, **session})
+
+
 @racing()
 async def test_an_interrupted_operation_can_apply_a_committed_entry(db):
     def fail(_steps):

@@ -36,7 +36,7 @@ FAULTS: tuple[Fault, ...] = (
         "a commit's log entry may precede its commit timestamp",
         "unit.store.test_prepared:test_a_commit_entry_is_later_than_its_commit_time",
         "psdb_store.log.log_writer",
-        "            self._clock.restore(session.commit_time)",
+        "            self.clock.restore(session.commit_time)",
         "            pass",
     ),
     _by_both(

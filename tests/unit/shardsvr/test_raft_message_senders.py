@@ -48,13 +48,13 @@ def test_raft_messages_are_accepted_only_from_valid_senders(
 ) -> None:
     world = replace(real_world(), cluster_keys=keys)
     options = {"replication": {"replSetName": "rs"}}
+    monkeypatch.setattr(Member, "check_database", lambda *_: None)  # it accesses the store
     member = Member(world, MEMBER_COMMANDS, options, str(tmp_path))
     assert member.replica_set is not None
     taken: list[Any] = []
     monkeypatch.setattr(member.replica_set.transport, "take", taken.append)
     monkeypatch.setattr(member.replica_set, "admits", lambda _request: True)
-    # these three access the store
-    monkeypatch.setattr(member, "check_database", lambda _name: None)
+    # these two access the store as well
     monkeypatch.setattr(member, "reply_times", lambda _op=None: b"")
     monkeypatch.setattr(member, "ended", lambda *_: None)
     connection = Connection(1)
